@@ -13,8 +13,10 @@ fn root() -> PathBuf {
         .to_path_buf()
 }
 
-/// Each crate with its folder and the crates of this workspace which it may depend on.
-const ROOMS: &[(&str, &str, &[&str])] = &[
+/// A crate's directory, its name, and the crates of this workspace that it may depend on.
+type Room = (&'static str, &'static str, &'static [&'static str]);
+
+const ROOMS: &[Room] = &[
     ("engine/prefetch", "lockstep-prefetch", &[]),
     ("journal/random", "lockstep-random", &[]),
     ("journal/record", "lockstep-record", &[]),
@@ -112,6 +114,7 @@ const ROOMS: &[(&str, &str, &[&str])] = &[
             "lockstep-bench",
         ],
     ),
+    ("tools/xtask", "xtask", &[]),
 ];
 
 fn manifest(folder: &str) -> toml::Table {
@@ -119,6 +122,17 @@ fn manifest(folder: &str) -> toml::Table {
     let text = std::fs::read_to_string(&path).unwrap();
     text.parse()
         .unwrap_or_else(|e| panic!("{}: {e}", path.display()))
+}
+
+/// Returns the row of [`ROOMS`] for each workspace member.
+fn members() -> Vec<&'static Room> {
+    let workspace = manifest(".");
+    let members = workspace["workspace"]["members"].as_array().unwrap();
+    let row = |member: &toml::Value| {
+        let row = ROOMS.iter().find(|row| member.as_str() == Some(row.0));
+        row.unwrap_or_else(|| panic!("workspace member {member} has no row in ROOMS"))
+    };
+    members.iter().map(row).collect()
 }
 
 fn dependencies(manifest: &toml::Table, kind: &str) -> Vec<String> {
@@ -131,7 +145,7 @@ fn dependencies(manifest: &toml::Table, kind: &str) -> Vec<String> {
 #[test]
 fn every_arrow_is_allowed() {
     let mut arrows = 0;
-    for (folder, name, allowed) in ROOMS {
+    for (folder, name, allowed) in members() {
         let manifest = manifest(folder);
         assert_eq!(
             manifest["package"]["name"].as_str(),
@@ -153,17 +167,6 @@ fn every_arrow_is_allowed() {
     assert!(
         arrows >= 10,
         "only {arrows} arrows read: the test no longer sees the manifests"
-    );
-    let workspace = manifest(".");
-    let members: Vec<_> = workspace["workspace"]["members"]
-        .as_array()
-        .unwrap()
-        .iter()
-        .collect();
-    assert_eq!(
-        members.len(),
-        ROOMS.len(),
-        "a room without a row in this test"
     );
 }
 
@@ -269,7 +272,7 @@ fn a_node_has_its_time_and_its_random_numbers_from_outside() {
 #[test]
 fn every_dependency_has_its_reason() {
     let reasons = std::fs::read_to_string(root().join("docs/dependencies.md")).unwrap();
-    for (folder, ..) in ROOMS {
+    for (folder, ..) in members() {
         let manifest = manifest(folder);
         for kind in ["dependencies", "dev-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
@@ -287,7 +290,7 @@ fn every_dependency_has_its_reason() {
 /// would never run.
 #[test]
 fn every_file_of_tests_belongs_to_a_program() {
-    for (folder, ..) in ROOMS {
+    for (folder, ..) in members() {
         let manifest = manifest(folder);
         let looks = manifest["package"].get("autotests");
         if looks.and_then(|looks| looks.as_bool()) != Some(false) {
@@ -316,34 +319,20 @@ fn every_file_of_tests_belongs_to_a_program() {
     }
 }
 
+/// Files and dot-directories (tool configuration, `.github`) may be added at the top level; other directories may not.
 #[test]
-fn the_top_level_stays() {
-    const ALLOWED: &[&str] = &[
-        "Cargo.toml",
-        "Cargo.lock",
-        "engine",
-        "net",
-        "journal",
-        "bench",
-        "tools",
-        "docs",
-        "README.md",
-        "CONTRIBUTING.md",
-        "LICENSE-MIT",
-        "LICENSE-APACHE",
-        "CHANGELOG.md",
-        "deny.toml",
-        "rustfmt.toml",
-        "fuzz",
-        "target",
-    ];
-    for entry in std::fs::read_dir(root()).unwrap() {
-        let name = entry.unwrap().file_name().into_string().unwrap();
-        assert!(
-            name.starts_with('.') || ALLOWED.contains(&name.as_str()),
-            "{name} at the top level"
-        );
-    }
+fn the_top_level_directories_are_fixed() {
+    let entries = std::fs::read_dir(root()).unwrap().map(Result::unwrap);
+    let mut directories: Vec<_> = entries
+        .filter(|entry| entry.path().is_dir())
+        .map(|entry| entry.file_name().into_string().unwrap())
+        .filter(|name| !name.starts_with('.') && name != "target")
+        .collect();
+    directories.sort();
+    assert_eq!(
+        directories,
+        ["bench", "docs", "engine", "journal", "net", "tools"]
+    );
 }
 
 fn sources(folder: &str) -> BTreeMap<PathBuf, String> {
@@ -442,7 +431,7 @@ fn a_node_uses_files_only_through_storage() {
 #[test]
 fn no_crate_is_built_differently_for_the_simulator() {
     let mut read = 0;
-    for (folder, ..) in ROOMS {
+    for (folder, ..) in members() {
         if *folder == "engine/core/future" {
             continue;
         }
@@ -478,7 +467,7 @@ fn no_crate_is_built_differently_for_the_simulator() {
 #[test]
 fn unsafe_code_is_only_in_named_leaf_modules() {
     let mut blocks = 0;
-    for (folder, ..) in ROOMS {
+    for (folder, ..) in members() {
         for (path, text) in sources(folder) {
             let code = shipped(&text);
             let word = "unsafe"; // written apart, or this file would count itself

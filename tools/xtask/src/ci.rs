@@ -1,0 +1,259 @@
+//! `cargo xtask ci`: the checks that every change must pass. None of them asserts a timing.
+
+use crate::cargo::{release_binary, target_dir};
+use crate::step::{Selection, Step, run_all};
+use crate::transcript::Transcript;
+use crate::{fuzz, mutants, ratchet, sim};
+use anyhow::{Context, Result, ensure};
+use std::fs::File;
+use std::process::Command;
+use std::time::Instant;
+use xshell::{Shell, cmd};
+
+const FOREGROUND: &[Step] = &[
+    Step {
+        name: "format",
+        about: "rustfmt, and actionlint on the workflow",
+        run: format,
+    },
+    Step {
+        name: "deny",
+        about: "licences, bans and sources of the dependencies",
+        run: deny,
+    },
+    Step {
+        name: "test",
+        about: "the README's test command",
+        run: test,
+    },
+    Step {
+        name: "bypass",
+        about: "the network tests again, with kernel bypass",
+        run: bypass,
+    },
+    Step {
+        name: "clippy",
+        about: "lints and banned methods, warnings denied",
+        run: clippy,
+    },
+    Step {
+        name: "doc",
+        about: "rustdoc, warnings denied",
+        run: doc,
+    },
+];
+
+/// These steps only compute. They run at a low priority beside [`FOREGROUND`], whose tests mostly wait.
+const BACKGROUND: &[Step] = &[
+    Step {
+        name: "release",
+        about: "the shipped binary, and the hash of the reference workload",
+        run: release,
+    },
+    Step {
+        name: "ratchet",
+        about: "instructions per operation of the shipped binary",
+        run: ratchet::ci,
+    },
+    Step {
+        name: "sim",
+        about: "simulations, with debug assertions and overflow checks",
+        run: sim::ci,
+    },
+    Step {
+        name: "mutants",
+        about: "every mutant applies, and the simulator kills one",
+        run: mutants::ci,
+    },
+    Step {
+        name: "fuzz",
+        about: "every fuzz target, for some seconds",
+        run: fuzz::ci,
+    },
+];
+
+/// These steps run the shipped binary, on a machine that does nothing else.
+const LAST: &[Step] = &[
+    Step {
+        name: "demos",
+        about: "every demo of the shipped binary",
+        run: demos,
+    },
+    Step {
+        name: "interop",
+        about: "an independent client and decoder",
+        run: interop,
+    },
+    Step {
+        name: "trials",
+        about: "clusters of real processes under faults",
+        run: trials,
+    },
+];
+
+pub fn run(sh: &Shell, selection: &Selection) -> Result<()> {
+    if selection.list || !selection.names.is_empty() {
+        return selection.run(sh, &[FOREGROUND, BACKGROUND, LAST].concat());
+    }
+    let start = Instant::now();
+    let log_path = sh.create_dir(target_dir(sh))?.join("ci-background.log");
+    let log = File::create(&log_path)?;
+    let xtask = std::env::current_exe()?;
+    let names = BACKGROUND.iter().map(|step| step.name);
+    let mut child = Command::from(cmd!(sh, "nice -n 15 {xtask} ci {names...}"))
+        .stdout(log.try_clone()?)
+        .stderr(log)
+        .spawn()?;
+    println!("the background steps write to {}", log_path.display());
+
+    let foreground = run_all(sh, FOREGROUND);
+    let status = child.wait()?;
+    print!(
+        "{}",
+        String::from_utf8_lossy(&sh.read_binary_file(&log_path)?)
+    );
+    let background = status.success().then_some(());
+    let background = background.with_context(|| format!("failed: see {}", log_path.display()));
+    let last = run_all(sh, LAST);
+
+    println!("\neverything took {} s", start.elapsed().as_secs());
+    let errors = [foreground, background, last]
+        .into_iter()
+        .filter_map(Result::err);
+    let errors: Vec<_> = errors.map(|error| error.to_string()).collect();
+    ensure!(errors.is_empty(), "{}", errors.join("; "));
+    Ok(())
+}
+
+fn format(sh: &Shell) -> Result<()> {
+    cmd!(sh, "cargo fmt --all --check").run()?;
+    cmd!(
+        sh,
+        "cargo fmt --manifest-path tools/fuzz/Cargo.toml --check"
+    )
+    .run()?;
+    Ok(cmd!(sh, "actionlint").run()?)
+}
+
+/// Advisories need the internet, so only the hosted workflow checks them.
+fn deny(sh: &Shell) -> Result<()> {
+    Ok(cmd!(sh, "cargo deny --locked check bans licenses sources").run()?)
+}
+
+fn clippy(sh: &Shell) -> Result<()> {
+    Ok(cmd!(
+        sh,
+        "cargo clippy --workspace --all-targets --locked -- -D warnings"
+    )
+    .run()?)
+}
+
+fn doc(sh: &Shell) -> Result<()> {
+    let command = cmd!(sh, "cargo doc --workspace --no-deps --locked");
+    Ok(command.env("RUSTDOCFLAGS", "-D warnings").run()?)
+}
+
+fn test(sh: &Shell) -> Result<()> {
+    // --show-output prints the output of passing tests, which is where they report a skip.
+    let command = cmd!(
+        sh,
+        "cargo test --workspace --locked --no-fail-fast -- --show-output"
+    );
+    let mut expected = expected_skips(sh)?;
+    // The next step runs these.
+    expected.push("LOCKSTEP_BYPASS=1");
+    Transcript::of(command)?.check_tests(&expected)
+}
+
+fn bypass(sh: &Shell) -> Result<()> {
+    let command = cmd!(
+        sh,
+        "cargo test --workspace --locked --no-fail-fast -- bypass --show-output"
+    );
+    Transcript::of(command.env("LOCKSTEP_BYPASS", "1"))?.check_tests(&expected_skips(sh)?)
+}
+
+/// The skips that this host explains: an older kernel, or no recorded market data.
+pub fn expected_skips(sh: &Shell) -> Result<Vec<&'static str>> {
+    let release = sh.read_file("/proc/sys/kernel/osrelease")?;
+    let mut numbers = release
+        .split(|c: char| !c.is_ascii_digit())
+        .map(str::parse::<u32>);
+    let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
+        anyhow::bail!("cannot parse the kernel release `{release}`");
+    };
+    let skips = [
+        ((major, minor) < (6, 6), "from Linux 6.6 on"),
+        ((major, minor) < (6, 9), "from Linux 6.9 on"),
+        ((major, minor) < (6, 15), "older than 6.15"),
+        (
+            sh.var_os("LOCKSTEP_TEST_DATA").is_none(),
+            "LOCKSTEP_TEST_DATA is not set",
+        ),
+    ];
+    Ok(skips
+        .into_iter()
+        .filter_map(|(applies, reason)| applies.then_some(reason))
+        .collect())
+}
+
+fn release(sh: &Shell) -> Result<()> {
+    /// What the published generator reports for the default workload.
+    const WORKLOAD_HASH: &str = "7c418be90c8ef62f";
+    let lockstep = release_binary(sh)?;
+    cmd!(sh, "{lockstep} --version").run()?;
+    let report = cmd!(sh, "{lockstep} bench book --rounds 1 --no-shapes --json").read()?;
+    ensure!(
+        report.contains(WORKLOAD_HASH),
+        "the hash {WORKLOAD_HASH} is not in: {report}"
+    );
+    Ok(())
+}
+
+fn demos(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    for variant in [None, Some("--cluster"), Some("--upgrade"), Some("--bypass")] {
+        Transcript::of(cmd!(sh, "{lockstep} demo {variant...} --seconds 4"))?.check_skips(&[])?;
+    }
+    Ok(())
+}
+
+fn interop(sh: &Shell) -> Result<()> {
+    /// Pinned, because the tests expect the faults of this version (docs/interop.md).
+    const CLIENT: &str = "nasdaq-protocols==1.3.0";
+    let lockstep = release_binary(sh)?;
+    let environment = target_dir(sh).join("interop-python");
+    let python = environment.join("bin/python");
+    cmd!(sh, "python3 -m venv {environment}").run()?;
+    cmd!(sh, "{python} -m pip install --quiet {CLIENT}").run()?;
+    let output = target_dir(sh).join("interop");
+    let command = cmd!(
+        sh,
+        "timeout 600 {python} tools/interop/interop.py {lockstep} {output}"
+    );
+    Transcript::of(command)?.check_skips(&[])
+}
+
+fn trials(sh: &Shell) -> Result<()> {
+    cmd!(sh, "python3 tools/trials/judge_test.py").run()?;
+    let names = [
+        "parallel_events",
+        "changing_variables",
+        "links_in_one_direction",
+        "halves_leader_in_minority",
+        "stop_and_start",
+        "full_disk",
+    ];
+    run_trials(sh, &names)
+}
+
+/// Runs the named trials with the shipped binary; all of them if there is no name.
+pub fn run_trials(sh: &Shell, names: &[&str]) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    let output = target_dir(sh).join("trials");
+    let command = cmd!(
+        sh,
+        "timeout 1800 python3 tools/trials/trial.py {lockstep} {output} {names...}"
+    );
+    Transcript::of(command)?.check_skips(&[])
+}

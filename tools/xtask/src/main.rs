@@ -1,0 +1,47 @@
+//! `cargo xtask`: the checks that every change must pass, and the longer nightly ones (docs/testing.md).
+//!
+//! Tasks install no system packages: `.ci/install` does.
+
+mod cargo;
+mod ci;
+mod fuzz;
+mod mutants;
+mod nightly;
+mod qemu;
+mod ratchet;
+mod sim;
+mod step;
+mod transcript;
+
+use anyhow::Result;
+use clap::Parser;
+use std::path::Path;
+use step::Selection;
+use xshell::Shell;
+
+#[derive(Parser)]
+#[command(bin_name = "cargo xtask")]
+enum Task {
+    /// Run the checks that every change must pass
+    Ci(Selection),
+    /// Run the long checks; each part takes at most about 30 minutes on two cores
+    Nightly(Selection),
+    /// Count the instructions per operation of the release binary
+    Ratchet(ratchet::Arguments),
+    /// Run fuzz targets
+    Fuzz(fuzz::Arguments),
+}
+
+fn main() -> Result<()> {
+    let task = Task::parse();
+    let sh = Shell::new()?;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
+    sh.change_dir(root.expect("this crate is in tools/xtask"));
+    sh.set_var("RUST_BACKTRACE", "1");
+    match task {
+        Task::Ci(selection) => ci::run(&sh, &selection),
+        Task::Nightly(selection) => selection.run(&sh, &nightly::parts()),
+        Task::Ratchet(arguments) => ratchet::run(&sh, &arguments),
+        Task::Fuzz(arguments) => fuzz::run(&sh, &arguments),
+    }
+}

@@ -1,0 +1,223 @@
+//! The instruction ratchet: counts instructions per operation, which do not depend on the load of the machine.
+//!
+//! Each bench runs under callgrind with one round and with three. The difference is the cost of two rounds without the
+//! preparation. Counts of different compilers cannot be compared, so a record of another compiler fails the check.
+
+use crate::cargo::{release_binary, target_dir};
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+use xshell::{Shell, cmd};
+
+const RECORD: &str = "bench/ratchet.txt";
+const RECORD_TOLERANCE_PERCENT: f64 = 3.0;
+const REVISION_TOLERANCE_PERCENT: f64 = 0.3;
+
+struct Bench {
+    /// The subcommand of `lockstep bench`.
+    name: &'static str,
+    /// The option that sets the operations per round, and its value.
+    size: (&'static str, u32),
+    options: &'static [&'static str],
+    /// Count only inside these functions; everywhere if empty. This leaves out reports which search a histogram of
+    /// times, and so execute more instructions on a busy machine.
+    functions: &'static [&'static str],
+}
+
+const BENCHES: &[Bench] = &[
+    Bench {
+        name: "codec",
+        size: ("--operations", 20_000),
+        options: &[],
+        functions: &[],
+    },
+    Bench {
+        name: "book",
+        size: ("--operations", 100_000),
+        options: &["--no-shapes"],
+        functions: &[
+            "lockstep_bench::book::throughput*",
+            "lockstep_bench::book::latency*",
+        ],
+    },
+    Bench {
+        name: "engine",
+        size: ("--commands", 50_000),
+        options: &["--protections"],
+        functions: &["lockstep_bench::engine::timed*"],
+    },
+    Bench {
+        name: "replay",
+        size: ("--records", 50_000),
+        options: &[],
+        functions: &[],
+    },
+];
+
+/// Instructions per operation, by the name of the bench.
+type Counts = BTreeMap<String, f64>;
+
+#[derive(Args, Default)]
+pub struct Arguments {
+    /// Record the counts in bench/ratchet.txt, after a change that is worth them
+    #[arg(long)]
+    write: bool,
+    /// Compare with a build of this revision by the same compiler, instead of with the record
+    #[arg(long, value_name = "REVISION", conflicts_with = "write")]
+    against: Option<String>,
+}
+
+pub fn ci(sh: &Shell) -> Result<()> {
+    run(sh, &Arguments::default())
+}
+
+pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
+    let compiler = cmd!(sh, "rustc --version").read()?;
+    let counts = measure(sh, &release_binary(sh)?)?;
+    if arguments.write {
+        sh.write_file(RECORD, format_record(&compiler, &counts))?;
+    }
+    if let Some(revision) = &arguments.against {
+        let baseline = measure(sh, &build_revision(sh, revision)?)?;
+        return compare(&baseline, &counts, REVISION_TOLERANCE_PERCENT);
+    }
+    let baseline = parse_record(&sh.read_file(RECORD)?, &compiler)?;
+    compare(&baseline, &counts, RECORD_TOLERANCE_PERCENT)
+}
+
+fn measure(sh: &Shell, lockstep: &Path) -> Result<Counts> {
+    let per_operation = |bench: &Bench| {
+        let two_rounds =
+            instructions(sh, lockstep, bench, "3")? - instructions(sh, lockstep, bench, "1")?;
+        ensure!(
+            two_rounds > 0.0,
+            "callgrind counted nothing in `bench {}`",
+            bench.name
+        );
+        Ok((
+            bench.name.to_owned(),
+            two_rounds / f64::from(2 * bench.size.1),
+        ))
+    };
+    BENCHES.iter().map(per_operation).collect()
+}
+
+fn instructions(sh: &Shell, lockstep: &Path, bench: &Bench, rounds: &str) -> Result<f64> {
+    let output = cmd!(
+        sh,
+        "valgrind --tool=callgrind --callgrind-out-file=/dev/null"
+    )
+    .args(
+        bench
+            .functions
+            .iter()
+            .map(|name| format!("--toggle-collect={name}")),
+    )
+    .arg(lockstep)
+    .args(["bench", bench.name, "--rounds", rounds])
+    .args([bench.size.0, &bench.size.1.to_string()])
+    .args(bench.options)
+    .ignore_status()
+    .output()?;
+    let log = String::from_utf8_lossy(&output.stderr);
+    match log.lines().find_map(|line| line.split_once("Collected : ")) {
+        Some((_, count)) if output.status.success() => Ok(count.trim().parse()?),
+        _ => bail!("`bench {}` failed under callgrind:\n{log}", bench.name),
+    }
+}
+
+/// All revisions are built in one worktree, so that their dependencies are compiled once.
+fn build_revision(sh: &Shell, revision: &str) -> Result<PathBuf> {
+    let commit = cmd!(sh, "git rev-parse --verify {revision}").read()?;
+    let tree = target_dir(sh).join("ratchet");
+    if !tree.exists() {
+        cmd!(sh, "git worktree add --force --detach {tree}").run()?;
+    }
+    let _directory = sh.push_dir(&tree);
+    let _target = sh.push_env("CARGO_TARGET_DIR", "target");
+    cmd!(sh, "git checkout --force --detach {commit}").run()?;
+    release_binary(sh)
+}
+
+fn compare(baseline: &Counts, counts: &Counts, tolerance_percent: f64) -> Result<()> {
+    let mut worse = Vec::new();
+    for (name, now) in counts {
+        let before = baseline.get(name);
+        let before = before.with_context(|| {
+            format!("`{name}` is not in {RECORD}: run `cargo xtask ratchet --write`")
+        })?;
+        let change_percent = (now / before - 1.0) * 100.0;
+        println!(
+            "{name:<8} {now:>9.2} instructions per operation, {change_percent:+.2} % against {before:.2}"
+        );
+        if change_percent > tolerance_percent {
+            worse.push(name.as_str());
+        } else if change_percent < -RECORD_TOLERANCE_PERCENT {
+            println!("         keep this gain: `cargo xtask ratchet --write`");
+        }
+    }
+    ensure!(
+        worse.is_empty(),
+        "{} rose by more than {tolerance_percent} %; if the change is worth it, run `cargo xtask ratchet --write`",
+        worse.join(", ")
+    );
+    Ok(())
+}
+
+fn format_record(compiler: &str, counts: &Counts) -> String {
+    let lines = counts
+        .iter()
+        .map(|(name, count)| format!("{name} {count:.2}\n"));
+    format!(
+        "# Instructions per operation of the release binary. Written by `cargo xtask ratchet --write`.\ncompiler {compiler}\n{}",
+        lines.collect::<String>()
+    )
+}
+
+fn parse_record(text: &str, compiler: &str) -> Result<Counts> {
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    let mut entries: BTreeMap<_, _> = lines.filter_map(|line| line.split_once(' ')).collect();
+    let recorded = entries.remove("compiler").unwrap_or("an unknown compiler");
+    ensure!(
+        recorded == compiler,
+        "{RECORD} was recorded with {recorded}, but this is {compiler}. Check your change with \
+         `cargo xtask ratchet --against main`; to move the project to this compiler, run `cargo xtask ratchet --write`"
+    );
+    let parse = |(name, count): (&str, &str)| Ok((name.to_owned(), count.parse()?));
+    entries.into_iter().map(parse).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn counts(name: &str, count: f64) -> Counts {
+        Counts::from([(name.to_owned(), count)])
+    }
+
+    /// With any compiler but the recorded one, the ratchet printed its counts and passed.
+    #[test]
+    fn a_record_of_another_compiler_fails() {
+        let record = format_record("rustc 1.95.0", &counts("book", 411.5));
+        assert_eq!(
+            parse_record(&record, "rustc 1.95.0").unwrap(),
+            counts("book", 411.5)
+        );
+        let error = parse_record(&record, "rustc 1.96.0")
+            .unwrap_err()
+            .to_string();
+        assert!(
+            error.contains("1.95.0") && error.contains("1.96.0"),
+            "{error}"
+        );
+    }
+
+    #[test]
+    fn a_higher_or_unrecorded_count_fails() {
+        let baseline = counts("book", 100.0);
+        assert!(compare(&baseline, &counts("book", 102.9), 3.0).is_ok());
+        assert!(compare(&baseline, &counts("book", 103.1), 3.0).is_err());
+        assert!(compare(&baseline, &counts("engine", 1.0), 3.0).is_err());
+    }
+}

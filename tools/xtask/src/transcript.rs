@@ -1,0 +1,102 @@
+//! Runs tests and checks their output for skips: a test that the host cannot run prints `SKIP: reason` and passes.
+
+use anyhow::{Context, Result, ensure};
+use std::io::{BufRead, BufReader};
+use std::process::Command;
+use xshell::Cmd;
+
+/// The standard output and standard error of a command that succeeded.
+pub struct Transcript(String);
+
+impl Transcript {
+    /// Runs the command, and prints its output as it arrives.
+    pub fn of(command: Cmd<'_>) -> Result<Self> {
+        let shown = command.to_string();
+        println!("$ {shown}");
+        let (reader, writer) = std::io::pipe()?;
+        // The temporary `Command` owns our write ends, which must be closed for the reader to see the end.
+        let mut child = Command::from(command)
+            .stdout(writer.try_clone()?)
+            .stderr(writer)
+            .spawn()
+            .with_context(|| format!("cannot start `{shown}`"))?;
+        let mut text = String::new();
+        for line in BufReader::new(reader).split(b'\n') {
+            let line = String::from_utf8_lossy(&line?).into_owned() + "\n";
+            print!("{line}");
+            text += &line;
+        }
+        let status = child.wait()?;
+        ensure!(status.success(), "`{shown}` ended with {status}");
+        Ok(Self(text))
+    }
+
+    /// Fails if the output has a skip whose reason contains none of `expected`.
+    pub fn check_skips(&self, expected: &[&str]) -> Result<()> {
+        let is_skip = |line: &&str| line.starts_with("SKIP") || line.contains("SKIP:");
+        let (known, mut unexpected): (Vec<_>, Vec<_>) = (self.0.lines().filter(is_skip))
+            .partition(|line| expected.iter().any(|reason| line.contains(reason)));
+        println!(
+            "skips: {} expected, {} unexpected",
+            known.len(),
+            unexpected.len()
+        );
+        unexpected.sort_unstable();
+        unexpected.dedup();
+        ensure!(
+            unexpected.is_empty(),
+            "unexpected skips; run as root, after .ci/install:\n{}",
+            unexpected.join("\n")
+        );
+        Ok(())
+    }
+
+    /// As [`Self::check_skips`], for `cargo test`: also fails if no test ran, as after a filter has become stale.
+    pub fn check_tests(&self, expected_skips: &[&str]) -> Result<()> {
+        let results = self.0.lines();
+        let mut passed = results.filter_map(|line| line.strip_prefix("test result: ok. "));
+        ensure!(
+            passed.any(|counts| !counts.starts_with("0 ")),
+            "no test ran"
+        );
+        self.check_skips(expected_skips)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use xshell::{Shell, cmd};
+
+    fn run(script: &str) -> Result<Transcript> {
+        let sh = Shell::new()?;
+        Transcript::of(cmd!(sh, "sh -c").arg(script))
+    }
+
+    #[test]
+    fn a_failed_command_is_an_error() {
+        assert!(run("exit 3").is_err());
+    }
+
+    #[test]
+    fn only_expected_skips_pass() {
+        // Not through `run`, whose output would look like a skip of this test.
+        let transcript = Transcript("SKIP: no IPv6\ntest a ... SKIP: not root\n".to_owned());
+        assert!(transcript.check_skips(&["IPv6", "root"]).is_ok());
+        assert!(transcript.check_skips(&["IPv6"]).is_err());
+        assert!(transcript.check_skips(&["root"]).is_err());
+    }
+
+    #[test]
+    fn both_streams_are_recorded() {
+        assert_eq!(run("echo out; echo err >&2").unwrap().0, "out\nerr\n");
+    }
+
+    #[test]
+    fn a_run_without_tests_fails() {
+        let check =
+            |passed| Transcript(format!("test result: ok. {passed} passed;")).check_tests(&[]);
+        assert!(check(0).is_err());
+        assert!(check(10).is_ok());
+    }
+}

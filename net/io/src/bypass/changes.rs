@@ -5,11 +5,10 @@ use super::carrier::{Carriage, Carrier, Entry, Lender, REVIEWED, ROUND_TRIP_US_M
 use super::flow::Flow;
 use super::frame::{self, Header, Route, Segment, Tuple, Unusual, Why};
 use super::queue::Queue;
-use super::repair::{self, Info};
+use super::repair::{self, FallbackError, Info};
 use super::requests::{BypassOrder, BypassView};
 use crate::seam::CloseReason;
 use crate::slot::Phase;
-use crate::socket;
 
 /// If a connection cannot return to the kernel, the next attempt comes after this time.
 const RETURN_AGAIN_US: u64 = 100_000;
@@ -316,7 +315,7 @@ impl Carrier {
     pub(super) fn give_back<D: Lender>(&mut self, driver: &mut D, index: u32, why: Why) -> bool {
         let is_last_chance = self.is_ending || driver.parts().0.phase(index) == Phase::Aborting;
         let entry = &mut self.entries[index as usize];
-        let (Some(flow), Some((own, peer))) = (&mut entry.flow, entry.addresses) else {
+        let (Some(flow), Some(addresses)) = (&mut entry.flow, entry.addresses) else {
             return true;
         };
         if self.now < entry.return_at && !is_last_chance {
@@ -336,24 +335,22 @@ impl Carrier {
         }
         let (saved, sent) = (flow.save(self.now), flow.in_flight());
         let held = driver.socket(index).take();
+        let held = held.expect("a bypassed connection keeps its socket");
         let unacknowledged = driver.parts().0.out_bytes(index, 0, sent);
-        // A socket must exist at every moment. Otherwise a late frame would make the kernel reset the client.
-        let outcome = socket::stream(own, D::MODE).and_then(|stream| {
-            let held = held.as_ref();
-            held.map_or(Ok(()), |held| repair::set_aside(held, true))?;
-            repair::restore(&stream, own, peer, &saved, unacknowledged)?;
-            Ok(stream)
-        });
+        let (peer, own) = entry.tuple.hosts();
+        let route = self.ways.route(own, peer);
+        let outcome = route
+            .map_err(FallbackError::at("find a route to the client"))
+            .and_then(|(interface, _)| {
+                repair::fall_back(&held, addresses, interface, D::MODE, &saved, unacknowledged)
+            });
         let error = match outcome {
             Ok(stream) => {
-                // If this fails, the end of `held` has the same effect a moment later.
-                let _ = held.map(|held| repair::forget(&held));
                 *driver.socket(index) = Some(stream);
                 None
             }
             Err(error) => {
-                let _ = held.as_ref().map(|held| repair::set_aside(held, false));
-                *driver.socket(index) = held;
+                *driver.socket(index) = Some(held);
                 if !is_last_chance {
                     entry.returning = Some(why);
                     entry.return_at = self.now + RETURN_AGAIN_US;
@@ -376,8 +373,10 @@ impl Carrier {
         self.stats.carried -= 1;
         driver.take_back(index, true);
         if let Some(error) = error {
-            let errno = error.raw_os_error().unwrap_or(libc::EIO);
-            driver.parts().0.abort(index, CloseReason::Error(errno));
+            driver
+                .parts()
+                .0
+                .abort(index, CloseReason::Error(error.errno));
         }
         true
     }

@@ -49,5 +49,6 @@ pub use driver::BypassDriver;
 pub use fitness::{BypassFinding, Fitness, examine_bypass, require_bypass};
 pub use frame::Why;
 pub use loss::PacketLoss;
+pub use repair::FallbackError;
 pub use requests::{BypassOrder, BypassRequests, BypassView};
 pub use wire::VirtualWire;

@@ -4,9 +4,9 @@
 //! socket in use --hold--> held: silent, its state can be read --release--> in use again
 //!                          |
 //!                          +-- dropped: the kernel forgets the connection without telling the peer
-//! saved state  --restore--> a new socket in use, which continues the connection
+//! held socket and saved state --fall_back--> a new socket in use, which continues the connection
 //! ```
-//! This needs `CAP_NET_ADMIN`.
+//! Every fallback needs `CAP_NET_ADMIN` (`TCP_REPAIR`) and `CAP_NET_RAW` (to unbind a socket from an interface).
 #![allow(unsafe_code)]
 
 use std::ffi::{c_int, c_void};
@@ -14,11 +14,35 @@ use std::io::{self, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::os::fd::AsRawFd;
 
-use crate::socket::{self, RawAddress};
+use crate::socket::{self, Mode, RawAddress};
+
+/// Why a connection could not fall back to the kernel.
+#[derive(Copy, Clone, Eq, PartialEq, Debug, thiserror::Error)]
+#[error("cannot {step}: {}", io::Error::from_raw_os_error(*.errno))]
+pub struct FallbackError {
+    /// The step that failed, as a verb phrase.
+    pub step: &'static str,
+    /// The error number of its system call.
+    pub errno: i32,
+}
+
+impl FallbackError {
+    /// Converts the error of `step`, for `map_err`.
+    pub(crate) fn at(step: &'static str) -> impl Fn(io::Error) -> Self {
+        move |error| Self {
+            step,
+            errno: error.raw_os_error().unwrap_or(libc::EIO),
+        }
+    }
+}
 
 const REPAIR_ON: c_int = 1;
 const REPAIR_OFF: c_int = 0;
 const REPAIR_OFF_SILENTLY: c_int = -1;
+
+/// Interface indices for `SO_BINDTOIFINDEX`.
+const UNBOUND: u32 = 0;
+const LOOPBACK: u32 = 1;
 
 const RECEIVE_QUEUE: c_int = 1;
 const SEND_QUEUE: c_int = 2;
@@ -203,23 +227,16 @@ pub(crate) fn release(stream: &TcpStream) {
     socket::set_reuse(stream);
 }
 
-/// Binds a held socket to the loopback device, so that a new socket can have the same addresses at the same time.
-///
-/// A late frame which we pass to the kernel comes over this device. It finds this socket until the new one exists.
-/// Without any socket, the kernel would reset the client.
-pub(crate) fn set_aside(stream: &TcpStream, is_aside: bool) -> io::Result<()> {
-    const LOOPBACK: c_int = 1;
-    const ANY: c_int = 0;
-    let device = if is_aside { LOOPBACK } else { ANY };
+fn bind_to_interface(stream: &TcpStream, interface: u32) -> io::Result<()> {
     let name = libc::SO_BINDTOIFINDEX;
-    socket::set_option(stream.as_raw_fd(), libc::SOL_SOCKET, name, &device)
+    socket::set_option(stream.as_raw_fd(), libc::SOL_SOCKET, name, &interface)
 }
 
 /// Makes the kernel forget the connection of a held socket, without telling the peer.
 ///
 /// Closing the descriptor is not enough. If another thread is just starting a process, that process has a copy of the
 /// descriptor for a moment. The addresses were then still in use, and the client was reset.
-pub(crate) fn forget(stream: &TcpStream) -> io::Result<()> {
+fn forget(stream: &TcpStream) -> io::Result<()> {
     let nowhere = libc::sockaddr {
         sa_family: libc::AF_UNSPEC as libc::sa_family_t,
         sa_data: [0; 14],
@@ -233,31 +250,72 @@ pub(crate) fn forget(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Continues a connection on a new socket. `unacknowledged` are the bytes before `saved.send_next` which the peer may
-/// not have. If another socket has the same two addresses, it must have been set aside.
-pub(crate) fn restore(
-    stream: &TcpStream,
-    own: SocketAddr,
-    peer: SocketAddr,
+/// Continues the connection of `held` on a new socket, which is returned. After an error, `held` is as before.
+///
+/// `interface` is the index of the interface of the route to the peer, and must not be loopback. `unacknowledged` are
+/// the bytes before `saved.send_next` which the peer may not have.
+///
+/// A socket for the connection must exist at every moment, or a late segment would make the kernel reset the client.
+/// Two sockets can have the same addresses only while they are bound to different interfaces. Linux 6.12 also accepts
+/// one bound and one unbound socket, but Linux 7.3 answers `EADDRNOTAVAIL`.
+pub(crate) fn fall_back(
+    held: &TcpStream,
+    (own, peer): (SocketAddr, SocketAddr),
+    interface: u32,
+    mode: Mode,
     saved: &Saved,
     unacknowledged: [&[u8]; 2],
-) -> io::Result<()> {
-    set(stream, libc::TCP_REPAIR, &REPAIR_ON)?;
+) -> Result<TcpStream, FallbackError> {
+    let at = FallbackError::at;
+    let stream = socket::stream(own, mode).map_err(at("open a socket"))?;
     let waiting = PROBE.len() + unacknowledged[0].len() + unacknowledged[1].len();
-    let send_first = saved.send_next.wrapping_sub(waiting as u32);
+    prepare(&stream, saved, waiting).map_err(at("put the socket into repair mode"))?;
+    socket::bind(&stream, &RawAddress::new(own)).map_err(at("bind to the local address"))?;
+    bind_to_interface(&stream, interface).map_err(at("bind the socket to the interface"))?;
+    bind_to_interface(held, LOOPBACK).map_err(at("bind the old socket to loopback"))?;
+    let resumed = socket::connect(&stream, &RawAddress::new(peer))
+        .map_err(at("connect in repair mode"))
+        .and_then(|()| resume(&stream, saved, unacknowledged));
+    if let Err(error) = resumed {
+        // This needs the same capability as the binding above. The new socket is in repair mode, so it closes silently.
+        let _ = bind_to_interface(held, UNBOUND);
+        return Err(error);
+    }
+    // If this fails, closing `held` has the same effect a moment later.
+    let _ = forget(held);
+    Ok(stream)
+}
+
+/// Sets what the kernel reads during `connect`. `waiting` bytes will be put back into the send queue.
+fn prepare(stream: &TcpStream, saved: &Saved, waiting: usize) -> io::Result<()> {
+    set(stream, libc::TCP_REPAIR, &REPAIR_ON)?;
     for (queue, sequence) in [
-        (SEND_QUEUE, send_first),
+        (SEND_QUEUE, saved.send_next.wrapping_sub(waiting as u32)),
         (RECEIVE_QUEUE, saved.receive_next),
     ] {
         set(stream, libc::TCP_REPAIR_QUEUE, &queue)?;
         set(stream, libc::TCP_QUEUE_SEQ, &sequence)?;
     }
-    socket::bind(stream, &RawAddress::new(own))?;
-    socket::connect(stream, &RawAddress::new(peer))?;
-    set_agreed(stream, &saved.agreed)?;
+    // `connect` computes the segment size, by default from an MSS of 536, and `TCP_REPAIR_OPTIONS` does not recompute
+    // it. The kernel accepts only this range.
+    set(
+        stream,
+        libc::TCP_MAXSEG,
+        &saved.agreed.mss.clamp(88, 32_767),
+    )
+}
+
+/// Restores the remaining state of a connected socket, and leaves repair mode.
+fn resume(
+    stream: &TcpStream,
+    saved: &Saved,
+    unacknowledged: [&[u8]; 2],
+) -> Result<(), FallbackError> {
+    let at = FallbackError::at;
+    set_agreed(stream, &saved.agreed).map_err(at("restore the TCP options"))?;
     // Rounded up, because the kernel uses the lowest bit as a unit, and our clock must never go back.
     let clock = saved.clock.wrapping_add(2) & !1;
-    set(stream, libc::TCP_TIMESTAMP, &clock)?;
+    set(stream, libc::TCP_TIMESTAMP, &clock).map_err(at("restore the timestamp clock"))?;
     let window = [
         // The segment with which the window arrived, the window, the largest one, our window, and where ours starts.
         saved.receive_next,
@@ -266,10 +324,12 @@ pub(crate) fn restore(
         saved.own_window,
         saved.receive_next,
     ];
-    set(stream, libc::TCP_REPAIR_WINDOW, &window)?;
-    put_back(stream, unacknowledged)?;
+    set(stream, libc::TCP_REPAIR_WINDOW, &window).map_err(at("restore the windows"))?;
+    put_back(stream, unacknowledged).map_err(at("restore the send queue"))?;
+    // A bound socket would not follow a route change, nor receive the segments that user space injects over loopback.
+    bind_to_interface(stream, UNBOUND).map_err(at("unbind the socket from the interface"))?;
     // The kernel asks the peer at once how much it has received.
-    set(stream, libc::TCP_REPAIR, &REPAIR_OFF)?;
+    set(stream, libc::TCP_REPAIR, &REPAIR_OFF).map_err(at("leave repair mode"))?;
     // Without this, a restarted venue could not listen while old connections wait for their end.
     socket::set_reuse(stream);
     Ok(())

@@ -45,8 +45,8 @@ pub fn fingerprint(payload: &[u8]) -> u64 {
 struct Streams {
     date: u32,
     now: BTreeMap<u32, Vec<u64>>,
-    /// The streams of the previous trading day.
-    before: (u32, BTreeMap<u32, Vec<u64>>),
+    /// The streams of all earlier trading days, by date: a client may read any of them.
+    earlier: BTreeMap<u32, BTreeMap<u32, Vec<u64>>>,
     gap: Option<String>,
     /// Whether a feature was reverted in the last batch.
     has_reverted: bool,
@@ -75,10 +75,10 @@ impl Streams {
     }
 
     fn day(&self, date: u32) -> Option<&BTreeMap<u32, Vec<u64>>> {
-        match date {
-            date if date == self.date => Some(&self.now),
-            date if date == self.before.0 => Some(&self.before.1),
-            _ => None,
+        if date == self.date {
+            Some(&self.now)
+        } else {
+            self.earlier.get(&date)
         }
     }
 }
@@ -104,7 +104,8 @@ impl EventSink for Streams {
         if let Control::DayOpened { date, .. } = control
             && *date != self.date
         {
-            self.before = (self.date, std::mem::take(&mut self.now));
+            self.earlier
+                .insert(self.date, std::mem::take(&mut self.now));
             self.date = *date;
         }
     }
@@ -351,13 +352,14 @@ impl Auditor {
         Ok((reader.tail().term, reader.tail().index))
     }
 
-    /// After the end of the log: every message that a client got must be in it.
-    pub fn check_all_heard(&self) -> Result<(), Broken> {
+    /// After the end of the log: every message that a client got must be in it. `log` names the log in the failure.
+    pub fn check_all_heard(&mut self, log: &str) -> Result<(), Broken> {
+        self.compare_heard()?;
         match self.heard.first() {
             Some(told) => {
                 let what = format!(
-                    "session {} got message number {} on day {} from the old site, and none of its nodes has it: nobody can list what is lost",
-                    told.session, told.number, told.date
+                    "session {} got message number {} on day {}, but {log} does not contain it; that log is at day {}",
+                    told.session, told.number, told.date, self.streams.date
                 );
                 Err(Broken::new(Rule::NothingLost, what))
             }
@@ -391,14 +393,7 @@ impl Auditor {
             );
             return Err(Broken::new(Rule::OneOrder, what));
         }
-        // What the log does not contain now is lost.
-        if let Some(lost) = self.heard.first() {
-            let what = format!(
-                "session {} got message number {} on day {}, but after a restart the log does not contain it; the log is at day {}",
-                lost.session, lost.number, lost.date, self.streams.date
-            );
-            return Err(Broken::new(Rule::NothingLost, what));
-        }
+        self.check_all_heard("the log after a restart")?;
         self.compare_hash(&recovery.state_hash)
     }
 

@@ -91,8 +91,9 @@ impl World {
         Ok(())
     }
 
-    /// Checks that the open orders of each client are those of the state.
-    fn compare_accounts(&self) -> Result<(), Broken> {
+    /// Checks that the log has every message that a client got, and that the open orders of each client are those of the state.
+    fn compare_accounts(&mut self) -> Result<(), Broken> {
+        self.auditor.check_all_heard("the final log")?;
         for member in &self.members {
             let session = lockstep_record::SessionId(member.session);
             let state = self.auditor.machine().open_orders(session);
@@ -125,9 +126,10 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::auditor::Told;
     use crate::diary::Diary;
     use crate::scenario::Scenario;
-    use lockstep_node::operator::admin::protocol::Command;
+    use lockstep_node::operator::admin::protocol::{Command, OpenDayOf};
 
     /// A venue that has run for two seconds without faults.
     fn venue() -> World {
@@ -142,6 +144,54 @@ mod tests {
         while world.now_ns < until_ns {
             world.step().unwrap();
             world.make_requests();
+        }
+    }
+
+    /// Lets session 4 miss the end of the first day and the whole second day. It reconnects on the third.
+    fn venue_with_a_client_two_days_behind() -> World {
+        let mut world = venue();
+        let mut absent = world.members.pop().unwrap();
+        absent.cut();
+        for date in [20_261_218, 20_261_219] {
+            for command in [Command::CloseDay, Command::OpenDayOf(OpenDayOf { date })] {
+                let node = world.machines[0].node.as_ref().unwrap();
+                (world.operator).give(&node.commands, command, &world.diary);
+                trade(&mut world, 2);
+            }
+        }
+        assert_eq!(world.auditor.day().date, 20_261_219);
+        assert_eq!(absent.date(), 20_261_217);
+        absent.come_back(world.now_ns);
+        world.members.push(absent);
+        let until_ns = world.now_ns + SERVES_WITHIN.as_nanos() as u64;
+        let is_back = |world: &World| world.members[3].date() == 20_261_219;
+        let back = world.step_until(until_ns, "session 4 is back", is_back);
+        assert!(back.is_ok(), "{back:?}: {:#?}", world.diary.last_events());
+        world
+    }
+
+    /// Story: a client read the rest of the day before yesterday, as the protocol allows. The auditor kept only two days of
+    /// streams, so it never compared these messages, and reported them as lost at the next restart.
+    #[test]
+    fn messages_of_any_earlier_day_are_found_in_the_log() {
+        let mut world = venue_with_a_client_two_days_behind();
+        world.kill(0);
+        world.end().unwrap();
+    }
+
+    /// Story: a wrong message of the day before yesterday, or one beyond the end of its stream, passed unnoticed unless the node
+    /// restarted afterwards.
+    #[test]
+    fn a_message_of_an_earlier_day_that_is_not_in_the_log_breaks_a_rule() {
+        for (number, rule) in [(1, Rule::Streams), (1_000_000, Rule::NothingLost)] {
+            let mut world = venue_with_a_client_two_days_behind();
+            world.auditor.hear(Told {
+                date: 20_261_217,
+                session: 4,
+                number,
+                fingerprint: 0,
+            });
+            assert_eq!(world.end().unwrap_err().rule, rule);
         }
     }
 

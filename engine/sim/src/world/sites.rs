@@ -585,13 +585,8 @@ impl World {
     /// Compares what clients got from the old group with its log.
     pub(super) fn check_before(&mut self) -> Result<(), Broken> {
         match &mut self.sites.before {
-            Some((before, is_read)) => {
-                before.compare_heard()?;
-                match is_read {
-                    true => before.check_all_heard(),
-                    false => Ok(()),
-                }
-            }
+            Some((before, true)) => before.check_all_heard("the longest log of the old site"),
+            Some((before, false)) => before.compare_heard(),
             None => Ok(()),
         }
     }

@@ -263,13 +263,14 @@ impl<S: Storage> Journal<S> {
         SegmentPreparer::new(storage, *self.folder.meta(), Arc::clone(&self.supply))
     }
 
-    /// Reads everything that may be applied, for replay. Recovery has just verified it, so only the order is checked.
+    /// Reads everything that may be applied, for replay. Recovery has just verified what was on disk, so only the order is
+    /// checked, unless it has also written batches from the log buffer: nothing has read those back yet.
     pub fn reader(&self, from: LogTail) -> JournalReader<S> {
         let until = Some(self.recovery.committed.position);
         let options = ReadOptions {
             from,
             until,
-            verify: false,
+            verify: self.recovery.pending_batches > 0,
         };
         JournalReader::new(self.folder.storage().clone(), self.folder.meta(), options)
     }

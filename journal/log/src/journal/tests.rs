@@ -126,6 +126,26 @@ fn a_copy_that_is_started_first_leaves_the_original_its_log_buffer() {
     assert_eq!(start(&original).unwrap().recovery.tail.index, 5);
 }
 
+/// Story: recovery wrote batches from the log buffer to a disk that flipped a bit. The replay read them back without their
+/// checksums, because it took them for verified, and applied the damaged bytes.
+#[test]
+fn the_replay_verifies_batches_that_recovery_has_written() {
+    use std::os::unix::fs::FileExt;
+    let host = Host::new();
+    let folder = host.crashed("venue", 1);
+    let journal = start(&folder).unwrap();
+    assert_eq!(journal.recovery.pending_batches, 1);
+    let segment = folder.join(crate::segment::segment_name(0));
+    let segment = std::fs::File::options().write(true).open(segment).unwrap();
+    let body = crate::position::BLOCK_LENGTH + crate::BATCH_HEADER_LENGTH as u64;
+    segment.write_all_at(&[6], body).unwrap();
+    let read = journal.reader(LogTail::EMPTY).next_batch().map(drop);
+    assert!(
+        matches!(read, Err(crate::reader::ReadError::Damaged { .. })),
+        "{read:?}"
+    );
+}
+
 #[test]
 fn two_copies_of_a_running_folder_run_beside_it() {
     let host = Host::new();

@@ -387,10 +387,17 @@ impl World {
             return Ok(());
         };
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_millis(500));
+        let is_held = node.status.held().is_some();
         let end = match node.finish() {
             Ok(end) => end,
             Err(fatal) => return self.node_ended(at, &fatal),
         };
+        if end.is_none() && is_held && self.has_poison {
+            // Its engine has not applied the whole committed log, so it reports no final state.
+            self.diary
+                .note(format_args!("node {at} has stopped before a poison record"));
+            return Ok(());
+        }
         let Some(end) = end else {
             return Err(Broken::new(
                 Rule::Refusals,

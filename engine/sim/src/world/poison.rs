@@ -45,3 +45,31 @@ impl World {
             .map_err(|fatal| failed(fatal.message))
     }
 }
+
+#[cfg(all(test, debug_assertions))]
+mod tests {
+    use super::*;
+    use crate::diary::Diary;
+    use crate::machine::Machine;
+    use crate::scenario::Scenario;
+
+    /// Story: a node was stopped while it waited for the operator's decision about a poison record. Such a node reports no
+    /// final state, by design, and the simulator took that for a broken rule.
+    #[test]
+    fn a_node_that_waits_before_a_poison_record_may_be_stopped() {
+        let scenario = Scenario::named("poison").unwrap();
+        let mut world = World::new(1, scenario, &[], &Diary::default()).unwrap();
+        world.members[0].poison();
+        let is_held = |m: &Machine| m.node.as_ref().is_some_and(|n| n.status.held().is_some());
+        let at = loop {
+            if let Some(at) = world.machines.iter().position(is_held) {
+                break at;
+            }
+            assert!(world.now_ns < 30_000_000_000, "no node met the record");
+            world.step().unwrap();
+            world.make_requests();
+        };
+        world.stop(at);
+        world.end().unwrap();
+    }
+}

@@ -117,15 +117,15 @@ fn main() -> std::process::ExitCode {
 }
 
 fn sim(arguments: &lockstep_sim::cli::SimArguments) -> Result<(), Fatal> {
+    use lockstep_sim::cli::Failure;
     let failed = |what: String| Fatal::new(ExitCode::CheckFailed, what);
     let this = std::env::current_exe().map_err(|e| failed(format!("this program's path: {e}")))?;
     let program = [this.to_string_lossy().into_owned(), "sim".to_owned()];
     match lockstep_sim::cli::run(arguments, &program, &mut std::io::stdout()) {
-        Ok(true) => Ok(()),
-        Ok(false) => Err(failed("sim: a rule was broken; see above".to_owned())),
+        Ok(()) => Ok(()),
         // The reader of the pipe has seen enough.
-        Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
-        Err(error) => Err(failed(format!("sim: {error}"))),
+        Err(Failure::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
+        Err(failure) => Err(failed(format!("sim: {failure}"))),
     }
 }
 

@@ -1,4 +1,4 @@
-//! `lockstep sim` without the rest of the binary, which builds faster (`engine/sim/planted/run`).
+//! `lockstep sim` without the rest of the binary, which builds faster (`cargo xtask` uses it).
 
 use clap::Parser;
 use std::process::ExitCode;
@@ -13,7 +13,10 @@ fn main() -> ExitCode {
     let program: Vec<_> = std::env::args().take(1).collect();
     let arguments = Arguments::parse();
     match lockstep_sim::cli::run(&arguments.sim, &program, &mut std::io::stdout()) {
-        Ok(true) => ExitCode::SUCCESS,
-        Ok(false) | Err(_) => ExitCode::FAILURE,
+        Ok(()) => ExitCode::SUCCESS,
+        Err(failure) => {
+            eprintln!("sim: {failure}");
+            ExitCode::FAILURE
+        }
     }
 }

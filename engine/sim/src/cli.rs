@@ -12,6 +12,57 @@ use std::io::{self, Write};
 use std::str::FromStr;
 use std::time::{Duration, Instant};
 
+/// The most seeds that are added to those asked for, until every required fault has fired. The rarest fault fires in more than
+/// a fifth of the runs, so a working one stays silent for so long in fewer than one of 10^9 commands.
+const EXTRA_SEEDS_MAX: u64 = 100;
+
+/// Why the command failed.
+#[derive(Debug)]
+pub enum Failure {
+    /// The output has the explanation.
+    RuleBroken,
+    /// Every rule held, but these faults never fired in so many runs.
+    NeverFired {
+        faults: Vec<Trouble>,
+        runs: u64,
+    },
+    /// This build cannot inject a fault of the scenario.
+    Unavailable(Trouble),
+    Io(io::Error),
+}
+
+impl From<io::Error> for Failure {
+    fn from(error: io::Error) -> Self {
+        Self::Io(error)
+    }
+}
+
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::RuleBroken => write!(f, "a rule was broken; see above"),
+            Self::NeverFired { faults, runs } => write!(
+                f,
+                "these faults of the scenario never fired in {runs} runs, so nothing has tested them: {}. Raise --ticks, or leave \
+                 them out with --without. If the runs had the default length, the fault injection is broken",
+                names(faults)
+            ),
+            Self::Unavailable(fault) => write!(
+                f,
+                "this binary cannot inject the fault `{0}`, which needs a build with debug assertions. Run `cargo run --profile sim \
+                 -- sim …` in the source tree, or leave it out with `--without {0}`",
+                fault.name()
+            ),
+            Self::Io(error) => error.fmt(f),
+        }
+    }
+}
+
+fn names(faults: &[Trouble]) -> String {
+    let names: Vec<_> = faults.iter().map(|fault| fault.name()).collect();
+    names.join(", ")
+}
+
 /// A seed. Its text form also names the version of the simulator.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Seed(pub u64);
@@ -62,7 +113,7 @@ pub struct SimArguments {
     /// The same seed gives the same run, on every machine
     #[arg(long, default_value = "1")]
     pub seed: Seed,
-    /// Number of seeds to run, from --seed on; stops when one breaks a rule
+    /// Number of seeds to run, from --seed on; stops when one breaks a rule, and runs more if a fault has not fired yet
     #[arg(long, default_value_t = 1, value_name = "COUNT")]
     pub seeds: u64,
     /// Simulated time with faults, in milliseconds
@@ -104,47 +155,86 @@ impl SimArguments {
     }
 }
 
-/// Runs the seeds. Returns false if one of them broke a rule; then `out` has the explanation. `program` is the command
-/// line that starts this command again.
-pub fn run(arguments: &SimArguments, program: &[String], out: &mut dyn Write) -> io::Result<bool> {
+/// Runs the seeds that were asked for, and further ones until every required fault has fired. `program` is the command line
+/// that starts this command again.
+pub fn run(
+    arguments: &SimArguments,
+    program: &[String],
+    out: &mut dyn Write,
+) -> Result<(), Failure> {
     let begun = (Instant::now(), processor_time());
-    let mut total = Summary::default();
-    let from = arguments.seed.0;
-    for seed in from..from.saturating_add(arguments.seeds) {
-        let run = arguments.run(seed);
-        let diary = match arguments.trace {
-            true => Diary::traced(),
-            false => Diary::default(),
-        };
-        explain_panics(&run, &diary);
-        let simulated = simulate(&run, &diary);
-        drop(std::panic::take_hook());
-        match simulated {
-            Ok(summary) => {
-                let (seed, digest) = (Seed(seed), summary.digest);
-                let until = Seconds(summary.simulated_ns);
-                writeln!(
-                    out,
-                    "seed {seed}: every rule holds, {until}, digest {digest:016x}"
-                )?;
-                if arguments.events {
-                    write_events(&diary, out)?;
-                }
-                total.add(&summary);
+    let first = arguments.run(arguments.seed.0);
+    let mut faults = first.scenario.troubles.iter();
+    if let Some(fault) = faults.find(|f| !f.is_available() && !first.without.contains(f)) {
+        return Err(Failure::Unavailable(*fault));
+    }
+    let mut missing = match arguments.seeds {
+        1 => first.scenario.essential.to_vec(),
+        _ => first.scenario.troubles.to_vec(),
+    };
+    missing.retain(|fault| !first.without.contains(fault));
+    let (mut total, mut runs) = (Summary::default(), 0);
+    while runs < arguments.seeds || !missing.is_empty() {
+        match runs.checked_sub(arguments.seeds) {
+            Some(0) => writeln!(
+                out,
+                "not fired yet: {}; running more seeds",
+                names(&missing)
+            )?,
+            Some(EXTRA_SEEDS_MAX) => {
+                return Err(Failure::NeverFired {
+                    faults: missing,
+                    runs,
+                });
             }
-            Err(broken) => {
-                out.write_all(explanation(&run, &diary, &broken).as_bytes())?;
-                if arguments.shrink {
-                    shrink::shrink(run, broken.rule, program, out)?;
-                }
-                return Ok(false);
-            }
+            _ => {}
         }
+        let summary = run_seed(arguments, first.seed.wrapping_add(runs), program, out)?;
+        missing.retain(|fault| !summary.fired.contains_key(fault));
+        total.add(&summary);
+        runs += 1;
     }
     if arguments.report {
         write!(out, "{}", report(&total, begun))?;
     }
-    Ok(true)
+    Ok(())
+}
+
+fn run_seed(
+    arguments: &SimArguments,
+    seed: u64,
+    program: &[String],
+    out: &mut dyn Write,
+) -> Result<Summary, Failure> {
+    let run = arguments.run(seed);
+    let diary = match arguments.trace {
+        true => Diary::traced(),
+        false => Diary::default(),
+    };
+    explain_panics(&run, &diary);
+    let simulated = simulate(&run, &diary);
+    drop(std::panic::take_hook());
+    match simulated {
+        Ok(summary) => {
+            let (seed, digest) = (Seed(seed), summary.digest);
+            let until = Seconds(summary.simulated_ns);
+            writeln!(
+                out,
+                "seed {seed}: every rule holds, {until}, digest {digest:016x}"
+            )?;
+            if arguments.events {
+                write_events(&diary, out)?;
+            }
+            Ok(summary)
+        }
+        Err(broken) => {
+            out.write_all(explanation(&run, &diary, &broken).as_bytes())?;
+            if arguments.shrink {
+                shrink::shrink(run, broken.rule, program, out)?;
+            }
+            Err(Failure::RuleBroken)
+        }
+    }
 }
 
 /// Returns the command that repeats a run.
@@ -202,10 +292,13 @@ fn report(total: &Summary, begun: (Instant, Option<Duration>)) -> String {
     let used = processor_time().zip(begun.1).map(|(now, then)| now - then);
     let seconds = used.unwrap_or(elapsed).as_secs_f64();
     let simulated = total.simulated_ns as f64 / 1e9;
+    let fired = |(fault, count): (&Trouble, _)| format!("{} {count}", fault.name());
+    let fired: Vec<_> = total.fired.iter().map(fired).collect();
     format!(
         "simulated {simulated:.0} s in {:.1} s, {seconds:.1} s of them on a processor: {:.0} s a minute on one core\n\
          {:.1} requests a simulated second, a start each {:.0} s\n\
-         compared: {} messages, {} states; {} records, {} operator's commands, {} events, {} steps\n",
+         compared: {} messages, {} states; {} records, {} operator's commands, {} events, {} steps\n\
+         faults fired: {}\n",
         elapsed.as_secs_f64(),
         simulated * 60.0 / seconds,
         total.requests as f64 / simulated,
@@ -216,5 +309,6 @@ fn report(total: &Summary, begun: (Instant, Option<Duration>)) -> String {
         total.commands,
         total.events,
         total.steps,
+        fired.join(", "),
     )
 }

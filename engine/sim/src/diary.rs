@@ -1,6 +1,7 @@
 //! The events of a run: the last ones as text, and a digest of all of them.
 
-use std::collections::VecDeque;
+use crate::scenario::Trouble;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
 use std::io::Write;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -18,6 +19,7 @@ struct Pages {
     last: VecDeque<(u64, String)>,
     digest: u64,
     events: u64,
+    fired: BTreeMap<Trouble, u64>,
     is_traced: bool,
 }
 
@@ -56,6 +58,16 @@ impl Diary {
             }
             pages.last.push_back((time, event));
         });
+    }
+
+    /// Counts a fault that has taken effect. A fault that was only attempted does not count.
+    pub fn count_fault(&self, fault: Trouble) {
+        self.with(|pages| *pages.fired.entry(fault).or_default() += 1);
+    }
+
+    /// How often each fault has fired. Those that never did have no entry.
+    pub fn fired(&self) -> BTreeMap<Trouble, u64> {
+        self.with(|pages| pages.fired.clone())
     }
 
     /// Two runs with the same digest had the same events.

@@ -55,6 +55,7 @@ pub(crate) fn simulate(run: &Run, diary: &Diary) -> Result<Summary, Broken> {
         records: group.committed.batches.len() as u64,
         states: group.committed.compared,
         events: diary.event_count(),
+        fired: diary.fired(),
         ..Summary::default()
     })
 }
@@ -199,6 +200,7 @@ impl Group {
         let kind = **self.random.pick(&kinds);
         self.diary
             .note(format_args!("member {at} ends: {}", kind.text()));
+        self.diary.count_fault(kind);
         self.starts += 1;
         let member = &mut self.members[at];
         let stored = member.stored();

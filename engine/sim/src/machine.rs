@@ -44,6 +44,8 @@ const IDLE_TURNS: u32 = 3;
 const IDLE_TURNS_AT_WORK: u32 = 40;
 /// Small, so that a run needs several segments.
 const SEGMENT_BYTES: u64 = 256 << 10;
+/// The message with which [`mark::begin`] panics.
+const POISON_PANIC: &str = "a test has planted a poison record";
 
 /// What a host is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -217,12 +219,15 @@ impl Machine {
         self.group().lineage
     }
 
-    /// What the panic hook of a process does. Other panics are faults that the simulator has found.
+    /// What the panic hook of a process does after an injected poison record. Every other panic is a bug that the simulator has
+    /// found, also one that a record has caused.
     fn aborted(&self, panic: Box<dyn Any + Send>) -> Fatal {
-        let Some(sequence) = mark::current() else {
+        let is_injected = panic.downcast_ref() == Some(&POISON_PANIC);
+        let sequence = mark::current().filter(|_| is_injected);
+        mark::end();
+        let Some(sequence) = sequence else {
             resume_unwind(panic);
         };
-        mark::end();
         let poison = Poison {
             sequence: sequence.0,
             program: self.platform.program(),
@@ -448,4 +453,28 @@ impl Machine {
 /// If an operation made the disk busy for longer, the thread waits until then.
 fn new_wait(before_ns: u64, after_ns: u64) -> u64 {
     if after_ns > before_ns { after_ns } else { 0 }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_node::config::AcknowledgePolicy;
+    use lockstep_node::pipeline::poison::skip_record;
+    use lockstep_record::{Record, Sequence};
+
+    /// Story: every panic during a record counted as an injected poison record. In the poison scenarios the operator then
+    /// skipped the record, so a failed assertion of the state machine broke no rule.
+    #[test]
+    fn only_the_injected_panic_counts_as_a_poison_record() {
+        let config = venue::config(AcknowledgePolicy::Durable);
+        let (network, random) = (MemoryNetwork::new(1), Random::new(1, "machine"));
+        let machine = Machine::new(1, config, &network, FaultPlan::default(), random).unwrap();
+        let record = skip_record(1, "any record");
+        let abort_with = |message: &'static str| {
+            mark::begin(Sequence(5), &Record::parse(&record).unwrap().0);
+            catch_unwind(AssertUnwindSafe(|| machine.aborted(Box::new(message)).code)).ok()
+        };
+        assert_eq!(abort_with(POISON_PANIC), Some(ExitCode::PoisonRecord));
+        assert_eq!(abort_with("attempt to add with overflow"), None);
+    }
 }

@@ -423,9 +423,9 @@ impl Member {
         self.reconnect_ns = self.reconnect_ns.min(now_ns + 1_000_000_000);
     }
 
-    /// Makes its next order poisonous. Only debug builds have such orders.
+    /// Makes its next order poisonous (see `Trouble::is_available`).
     pub fn poison(&mut self) {
-        self.is_poisonous = cfg!(debug_assertions);
+        self.is_poisonous = true;
     }
 
     /// Drops its connection without a word.

@@ -2,6 +2,7 @@
 
 use crate::diary::Diary;
 use crate::random::Random;
+use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_node::config::{AllocationConfig, CollarActionConfig, Config};
 use lockstep_node::operator::admin::protocol::{
@@ -15,7 +16,7 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 #[derive(Debug)]
 pub struct Operator {
     random: Random,
-    waiting: Vec<(String, Receiver<Outcome>)>,
+    waiting: Vec<(String, Option<Trouble>, Receiver<Outcome>)>,
     pub answered: u64,
 }
 
@@ -29,19 +30,33 @@ impl Operator {
     }
 
     pub fn give(&mut self, commands: &Commands, command: Command, diary: &Diary) {
+        self.give_as(None, commands, command, diary);
+    }
+
+    /// Gives a command that counts as `fault` once the node has executed it.
+    pub fn give_as(
+        &mut self,
+        fault: Option<Trouble>,
+        commands: &Commands,
+        command: Command,
+        diary: &Diary,
+    ) {
         let text = format!("{command:?}");
         diary.note(format_args!("the operator asks: {text}"));
         self.waiting
-            .push((text, commands.give(command, "simulator")));
+            .push((text, fault, commands.give(command, "simulator")));
     }
 
     /// Receives the results of commands. If the node died before it answered, the command is lost.
     pub fn poll(&mut self, diary: &Diary) {
         let answered = &mut self.answered;
         self.waiting
-            .retain(|(command, outcome)| match outcome.try_recv() {
+            .retain(|(command, fault, outcome)| match outcome.try_recv() {
                 Ok(outcome) => {
                     *answered += 1;
+                    if let (Some(fault), Outcome::Ok(_)) = (fault, &outcome) {
+                        diary.count_fault(*fault);
+                    }
                     let end = match outcome {
                         Outcome::Ok(_) => "done".to_owned(),
                         Outcome::Error(problem) => problem.message,

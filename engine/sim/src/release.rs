@@ -4,6 +4,7 @@
 
 use crate::random::Random;
 use crate::rule::{Broken, Rule};
+use crate::scenario::Trouble;
 use crate::venue;
 use crate::world::World;
 use lockstep_core::{Feature, REGISTRY};
@@ -62,6 +63,9 @@ pub fn restart(world: &mut World, at: usize, random: &mut Random) {
     world.diary.note(format_args!(
         "host {at} gets a program with {release} features"
     ));
+    if release != world.machines[at].program.release {
+        world.diary.count_fault(Trouble::Releases);
+    }
     world.machines[at].install(release);
     match random.happens(50) {
         true => world.stop(at),

@@ -3,7 +3,9 @@
 use crate::diary::Diary;
 use crate::rule::{Broken, Rule};
 use crate::scenario::{Scenario, Trouble};
+use crate::trouble;
 use crate::world::World;
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The version of the simulator. Raise it with every change after which an old seed gives another run.
@@ -35,6 +37,8 @@ pub struct Summary {
     pub states: u64,
     pub commands: u64,
     pub events: u64,
+    /// How often each fault took effect. Those that never did have no entry.
+    pub fired: BTreeMap<Trouble, u64>,
 }
 
 /// Runs a simulation. Afterwards `diary` has the last events, also if a rule was broken.
@@ -56,6 +60,7 @@ pub(crate) fn simulate_venue(run: &Run, diary: &Diary) -> Result<Summary, Broken
     let mut world = world
         .map_err(|e| Broken::new(Rule::Refusals, format!("the simulator's own memory: {e}")))?;
     world.run(run.ticks * 1_000_000)?;
+    trouble::count_disk_faults(&world);
     Ok(summary(&world))
 }
 
@@ -71,6 +76,7 @@ fn summary(world: &World) -> Summary {
         states: world.auditor.compared_states,
         commands: world.operator.answered,
         events: world.diary.event_count(),
+        fired: world.diary.fired(),
     }
 }
 
@@ -87,5 +93,8 @@ impl Summary {
         self.states += other.states;
         self.commands += other.commands;
         self.events += other.events;
+        for (fault, count) in &other.fired {
+            *self.fired.entry(*fault).or_default() += count;
+        }
     }
 }

@@ -7,7 +7,7 @@ use lockstep_node::config::AcknowledgePolicy;
 use std::time::Duration;
 
 /// A kind of trouble. Each has its own random numbers, so leaving one out changes the others little.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Trouble {
     Kill,
     PowerCut,
@@ -106,6 +106,12 @@ impl Trouble {
             .find(|trouble| trouble.name() == name)
     }
 
+    /// Whether this build can inject the fault. Poison records exist only with debug assertions, and the simulator must
+    /// survive the panic that they cause.
+    pub fn is_available(self) -> bool {
+        self != Self::Poison || cfg!(all(debug_assertions, panic = "unwind"))
+    }
+
     /// The average time between two occurrences; `None` if the plan of the disk decides.
     pub fn interval(self) -> Option<Duration> {
         let seconds = match self {
@@ -134,7 +140,10 @@ impl Trouble {
 pub struct Scenario {
     pub name: &'static str,
     pub about: &'static str,
+    /// Each of these faults must fire in a batch of several seeds.
     pub troubles: &'static [Trouble],
+    /// The faults that the scenario exists for. They must fire even if only one seed is asked for.
+    pub essential: &'static [Trouble],
     /// Whether each seed leaves out some of the troubles. If all always occurred together, they could hide faults which
     /// only one of them shows.
     pub is_mixed: bool,
@@ -153,6 +162,7 @@ const PLAIN: Scenario = Scenario {
     name: "",
     about: "",
     troubles: &[],
+    essential: &[],
     is_mixed: false,
     policy: AcknowledgePolicy::Durable,
     kill_interval: None,
@@ -204,12 +214,14 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "crashes",
         about: "kills, power cuts and clean stops, on a disk that is slow and tears writes",
         troubles: &[Kill, PowerCut, Stop, Disk, SlowDisk],
+        essential: &[Kill, PowerCut],
         ..PLAIN
     },
     Scenario {
         name: "absences",
         about: "kills while clients are away for longer, damaged stream files, and an operator",
         troubles: &[Kill, DamagedStreams, Members, Operator],
+        essential: &[Kill, Members],
         kill_interval: Some(Duration::from_secs(5)),
         ..PLAIN
     },
@@ -217,6 +229,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "lying-disk",
         about: "a disk that says it has written what it has not, and kills",
         troubles: &[Kill, LyingDisk],
+        essential: &[LyingDisk],
         ..PLAIN
     },
     Scenario {
@@ -254,6 +267,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "poison",
         about: "orders that abort every node of a group; an operator takes them out of the log",
         troubles: &[Kill, PowerCut, Stop, Members, Operator, Poison],
+        essential: &[Poison],
         nodes: 3,
         ..PLAIN
     },
@@ -261,6 +275,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "upgrades",
         about: "three nodes of different releases, while features are activated and taken back, and nodes die",
         troubles: &[Kill, Stop, Network, Features, Releases],
+        essential: &[Features, Releases],
         nodes: 3,
         ..PLAIN
     },
@@ -268,6 +283,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "sites",
         about: "three nodes and two standbys: the group moves to the other site, or loses one, and the old nodes come back",
         troubles: &[Kill, PowerCut, Stop, Members, Operator, Sites],
+        essential: &[Sites],
         nodes: 5,
         standbys: 2,
         ..PLAIN
@@ -276,6 +292,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "poison-sites",
         about: "orders that abort every node, while the group moves to its standbys or loses a site",
         troubles: &[Kill, PowerCut, Stop, Members, Operator, Poison, Sites],
+        essential: &[Poison, Sites],
         nodes: 5,
         standbys: 2,
         ..PLAIN
@@ -284,6 +301,7 @@ pub const SCENARIOS: &[Scenario] = &[
         name: "poison-alone",
         about: "orders that abort a node which runs alone",
         troubles: &[Kill, PowerCut, Stop, Members, Operator, Poison],
+        essential: &[Poison],
         ..PLAIN
     },
     Scenario {

@@ -35,7 +35,9 @@ fn breaks(run: &Run, rule: Rule, program: &[String]) -> io::Result<bool> {
         .args(arguments(run))
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
-    Ok(text.contains(&format!("broke a rule: {}\n", rule.name())))
+    // The command may have continued with other seeds, until the scenario's fault fired.
+    let (seed, rule) = (Seed(run.seed), rule.name());
+    Ok(text.contains(&format!("seed {seed} broke a rule: {rule}\n")))
 }
 
 pub fn shrink(run: Run, rule: Rule, program: &[String], out: &mut dyn Write) -> io::Result<()> {

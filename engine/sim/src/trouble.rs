@@ -104,6 +104,24 @@ pub fn disk_plan(seed: u64, chosen: &[Trouble], has_power: bool) -> FaultPlan {
     }
 }
 
+/// Counts the faults that the disks have injected from their plans. Call it once, at the end of a run.
+pub fn count_disk_faults(world: &World) {
+    for hit in world.machines.iter().flat_map(|m| m.disk.hits()) {
+        world.diary.count_fault(match hit.fault {
+            Fault::Fail | Fault::NoSpace | Fault::ShortWrite | Fault::PowerCut | Fault::Torn => {
+                Trouble::Disk
+            }
+            Fault::Stall(_) | Fault::Hang => Trouble::SlowDisk,
+            Fault::Flip | Fault::Misdirect | Fault::Lost
+                if hit.path.starts_with(JOURNAL_FOLDER) =>
+            {
+                Trouble::LyingDisk
+            }
+            Fault::Flip | Fault::Misdirect | Fault::Lost => Trouble::DamagedStreams,
+        });
+    }
+}
+
 /// Causes every trouble that is due.
 pub fn come(world: &mut World) -> Result<(), Broken> {
     for at in 0..world.troubles.len() {
@@ -150,11 +168,16 @@ fn happen(world: &mut World, trouble: Trouble, random: &mut Random) -> Result<()
         Trouble::Kill if is_up => {
             world.diary.note(format_args!("node {at} is killed"));
             world.kill(at);
+            world.diary.count_fault(trouble);
         }
-        Trouble::PowerCut => world.cut_power(at)?,
+        Trouble::PowerCut => {
+            world.cut_power(at)?;
+            world.diary.count_fault(trouble);
+        }
         Trouble::Stop if is_up => {
             world.diary.note(format_args!("node {at} is asked to stop"));
             world.stop(at);
+            world.diary.count_fault(trouble);
         }
         Trouble::FullDisk => fill_disk(world, at, random),
         Trouble::Clock => move_clock(world, at, random),
@@ -165,6 +188,9 @@ fn happen(world: &mut World, trouble: Trouble, random: &mut Random) -> Result<()
                 "session {} vanishes",
                 world.members[member].session
             ));
+            if world.members[member].is_ready() {
+                world.diary.count_fault(trouble);
+            }
             world.members[member].cut();
         }
         Trouble::Operator if is_up => {
@@ -172,22 +198,22 @@ fn happen(world: &mut World, trouble: Trouble, random: &mut Random) -> Result<()
                 true => edit_configuration(world, random)?,
                 false => world.operator.some_command(),
             };
-            command_node(world, at, command);
+            command_node(world, at, command, Some(trouble));
         }
-        Trouble::Days if is_up => change_day(world, at),
+        Trouble::Days if is_up => command_node(world, at, change_day(world), Some(trouble)),
         Trouble::Poison => {
             let member = random.below(world.members.len() as u64) as usize;
             world.members[member].poison();
         }
         Trouble::Features if is_up => {
             let command = release::change_rules(world, random);
-            command_node(world, at, command);
+            command_node(world, at, command, Some(trouble));
         }
         Trouble::Releases if is_up => release::restart(world, at, random),
         Trouble::Sites => world.change_sites(random)?,
         Trouble::Transfers => {
             let command = Command::TransferLeadership(TransferLeadership::default());
-            command_node(world, at, command);
+            command_node(world, at, command, Some(trouble));
             world.rush_until_ns = world.now_ns + RUSH_NS;
         }
         _ => {}
@@ -195,9 +221,11 @@ fn happen(world: &mut World, trouble: Trouble, random: &mut Random) -> Result<()
     Ok(())
 }
 
-fn command_node(world: &mut World, at: usize, command: Command) {
+fn command_node(world: &mut World, at: usize, command: Command, fault: Option<Trouble>) {
     if let Some(node) = &world.machines[at].node {
-        world.operator.give(&node.commands, command, &world.diary);
+        world
+            .operator
+            .give_as(fault, &node.commands, command, &world.diary);
     }
 }
 
@@ -214,15 +242,14 @@ fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command,
     Ok(Command::Reload(Reload { apply }))
 }
 
-fn change_day(world: &mut World, at: usize) {
+fn change_day(world: &World) -> Command {
     let day = world.auditor.day();
-    let command = match day.open {
+    match day.open {
         true => Command::CloseDay,
         false => Command::OpenDayOf(OpenDayOf {
             date: next_date(day.date),
         }),
-    };
-    command_node(world, at, command);
+    }
 }
 
 /// This is good enough for a few days: every month has 28.
@@ -243,6 +270,7 @@ fn fill_disk(world: &mut World, at: usize, random: &mut Random) {
     let size = if is_full {
         1 << 40
     } else {
+        world.diary.count_fault(Trouble::FullDisk);
         used + random.below(3 << 20)
     };
     disk.set_size(size);
@@ -257,11 +285,15 @@ fn move_clock(world: &mut World, at: usize, random: &mut Random) {
     let machine = &mut world.machines[at];
     match random.below(4) {
         0 => machine.set_drift(0),
-        1 => machine.set_drift(random.below(1_000) as i64 - 500),
+        1 => {
+            machine.set_drift(random.below(1_000) as i64 - 500);
+            world.diary.count_fault(Trouble::Clock);
+        }
         2 => machine.set_wall_ns(true_ns),
         _ => {
             let leap_ns = random.below(12_000_000_000) as i64 - 6_000_000_000;
             machine.set_wall_ns(machine.wall_ns().saturating_add_signed(leap_ns));
+            world.diary.count_fault(Trouble::Clock);
         }
     }
     let ahead_ms = (machine.wall_ns() as i64 - true_ns as i64) / 1_000_000;
@@ -279,7 +311,11 @@ fn change_network(world: &mut World, random: &mut Random) {
         let other = at + 1 + random.below(world.machines.len() as u64 - 1) as usize;
         member = world.machines[other % world.machines.len()].host;
     }
-    let what = match random.below(6) {
+    let change = random.below(6);
+    if change <= 3 {
+        world.diary.count_fault(Trouble::Network);
+    }
+    let what = match change {
         0 => {
             world.network.cut(node, member);
             "nothing arrives there"
@@ -344,9 +380,9 @@ pub fn open_for_all(world: &mut World) {
         return;
     };
     if !world.auditor.day().open {
-        change_day(world, leader);
+        command_node(world, leader, change_day(world), None);
     }
     for command in Operator::calm_commands() {
-        command_node(world, leader, command);
+        command_node(world, leader, command, None);
     }
 }

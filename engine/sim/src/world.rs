@@ -356,7 +356,10 @@ impl World {
                 self.machines[at].set_wall_ns(true_ns);
                 Ok(())
             }
-            ExitCode::PoisonRecord if self.has_poison => self.skip_while_stopped(at),
+            ExitCode::PoisonRecord if self.has_poison => {
+                self.diary.count_fault(Trouble::Poison);
+                self.skip_while_stopped(at)
+            }
             ExitCode::JournalDamaged if self.machines[at].lies() > 0 => {
                 self.diary
                     .note("the only copy was damaged, and the node says so: the run ends");

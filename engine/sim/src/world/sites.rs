@@ -10,6 +10,7 @@ use crate::auditor::Auditor;
 use crate::machine::{Duty, Machine};
 use crate::random::Random;
 use crate::rule::{Broken, Rule};
+use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_node::operator::admin::protocol::{
     AddNode, Command, JoinView, Outcome, PromoteNode, RemoveNode, TransferLeadership,
@@ -141,7 +142,8 @@ impl World {
         }
         if random.happens(40) {
             if let Some(node) = &self.machines[leader].node {
-                (self.operator).give(&node.commands, Command::SwitchSite, &self.diary);
+                let fault = Some(Trouble::Sites);
+                (self.operator).give_as(fault, &node.commands, Command::SwitchSite, &self.diary);
             }
             let other = random.below(self.machines.len() as u64) as usize;
             self.plan_failure(&[leader, other]);
@@ -513,6 +515,7 @@ impl World {
         let before = std::mem::take(&mut self.auditor);
         self.sites.before = Some((before, false));
         self.sites.history += 1;
+        self.diary.count_fault(Trouble::Sites);
         self.machines[at].history = self.sites.history;
         let next = self.left().into_iter().find(|other| *other != at);
         match next.filter(|_| self.sites.random.happens(50)) {

@@ -137,6 +137,8 @@ pub enum ChangeRefused {
     NotFilled(NodeId),
     #[error("{0} is not higher than the numbers of all members: a number is never used twice")]
     Used(NodeId),
+    #[error("node {0} was removed from the cluster: add the machine under another node id")]
+    Removed(NodeId),
     #[error(
         "too few of the new voters answer, so the group would stand still: start the nodes {0:?}"
     )]

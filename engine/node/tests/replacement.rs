@@ -33,9 +33,18 @@ pub fn trade_until(
     asked: &Command,
     state: &str,
 ) -> u64 {
+    let mut asked = asked.clone();
     for _ in 0..100 {
         let leader = group.await_leader();
-        let view = step(group, leader, asked).unwrap();
+        let view = step(group, leader, &asked).unwrap();
+        if let (
+            "proposed",
+            Command::AddNode(AddNode { node: new, .. })
+            | Command::ReplaceNode(ReplaceNode { by: new, .. }),
+        ) = (view.state.as_str(), &mut asked)
+        {
+            *new = Some(view.node);
+        }
         if view.state == state {
             return view.node;
         }
@@ -393,14 +402,44 @@ fn only_a_lost_node_is_replaced_and_repeated_commands_tell_the_truth() {
     // The number was a mistake, and nobody has ever met this node.
     let dismiss = Command::RemoveNode(RemoveNode { node: 4 });
     trade_until(&mut group, &mut clients, &mut trades, &dismiss, "done");
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
-    let members = members(&group, lost, 4);
-    group.add(4, &members);
-    let by = Some(4);
+    let by = trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+    assert_eq!(by, 5, "a removed node does not come back");
+    let members = members(&group, lost, 5);
+    group.add(5, &members);
+    let by = Some(by);
     let go_on = Command::ReplaceNode(ReplaceNode { node: old, by });
     trade_until(&mut group, &mut clients, &mut trades, &go_on, "done");
     let leader = group.await_leader();
     let again = step(&mut group, leader, &asked).unwrap();
     assert_eq!((again.node, again.state.as_str()), (old, "done"));
     assert_eq!(group.view(leader).members.len(), 3, "no further node");
+}
+
+/// Story: a client repeated `add_node` without an id until it was done. Its standby caught up between two requests, so the next
+/// one added another standby, which did not exist.
+#[test]
+fn a_request_without_a_node_id_proposes_one_and_changes_nothing() {
+    let mut group = Group::new();
+    let leader = group.await_leader();
+    group.agree();
+    let lost = (leader + 1) % 3;
+    group.nodes[lost].running = None;
+    group.run_for(LONG);
+    let node = group.nodes[lost].number.into();
+    let add = |standby| {
+        Command::AddNode(AddNode {
+            node: None,
+            standby,
+        })
+    };
+    for asked in [
+        add(true),
+        add(false),
+        Command::ReplaceNode(ReplaceNode { node, by: None }),
+    ] {
+        let view = step(&mut group, leader, &asked).unwrap();
+        assert_eq!((view.node, view.state.as_str()), (4, "proposed"));
+        group.run_for(Duration::from_millis(100));
+        assert_eq!(group.view(leader).members.len(), 3, "{asked:?}");
+    }
 }

@@ -45,7 +45,7 @@ enum ClusterCommand {
         #[arg(long)]
         by: Option<u64>,
     },
-    /// Bring a further, empty node into the group while it trades; ask the leader, and repeat it if it was interrupted
+    /// Bring a further, empty node into the group while it trades; ask the leader, and repeat it with the node's id if it was interrupted
     Add {
         /// Its number [default: the next free one]
         node: Option<u64>,
@@ -229,7 +229,8 @@ const STEP_PAUSE: Duration = Duration::from_millis(200);
 /// Between two lines that say how far a copy is.
 const COPY_PAUSE: Duration = Duration::from_secs(5);
 
-/// Asks for one step after the other, and tells each new state. `next`: the request for the node with this number.
+/// Asks for one step after the other, and tells each new state. `next`: the request for the node with this number. A request without
+/// a number changes nothing, and every request after the leader's proposal has that one, so only one node is ever added.
 fn join(
     reach: &Reach,
     connection: &mut NodeConnection<'_>,
@@ -252,11 +253,11 @@ fn join(
                 let what = "cluster: the new node needs older batches than the leader's journal has (docs/cluster.md)";
                 return Err(Fatal::new(ExitCode::CheckFailed, what));
             }
+            "proposed" => {
+                node = Some(view.node);
+                continue;
+            }
             _ => {}
-        }
-        // While the members change, the number may still go to a node that another operator brings in.
-        if view.state != "changing" {
-            node = Some(view.node);
         }
         told = view.state;
         std::thread::sleep(STEP_PAUSE);
@@ -269,10 +270,11 @@ fn set_policy(
     connection: &mut NodeConnection<'_>,
     policy: GroupPolicy,
 ) -> Result<(), Fatal> {
-    let change = Command::SetPolicy(SetPolicy { policy });
+    let mut only_check = false;
     loop {
-        let answer = connection.ask(change.clone())?;
+        let answer = connection.ask(Command::SetPolicy(SetPolicy { policy, only_check }))?;
         let view: PolicyView = read(&answer)?;
+        only_check |= view.started;
         if view.done {
             let place = match policy {
                 GroupPolicy::Durable => "on the disks",
@@ -294,6 +296,16 @@ fn progress(view: &JoinView, is_standby: bool) -> String {
         "done" if is_standby => format!(
             "node {node} is a standby: it has the whole log and no vote. `lockstep cluster status` says what it lacks at any time.\n"
         ),
+        "proposed" => {
+            let arguments = match view.replaces {
+                Some(old) => format!("replace {old} --by {node}"),
+                None if is_standby => format!("add --standby {node}"),
+                None => format!("add {node}"),
+            };
+            format!(
+                "the new node is node {node}. If this command is interrupted, resume with `lockstep cluster {arguments}`\n"
+            )
+        }
         "awaited" => {
             let place = match view.replaces {
                 Some(old) => format!("node {node} in the place of node {old}"),

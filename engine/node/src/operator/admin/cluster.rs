@@ -3,7 +3,7 @@
 use super::commands::{Reply, json};
 use super::protocol::{
     ClusterView, CopiedView, CutOffView, DigestView, GroupPolicy, JoinView, MemberView, PolicyView,
-    Problem, ProblemCode, PromoteNode, PromotionView, TransferLeadership, TransferView,
+    Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy, TransferLeadership, TransferView,
 };
 use super::server::CommandContext;
 use super::views::timed_out;
@@ -126,24 +126,38 @@ impl CommandContext {
     }
 
     /// Begins a change of the policy, or says that it is complete.
-    pub(super) async fn set_policy(&mut self, policy: GroupPolicy, identity: &str) -> Reply {
+    pub(super) async fn set_policy(&mut self, asked: SetPolicy, identity: &str) -> Reply {
+        let SetPolicy { policy, only_check } = asked;
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let wanted = match policy {
             GroupPolicy::Durable => AcknowledgePolicy::Durable,
             GroupPolicy::Replicated => AcknowledgePolicy::Replicated,
         };
-        let done = match group.ask(Question::SetPolicy(wanted)).await {
+        let question = match only_check {
+            true => Question::CheckPolicy(wanted),
+            false => Question::SetPolicy(wanted),
+        };
+        let (started, done) = match group.ask(question).await {
+            Some(Answer::SetPolicy(Ok(()))) if only_check => {
+                let what = "the cluster has the other policy: another command has changed it, or the change was lost in an \
+                            election. `lockstep cluster status` shows it";
+                return Err(Problem::new(ProblemCode::Refused, what));
+            }
             Some(Answer::SetPolicy(Ok(()))) => {
                 tracing::info!(?policy, identity, "cluster: the policy changes");
-                false
+                (true, false)
             }
-            Some(Answer::SetPolicy(Err(ChangeRefused::UnderWay))) => false,
-            Some(Answer::SetPolicy(Err(ChangeRefused::HasPolicy))) => true,
+            Some(Answer::SetPolicy(Err(ChangeRefused::UnderWay))) => (false, false),
+            Some(Answer::SetPolicy(Err(ChangeRefused::HasPolicy))) => (false, true),
             Some(Answer::SetPolicy(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
-        json(&PolicyView { policy, done })
+        json(&PolicyView {
+            policy,
+            started,
+            done,
+        })
     }
 
     /// Makes this node go on alone, because its group is lost.
@@ -245,6 +259,7 @@ fn change_problem(refused: ChangeRefused) -> Problem {
 fn join_view(node: u64, replaces: Option<u64>, progress: Progress) -> JoinView {
     let mut copied = None;
     let (state, lacks) = match progress {
+        Progress::Proposed => ("proposed", None),
         Progress::Awaited => ("awaited", None),
         Progress::Copying(Copied { done, all }) => {
             copied = Some(CopiedView { done, all });

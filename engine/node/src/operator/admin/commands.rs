@@ -90,7 +90,7 @@ impl CommandContext {
             Command::ReplaceNode(asked) => self.join(Some(asked.node), asked.by, false).await,
             Command::AddNode(asked) => self.join(None, asked.node, asked.standby).await,
             Command::RemoveNode(asked) => self.remove_node(asked.node).await,
-            Command::SetPolicy(asked) => self.set_policy(asked.policy, identity).await,
+            Command::SetPolicy(asked) => self.set_policy(*asked, identity).await,
             Command::SkipPoison(asked) => self.skip_poison(asked.sequence, identity).await,
             other => self.carry_out(other, identity).await,
         }

@@ -2,6 +2,8 @@
 //!
 //! The new node is a learner first, and gets the whole log. When it has that, it becomes a voter. The operator's command
 //! takes one step each time, until this is done. So it can be repeated, also after a change of the leader.
+//!
+//! **Invariant:** a request changes the membership only for a node that it names, so a repeated request never adds a second node.
 
 use super::core::Core;
 use super::others::Others;
@@ -13,7 +15,7 @@ use lockstep_journal::filling::Copied;
 pub struct Joining {
     /// The node whose place it takes; `None`: the group grows.
     pub old: Option<NodeId>,
-    /// `None`: the learner that is there, or else the next free number.
+    /// `None`: only propose an id, and change nothing.
     pub new: Option<NodeId>,
     /// It stays without a vote.
     pub is_standby: bool,
@@ -22,6 +24,8 @@ pub struct Joining {
 /// How far the new node is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Progress {
+    /// Nothing was changed. The id is that of a node which is joining, or else the next free one.
+    Proposed,
     /// The new node is not connected. It must be started now.
     Awaited,
     /// It copies the files of another node, before it starts.
@@ -116,22 +120,22 @@ pub fn advance(
     let learner = learner
         .filter(|node| !asked.is_standby || !core.member.has_filled(*node))
         .max();
-    let is_coming = |node: &NodeId| members.is_joint() && !members.leaving_voters.contains(*node);
-    let coming = members.voters.iter().find(is_coming);
-    let new = asked
-        .new
-        .or(coming)
-        .or(learner)
-        .unwrap_or(NodeId(highest.0.saturating_add(1)));
+    let mut next_free = NodeId(highest.0.saturating_add(1));
+    if core.has_dismissed(next_free) {
+        next_free = NodeId(next_free.0.saturating_add(1));
+    }
+    let new = asked.new.or(learner).unwrap_or(next_free);
     let left = asked.old.filter(|old| !members.voters.contains(*old));
-    let is_done = members.voters.contains(new) && left == asked.old;
     if core.is_changing() || members.is_joint() {
         return Ok((new, Progress::Changing));
+    }
+    if asked.new.is_none() && left.is_none() {
+        return Ok((new, Progress::Proposed));
     }
     if asked.is_standby {
         return add_standby(core, new, highest, others, (now_ns, silence_ns));
     }
-    if is_done && asked.new.is_some() {
+    if members.voters.contains(new) && left == asked.old {
         return Ok((new, Progress::Done));
     }
     if let Some(old) = left {
@@ -208,6 +212,10 @@ fn begin(
     new: NodeId,
     change: MembershipChange,
 ) -> Result<(NodeId, Progress), ChangeRefused> {
+    // A learner that never connected leaves no other trace, so a command that still waits for it would undo its removal.
+    if core.has_dismissed(new) {
+        return Err(ChangeRefused::Removed(new));
+    }
     match core.change_members(change) {
         Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
         Err(refused) => Err(refused),

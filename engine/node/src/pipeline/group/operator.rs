@@ -216,6 +216,10 @@ impl<D: Driver> GroupConsensus<D> {
                 let change = MembershipChange::SetPolicy(policy);
                 Answer::SetPolicy(self.core.change_members(change))
             }
+            Question::CheckPolicy(policy) => {
+                let change = MembershipChange::SetPolicy(policy);
+                Answer::SetPolicy(self.core.propose_change(change).map(drop))
+            }
             Question::Join(asked) => {
                 let (now_ns, silence_ns) = (now.monotonic_ns, self.silence_ns);
                 let highest = self.highest_number();

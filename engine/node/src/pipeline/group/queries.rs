@@ -28,6 +28,8 @@ pub enum Question {
     Remove(NodeId),
     /// Acknowledge by this from now on.
     SetPolicy(AcknowledgePolicy),
+    /// Answered like [`Self::SetPolicy`], but starts no change.
+    CheckPolicy(AcknowledgePolicy),
     /// Take the next step to bring a new node into the group.
     Join(Joining),
     /// Go on with what is left, although too many nodes may have forgotten what they confirmed.

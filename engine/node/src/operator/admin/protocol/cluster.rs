@@ -17,7 +17,7 @@ pub struct TransferLeadership {
 pub struct ReplaceNode {
     /// It never comes back under its number.
     pub node: u64,
-    /// The number of the new node. If left out: that of a node which is joining already, or else the next free one.
+    /// The number of the new node. If left out, the request changes nothing and is answered with `proposed`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<u64>,
 }
@@ -91,6 +91,7 @@ pub struct JoinView {
     /// The one whose place it takes.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
+    /// `proposed`: nothing was changed; repeat the request with `node` as the new node's id.
     /// `awaited`: start the new node now. `copying`: it copies the files of another node, before it starts. `filling`: it gets the rest of
     /// the log. `apart`: it has not reached all voters yet. `stuck`: it needs older batches than the leader's
     /// journal has. `changing`: the group writes a change of its members. `done`.
@@ -114,6 +115,9 @@ pub struct CopiedView {
 #[serde(deny_unknown_fields)]
 pub struct SetPolicy {
     pub policy: GroupPolicy,
+    /// Start no change. Set it once an answer has said `started`, so that polling cannot undo a later change.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub only_check: bool,
 }
 
 /// Takes a record out of the log, because applying it aborts every node.
@@ -137,6 +141,8 @@ pub enum GroupPolicy {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct PolicyView {
     pub policy: GroupPolicy,
+    /// This request has started the change.
+    pub started: bool,
     /// False: the change is on its way into the log.
     pub done: bool,
 }

@@ -4,9 +4,10 @@ use super::group::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_node::operator::admin::protocol::{
-    AddNode, Command, CutOffView, Outcome, PromoteNode, RemoveNode, TransferLeadership,
+    AddNode, Command, CutOffView, Outcome, PromoteNode, RemoveNode, ReplaceNode, TransferLeadership,
 };
 use lockstep_node::pipeline::status::Status;
+use lockstep_node::runtime::counters::CounterId;
 use std::net::IpAddr;
 use std::time::Duration;
 
@@ -225,4 +226,57 @@ fn a_node_that_has_heard_it_tells_those_that_start_later() {
         .partition(&[5, 6].map(host), &[host(1), host(3)]);
     return_in_vain(group, &[1]);
     return_in_vain(group, &[0, 1, 2]);
+}
+
+/// Asserts that no running node refuses a handshake, or is refused, once the cluster has settled.
+#[track_caller]
+fn assert_no_refusals(group: &mut Group) {
+    let refusals = |group: &Group| -> Vec<_> {
+        let running = group.nodes.iter().filter(|node| node.running.is_some());
+        let count = running.map(|node| (node.number, node.counter(CounterId::MembersRefused)));
+        count.collect()
+    };
+    group.run_for(Duration::from_secs(1));
+    let before = refusals(group);
+    // Longer than the longest backoff between two connection attempts.
+    group.run_for(Duration::from_secs(11));
+    assert_eq!(refusals(group), before);
+}
+
+/// Story: a machine of the lost site rejoined as node 5. Node 4 kept connecting to its address to reach node 1, five times a
+/// second, and both nodes logged the refusal until they were restarted.
+#[test]
+fn a_rejoined_machine_is_not_contacted_under_its_old_id() {
+    let mut venue = Venue::with_standby();
+    venue.lose_site();
+    venue.promote("the power of site A is off").unwrap();
+    venue.await_standby();
+    let group = &mut venue.group;
+    let add = Command::AddNode(AddNode {
+        node: Some(5),
+        standby: true,
+    });
+    until_done(group, STANDBY, &add, "awaited");
+    group.add_at(5, 1, &[4, 5]);
+    until_done(group, STANDBY, &add, "done");
+    assert_no_refusals(group);
+}
+
+/// Story: the same happened when a machine with a new disk replaced the node that it had been.
+#[test]
+fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
+    let mut group = Group::new();
+    group.await_leader();
+    group.agree();
+    group.nodes[0].running = None;
+    group.run_for(Duration::from_secs(2));
+    let leader = group.await_leader();
+    let replace = Command::ReplaceNode(ReplaceNode {
+        node: 1,
+        by: Some(4),
+    });
+    until_done(&mut group, leader, &replace, "awaited");
+    group.add_at(4, 1, &[2, 3, 4]);
+    until_done(&mut group, leader, &replace, "done");
+    assert_no_refusals(&mut group);
 }

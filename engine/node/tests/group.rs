@@ -72,13 +72,15 @@ impl Node {
         read_counter(&self.memory.path().join("counters"), id).unwrap()
     }
 
-    /// `members`: of the group, as the node's file says.
+    /// `members`: of the group, as the node's file says. `machine`: the last byte of its address.
     fn new(
         number: u8,
+        machine: u8,
         members: &[u8],
         network: &MemoryNetwork,
         change: &impl Fn(&mut Config),
     ) -> Self {
+        let host = |n: u8| host(if n == number { machine } else { n });
         let (disk, memory) = (formatted(1, number), tempfile::tempdir().unwrap());
         let member = |n: &u8| {
             let host = host(*n);
@@ -226,7 +228,7 @@ impl Group {
         let nodes = members.iter();
         Self {
             nodes: nodes
-                .map(|number| Node::new(*number, members, &network, &change))
+                .map(|number| Node::new(*number, *number, members, &network, &change))
                 .collect(),
             network,
             now: Duration::ZERO,
@@ -235,7 +237,12 @@ impl Group {
 
     /// A new machine with an empty journal. `members`: as its file says.
     pub fn add(&mut self, number: u8, members: &[u8]) {
-        let node = Node::new(number, members, &self.network, &|_| ());
+        self.add_at(number, number, members);
+    }
+
+    /// The same at the address that the node `former` had.
+    pub fn add_at(&mut self, number: u8, former: u8, members: &[u8]) {
+        let node = Node::new(number, former, members, &self.network, &|_| ());
         // Its clock shows the same time as those of the others.
         node.machine.advance(self.now);
         self.nodes.push(node);

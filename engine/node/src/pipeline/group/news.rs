@@ -44,6 +44,7 @@ impl<D: Driver> GroupConsensus<D> {
         let is_member = self.core.member.membership().is_member(node);
         if is_member && node != self.node && self.status.addresses.learn(told.into()) {
             self.peers.set_address(node, told.link);
+            self.look_at_cut_off();
             self.tell_addresses(None);
         }
     }
@@ -63,19 +64,20 @@ impl<D: Driver> GroupConsensus<D> {
     /// Whom this node tells that the group has gone on without them. An address that a member has now is left in peace.
     pub(super) fn look_at_cut_off(&mut self) {
         let lineage = self.core.member.membership().lineage;
-        let members = self.status.addresses.all();
-        let has_moved_in = |known: &CutOffNode| {
-            let mut members = members
-                .iter()
-                .filter(|m| members::is_member(&self.group, NodeId(m.node)));
-            members.any(|member| member.link == known.address)
-        };
+        let known = self.status.addresses.all();
+        let members = known.iter().map(|known| (NodeId(known.node), known.link));
+        let members: Vec<_> = members
+            .filter(|(node, _)| members::is_member(&self.group, *node))
+            .collect();
+        let has_moved_in =
+            |known: &CutOffNode| members.iter().any(|(_, address)| *address == known.address);
         // Also one that an operator has taken off the list: it may come back against all expectation.
         let mut waiting = self.cut_off.valid(lineage).collect::<Vec<_>>();
         waiting.retain(|known| known.address.port() != 0 && !has_moved_in(known));
         let waiting = waiting.iter().map(|known| (known.node, known.address));
         let waiting: Vec<_> = waiting.collect();
         self.peers.set_cut_off(&waiting);
+        self.peers.set_member_addresses(members);
     }
 
     /// Counts the records since the last promotion, as far as this node has them.

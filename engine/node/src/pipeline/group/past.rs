@@ -4,6 +4,7 @@
 use super::requests::{self, Answering, Asking};
 use super::sending::checksum;
 use crate::runtime::agent::Now;
+use crate::runtime::event_log::Warnings;
 use crate::runtime::helper::{Helper, Turn};
 use lockstep_journal::LogTail;
 use lockstep_journal::archive::{Archive, LayeredStorage};
@@ -93,6 +94,8 @@ pub struct PastHelper<S: Storage> {
     offer: Offer<S>,
     /// It continues after the last batch that was read.
     reader: Option<JournalReader<LayeredStorage<S>>>,
+    /// Peers repeat a request for as long as it fails.
+    warnings: Warnings,
 }
 
 impl<S: Storage> PastHelper<S> {
@@ -110,30 +113,35 @@ impl<S: Storage> PastHelper<S> {
             requests,
             offer,
             reader: None,
+            warnings: Warnings::default(),
         };
         (helper, asking)
     }
 
     /// The journal together with its archive, as that is now.
-    fn with_archive(&self) -> LayeredStorage<S> {
+    fn with_archive(&mut self, now_ns: u64) -> LayeredStorage<S> {
         let opened = self.archive.clone().map(Archive::open);
         match opened {
             Some(Ok(archive)) => LayeredStorage::with_archive(self.storage.clone(), archive),
             Some(Err(error)) => {
-                tracing::warn!(%error, "cluster: the archive cannot be read");
+                self.warnings.warn(
+                    now_ns,
+                    format_args!("cluster: the archive cannot be read: {error}"),
+                );
                 LayeredStorage::new(self.storage.clone())
             }
             None => LayeredStorage::new(self.storage.clone()),
         }
     }
 
-    fn find(&mut self, wanted: &Wanted) -> Result<Found, ReadError> {
+    fn find(&mut self, wanted: &Wanted, now_ns: u64) -> Result<Found, ReadError> {
         let journal = LayeredStorage::new(self.storage.clone());
         let mut found = self.read(wanted, journal)?;
         if found.ends.is_empty() {
             let oldest = oldest_index(&self.storage, &self.meta)?;
             if oldest.is_some_and(|oldest| oldest > wanted.first) {
-                found = self.read(wanted, self.with_archive())?;
+                let storage = self.with_archive(now_ns);
+                found = self.read(wanted, storage)?;
                 found.oldest = oldest.filter(|_| found.ends.is_empty());
             }
         }
@@ -175,10 +183,17 @@ impl<S: Storage> PastHelper<S> {
     }
 
     fn answer(&mut self, request: &PastRequest, now: Now) -> PastAnswer {
+        let now_ns = now.monotonic_ns;
         match request {
             PastRequest::Batches(wanted) => {
-                PastAnswer::Batches(self.find(wanted).unwrap_or_else(|error| {
-                    tracing::warn!(%error, batch = wanted.first, "a node that lags cannot be served");
+                PastAnswer::Batches(self.find(wanted, now_ns).unwrap_or_else(|error| {
+                    let batch = wanted.first;
+                    self.warnings.warn(
+                        now_ns,
+                        format_args!(
+                            "a node that lags cannot be served from batch {batch}: {error}"
+                        ),
+                    );
                     Found {
                         peer: wanted.peer,
                         ..Found::default()
@@ -186,9 +201,12 @@ impl<S: Storage> PastHelper<S> {
                 }))
             }
             PastRequest::Piece(peer, at) => {
-                let piece = self.offer.read(*peer, *at, now.monotonic_ns);
+                let piece = self.offer.read(*peer, *at, now_ns);
                 let piece = piece.unwrap_or_else(|error| {
-                    tracing::warn!(%error, "cluster: a new node cannot get this node's files");
+                    self.warnings.warn(
+                        now_ns,
+                        format_args!("cluster: a new node cannot get this node's files: {error}"),
+                    );
                     None
                 });
                 let piece = piece.unwrap_or_default();
@@ -200,7 +218,7 @@ impl<S: Storage> PastHelper<S> {
                 })
             }
             PastRequest::History(known) => {
-                let terms = terms_before(&self.with_archive(), &self.meta, *known);
+                let terms = terms_before(&self.with_archive(now_ns), &self.meta, *known);
                 PastAnswer::History(terms.unwrap_or_else(|error| {
                     tracing::warn!(%error, "cluster: the terms of old batches cannot be read");
                     Vec::new()

@@ -11,7 +11,7 @@ use super::past::{Found, ReadPiece};
 use super::queries::LinkStatus;
 use super::sending::Outbox;
 use crate::runtime::counters::Counter;
-use crate::runtime::event_log::Bucket;
+use crate::runtime::event_log::Warnings;
 use crate::runtime::platform::SharedPlatform;
 use lockstep_group::message::MESSAGE_LENGTH;
 use lockstep_group::{NodeId, Outgoing};
@@ -36,8 +36,6 @@ const TELL_NS: u64 = 500 * MS;
 /// The same while something answers there that is no node of this group. It may belong to somebody else now. A greeting there may take as long:
 /// a machine that was frozen finds it when it wakes up.
 const TELL_STRANGER_NS: u64 = 10_000 * MS;
-/// What is repeated in shorter intervals is logged once.
-const QUIET_NS: u64 = 60_000 * MS;
 /// So long after the last refusal its reason is shown: then it was corrected, or the other node has ended.
 const TROUBLE_NS: u64 = 3_000 * MS;
 /// A greeting that takes longer does not come from a member.
@@ -178,9 +176,9 @@ pub struct Peers {
     now_ns: u64,
     counters: LinkCounters,
     /// Limits the lines that others can cause in the log.
-    telling: Bucket,
-    /// The last node that was refused because it is no member, and when.
-    newcomer: Option<(GreetingRefused, u64)>,
+    warnings: Warnings,
+    /// Where the members are, including this node.
+    member_addresses: Vec<(NodeId, SocketAddr)>,
 }
 
 impl Peer {
@@ -229,8 +227,8 @@ impl Peers {
             platform,
             now_ns: 0,
             counters,
-            telling: Bucket::new(20, 1_000 * MS),
-            newcomer: None,
+            warnings: Warnings::default(),
+            member_addresses: Vec::new(),
         }
     }
 
@@ -297,6 +295,10 @@ impl Peers {
         }
     }
 
+    pub fn set_member_addresses(&mut self, addresses: Vec<(NodeId, SocketAddr)>) {
+        self.member_addresses = addresses;
+    }
+
     /// Who belongs to the group. Other nodes are told it when they connect.
     pub fn set_group(&mut self, group: GroupMembers) {
         self.identity.group = group;
@@ -361,18 +363,13 @@ impl Peers {
         members.any(|peer| self.trouble_of(peer).is_some_and(by_peer))
     }
 
-    /// Whether the same was logged a short while ago. The address of a node that was cut off may be somebody else's for good, and is tried
-    /// for ever. A new node may come long before it has a place in the group, and tries again and again.
-    fn is_repeated(&mut self, at: Option<usize>, why: GreetingRefused) -> bool {
-        let peer = at.map(|at| &self.peers[at]).filter(|peer| peer.is_cut_off);
-        let now = Some((why, self.now_ns));
-        let before = match (why, peer) {
-            (GreetingRefused::NotAMember(_), _) => std::mem::replace(&mut self.newcomer, now),
-            (_, Some(peer)) => peer.trouble,
-            (_, None) => None,
-        };
-        let is_recent = |at_ns: u64| self.now_ns.saturating_sub(at_ns) < QUIET_NS;
-        before.is_some_and(|(before, at_ns)| before == why && is_recent(at_ns))
+    /// Whether a former member's address belongs to a present one. Ids ascend, so a non-member with a higher id than that one may
+    /// be a new node which this one does not know of yet.
+    fn is_address_reassigned(&self, peer: MemberAddress) -> bool {
+        let has_taken_over =
+            |(node, address): &(_, _)| *node > peer.node && Some(*address) == peer.address;
+        !members::is_member(&self.identity.group, peer.node)
+            && self.member_addresses.iter().any(has_taken_over)
     }
 
     fn note_trouble(&mut self, at: usize, why: GreetingRefused) {
@@ -445,6 +442,10 @@ impl Peers {
     /// `asks`: only to hear whether that node refuses this one. It may have forgotten this node's address, because this one was
     /// removed from the group.
     fn connect(&mut self, at: usize, asks: bool, driver: &mut impl Driver) {
+        if self.is_address_reassigned(self.peers[at].member) {
+            self.peers[at].retry_ns = self.now_ns + ASK_NS;
+            return;
+        }
         let peer = &mut self.peers[at];
         peer.retry_ns = self.now_ns
             + match asks {
@@ -549,9 +550,8 @@ impl Peers {
     /// Logs and counts why something was refused.
     fn tell(&mut self, who: impl Display, why: impl Display) {
         self.counters.refused.add(1);
-        if let Some(unsaid) = self.telling.take(self.now_ns) {
-            tracing::warn!(unsaid, "cluster: {who}: {why}");
-        }
+        self.warnings
+            .warn(self.now_ns, format_args!("cluster: {who}: {why}"));
     }
 
     fn index_of(&self, node: NodeId) -> Option<usize> {
@@ -651,7 +651,7 @@ impl Peers {
             let (id, address) = (oldest.id, oldest.address);
             to.close(id, Close::Now);
             self.tell(
-                address,
+                address.ip(),
                 "closed, because too many connections have not said who they are",
             );
         }

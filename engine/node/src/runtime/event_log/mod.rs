@@ -9,11 +9,13 @@ mod happening;
 mod line;
 mod subscriber;
 mod target;
+mod warnings;
 mod writer;
 
 pub use bucket::Bucket;
 pub use happening::{Happening, LoginRefusal, Parting};
 pub use line::{Level, Line, Value};
+pub use warnings::Warnings;
 
 use crate::runtime::fatal::{ExitCode, Fatal};
 use serde::{Deserialize, Serialize};

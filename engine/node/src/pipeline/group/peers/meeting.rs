@@ -88,7 +88,6 @@ impl Peers {
                 // The member that the hello claims to come from, whether it is true or not.
                 let named = || self.index_of(hello?.from);
                 let at = connection.peer.or_else(named);
-                let is_repeated = self.is_repeated(at, why);
                 if let Some(at) = at {
                     self.note_trouble(at, why);
                 }
@@ -111,9 +110,12 @@ impl Peers {
                     };
                     peer.retry_ns = peer.retry_ns.max(self.now_ns + pause_ns);
                 }
-                match is_repeated {
-                    true => self.counters.refused.add(1),
-                    false => self.tell(connection.address, why),
+                // The source port of an accepted connection differs in each attempt.
+                let (address, ip) = (connection.address, connection.address.ip());
+                match (connection.stage, at.map(|at| self.node(at))) {
+                    (Stage::Greeting { .. }, _) => self.tell(address, why),
+                    (_, Some(node)) => self.tell(format_args!("{ip} as node {node}"), why),
+                    (_, None) => self.tell(ip, why),
                 }
                 if let Some(connection) = self.find(id) {
                     connection.stage = Stage::Parting;

@@ -315,10 +315,11 @@ impl<'a> Demo<'a> {
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
-        flow.wait_down(PATIENCE).map_err(DemoError::of_clients)?;
-        if let Some(ended) = killed {
+        // A busy host may not have run this process between the time for the kill and the end of the load.
+        if let Some(ended) = killed.or_else(|| venue.map(VenueProcess::kill)) {
             ended?;
         }
+        flow.wait_down(PATIENCE).map_err(DemoError::of_clients)?;
         let sums = flow.sums();
         say(&format!(
             "  SIGKILL under load: clients have received {} acknowledgements, {} requests have no answer yet",
@@ -341,7 +342,7 @@ impl<'a> Demo<'a> {
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
-        flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
+        trade_enough(flow)?;
         let remembered = flow.sums().acknowledgements;
         let same = flow
             .hear_again(venue.address, PATIENCE)
@@ -484,6 +485,17 @@ impl<'a> Demo<'a> {
         ));
         Ok(())
     }
+}
+
+/// Trades on if a busy host has done too little for a proof in the planned time, and waits for all responses.
+fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
+    let is_short = |sums: &Sums| sums.acknowledgements < MESSAGES_MIN || sums.trades < TRADES_MIN;
+    if is_short(&flow.sums()) {
+        let mut goes_on = |sums: &Sums| is_short(sums) && !signals::stop_requested();
+        let traded = flow.trade(PATIENCE, cluster::RATE_PER_S, &mut goes_on);
+        traded.map_err(DemoError::of_clients)?;
+    }
+    flow.settle(PATIENCE).map_err(DemoError::of_clients)
 }
 
 fn at_least(what: &'static str, compared: u64, least: u64) -> Result<(), DemoError> {

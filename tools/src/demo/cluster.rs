@@ -121,7 +121,11 @@ impl ClusterDemo {
         });
         progress.end();
         traded.map_err(DemoError::of_clients)?;
-        let (at, ended) = killed.ok_or(DemoError::Interrupted)?;
+        if signals::stop_requested() {
+            return Err(DemoError::Interrupted);
+        }
+        // A busy host may not have run this process between the time for the kill and the end of the load.
+        let (at, ended) = killed.unwrap_or_else(|| (Instant::now(), self.group.kill(leader)));
         ended?;
         self.flow
             .wait_down(PATIENCE)
@@ -145,7 +149,7 @@ impl ClusterDemo {
 
     /// What the clients remember, what the nodes have come to, and what an independent replay says.
     pub fn prove(&mut self) -> Result<(), DemoError> {
-        self.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
+        super::trade_enough(&mut self.flow)?;
         let leader = self.leader;
         let address = self.group.nodes[leader].clients;
         let remembered = self.flow.sums().acknowledgements;

@@ -181,18 +181,27 @@ fn trade(
     demo.flow.take_answers();
     let mut waiting = steps().into_iter().peekable();
     let mut progress = Progress::new(demo.flow.sums());
-    while waiting.peek().is_some() || begun.elapsed() < load {
+    let mut give = Some(give);
+    // On a busy host the operator and the guard need longer than the load, and the guard acts only on orders.
+    let awaits_guard = |demo: &ClusterDemo| -> Result<bool, DemoError> {
+        let socket = demo.group.nodes[demo.leader].folder.admin_socket();
+        Ok(begun.elapsed() < load + PATIENCE
+            && is_active(&mut AdminClient::connect(&socket)?, LIMIT)?)
+    };
+    while begun.elapsed() < load || !operator.is_finished() || awaits_guard(demo)? {
         let left = load.saturating_sub(begun.elapsed()).max(WINDOW);
         let traded = demo.flow.trade(left, RATE_PER_S, &mut |sums| {
             progress.show(sums);
             let is_due = |step: &Step| begun.elapsed() >= load * step.percent / 100;
-            if let Some(step) = waiting.next_if(is_due) {
+            if let (Some(give), Some(step)) = (&give, waiting.next_if(is_due)) {
                 // If the operator has given up, its result says why.
                 let _ = give.send(step);
             }
             !signals::stop_requested()
         });
         traded.map_err(DemoError::of_clients)?;
+        // The operator ends when its channel closes.
+        give = give.filter(|_| waiting.peek().is_some());
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
@@ -202,7 +211,6 @@ fn trade(
         }
     }
     progress.end();
-    drop(give);
     let moments = operator.join();
     let moments = moments.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     demo.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
@@ -253,8 +261,8 @@ fn figures(answers: &[Answer]) -> String {
 /// orders says little.
 fn guarded(admin: &mut AdminClient, answers: &[Answer], moment: Moment) -> Result<(), DemoError> {
     if is_active(admin, LIMIT)? {
-        let what = "too few orders were rejected for the guard to act: give more --seconds";
-        return Err(DemoError::Feature(what.to_owned()));
+        let what = format!("the guard has not reverted {LIMIT} within {PATIENCE:?}");
+        return Err(DemoError::Feature(what));
     }
     let rejected = answers
         .iter()

@@ -121,7 +121,9 @@ fn traders_receive_everything_exactly_once_across_crashes() {
             let server = Server::start(&durable, kind);
             traders.connect(server.address).expect("connect");
             // Sends small bursts until the server has ended, so that many requests are unanswered at that moment.
+            let started = Instant::now();
             while !server.is_dead() || !traders.are_down() {
+                assert!(started.elapsed() < PATIENCE, "the server does not end");
                 for _ in 0..20 {
                     match send_one(&mut traders, &mut random) {
                         Ok(()) | Err(RequestError::NotReady { .. } | RequestError::Send(_)) => {}

@@ -9,6 +9,7 @@ Exit code 0 only if nothing failed.
 import asyncio
 import logging
 import shutil
+import signal
 import sys
 import time
 import traceback
@@ -22,6 +23,8 @@ from venue import Venue
 
 # Packets which the capture must contain. Without them the result proves nothing.
 KINDS_EXPECTED = "LAJSUHRZO+"
+# One deadline for all waits, far longer than a run needs on a loaded host.
+RUN_SECONDS_MAX = 900
 
 
 class CapturedVenue(Venue):
@@ -96,6 +99,9 @@ def report_captures(venue, ledger, load_sent):
 
 def main():
     logging.disable(logging.CRITICAL)
+    signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"FAIL: no end within {RUN_SECONDS_MAX} s"))
+    # It repeats, because the clean-up may hang too.
+    signal.setitimer(signal.ITIMER_REAL, RUN_SECONDS_MAX, 60)
     binary, folder = sys.argv[1], Path(sys.argv[2])
     shutil.rmtree(folder, ignore_errors=True)
     folder.mkdir(parents=True)

@@ -7,27 +7,20 @@ use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
+use lockstep_node::runtime::signals;
 use lockstep_node::storage::replay::Replayer;
 use lockstep_record::event::NullSink;
-use std::io::{BufRead, BufReader};
+use lockstep_tools::harness::child::{Running, WithDeadline};
 use std::path::{Path, PathBuf};
-use std::process::{Child, ChildStdout, Command, Stdio};
+use std::process::Command;
 
 const LOCKSTEP: &str = env!("CARGO_BIN_EXE_lockstep");
 
 /// A venue process which ends with the test, also if the test fails.
 struct Venue {
-    child: Child,
-    output: BufReader<ChildStdout>,
+    child: Running,
     address: String,
     folder: tempfile::TempDir,
-}
-
-impl Drop for Venue {
-    fn drop(&mut self) {
-        let _ = self.child.kill();
-        let _ = self.child.wait();
-    }
 }
 
 fn hashed(password: &str) -> String {
@@ -66,15 +59,12 @@ impl Venue {
         let mut child = Command::new(LOCKSTEP)
             .args(["serve", "--format", "--config"])
             .arg(&file)
-            .stdout(Stdio::piped())
-            .spawn()
+            .start()
             .unwrap();
-        let mut output = BufReader::new(child.stdout.take().unwrap());
-        let address = wait_for(&mut output, "listening on ");
+        let address = child.wait_for_line("listening on ").unwrap();
         let address = address.split(' ').next().unwrap().to_owned();
         Self {
             child,
-            output,
             address,
             folder,
         }
@@ -82,32 +72,11 @@ impl Venue {
 
     /// Stops the venue cleanly and returns the state hash which it prints.
     fn stop(&mut self) -> String {
-        let id = self.child.id().to_string();
-        assert!(
-            Command::new("kill")
-                .args(["-TERM", &id])
-                .status()
-                .unwrap()
-                .success()
-        );
-        let line = wait_for(&mut self.output, "state hash ");
-        assert!(self.child.wait().unwrap().success());
+        signals::terminate(self.child.id()).unwrap();
+        let line = self.child.wait_for_line("state hash ").unwrap();
+        let output = self.child.finish().unwrap();
+        assert!(output.status.success(), "{output:?}");
         line.split(' ').next().unwrap().to_owned()
-    }
-}
-
-/// Waits for the first line which begins with `prefix`, and returns the rest of the line.
-fn wait_for(output: &mut impl BufRead, prefix: &str) -> String {
-    let mut line = String::new();
-    loop {
-        line.clear();
-        assert!(
-            output.read_line(&mut line).unwrap() > 0,
-            "the venue ended before it said {prefix:?}"
-        );
-        if let Some(rest) = line.strip_prefix(prefix) {
-            return rest.trim_end().to_owned();
-        }
     }
 }
 
@@ -159,7 +128,7 @@ fn replay_and_compare(file: &Path, instruments: &str, rows_min: &str) {
         ])
         .args(["--rows-min", rows_min, "--mismatches-max", "1"])
         .arg(file)
-        .output()
+        .output_in_time()
         .unwrap();
     let report = String::from_utf8_lossy(&replay.stdout);
     println!("{report}");
@@ -195,7 +164,7 @@ fn every_stock_of_an_itch_file() {
     let needed = Command::new(LOCKSTEP)
         .args(["bench", "replay-market", "--instruments"])
         .arg(&file)
-        .output()
+        .output_in_time()
         .unwrap();
     assert!(needed.status.success());
     let instruments = String::from_utf8(needed.stdout).unwrap();

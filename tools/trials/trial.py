@@ -15,6 +15,7 @@ import filecmp
 import os
 import random
 import shutil
+import signal
 import subprocess
 import sys
 import time
@@ -30,6 +31,8 @@ USERS = ["ALICE", "BOB", "CAROL", "DAVE"]
 MESSAGES_MIN = 200
 # The exit code of a node without room on its disk.
 DISK_FULL = 14
+# One deadline for all waits of a trial, far longer than it needs on a loaded host.
+TRIAL_SECONDS_MAX = 600
 
 
 class Trial:
@@ -81,6 +84,7 @@ class Trial:
             trader.join(60)
             if trader.failure:
                 raise trader.failure
+            assert not trader.is_alive(), f"{trader.user} still waits for a response"
             trader.read_again()
         self.history.close()
         self.group.await_alike()
@@ -268,12 +272,19 @@ TRIALS = {
 }
 
 
+def time_out(*_):
+    raise AssertionError(f"the trial did not end within {TRIAL_SECONDS_MAX} s")
+
+
 def run(binary, folder, chosen):
     failed = 0
+    signal.signal(signal.SIGALRM, time_out)
     for name, (scenario, group) in TRIALS.items():
         if chosen and name not in chosen:
             continue
         began = time.monotonic()
+        # It repeats, because the clean-up may hang too.
+        signal.setitimer(signal.ITIMER_REAL, TRIAL_SECONDS_MAX, 60)
         try:
             with Trial(binary, folder / name, **group) as trial:
                 scenario(trial)

@@ -76,7 +76,9 @@ impl Server {
             serve(&mut driver, &durable, &stop_too);
         });
         Self {
-            address: listening.recv().expect("listening"),
+            address: listening
+                .recv_timeout(Duration::from_secs(60))
+                .expect("listening"),
             stop,
             thread: Some(thread),
         }

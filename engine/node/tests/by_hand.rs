@@ -185,7 +185,9 @@ impl Venue {
 
     fn stop(&mut self) -> FinalState {
         self.node().stop.request();
+        let mut steps = 0..100_000;
         while !self.node().is_stopped() {
+            assert!(steps.next().is_some(), "the node does not stop");
             self.step();
         }
         self.node.take().unwrap().finish().unwrap().unwrap()

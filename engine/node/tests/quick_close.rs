@@ -11,9 +11,22 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;
 use std::process::{Command, Stdio};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 const ADDRESS: &str = "LOCKSTEP_TEST_ADDRESS";
+const PATIENCE: Duration = Duration::from_secs(60);
+
+#[track_caller]
+fn wait_for<T>(what: &str, mut result: impl FnMut() -> Option<T>) -> T {
+    let until = Instant::now() + PATIENCE;
+    loop {
+        if let Some(result) = result() {
+            return result;
+        }
+        assert!(Instant::now() < until, "waited in vain for {what}");
+        std::thread::sleep(Duration::from_millis(1));
+    }
+}
 
 /// The next test runs it as a process of its own, and kills it.
 #[test]
@@ -46,11 +59,11 @@ fn the_connections_of_a_killed_process_end_at_once() {
         .env(ADDRESS, listener.local_addr().unwrap().to_string())
         .spawn()
         .unwrap();
-    let (mut connection, _) = listener.accept().unwrap();
+    listener.set_nonblocking(true).unwrap();
+    let (mut connection, _) = wait_for("the child to connect", || listener.accept().ok());
+    connection.set_read_timeout(Some(PATIENCE)).unwrap();
     connection.read_exact(&mut [0]).unwrap();
     child.kill().unwrap();
-    let patience = Duration::from_secs(60);
-    connection.set_read_timeout(Some(patience)).unwrap();
     // It may also be a reset.
     let ended = connection.read(&mut [0]);
     let is_open = |e: &std::io::Error| e.kind() == std::io::ErrorKind::WouldBlock;
@@ -75,9 +88,8 @@ fn a_start_waits_for_the_lock_of_a_dead_process_and_not_for_that_of_a_living_one
     let mut living = Command::new("cat").stdin(Stdio::piped()).spawn().unwrap();
     let process = living.id();
     // The kernel lets `spawn` return a moment before the new program has its name, and its arguments come even later.
-    while std::fs::read(format!("/proc/{process}/cmdline")).unwrap() != b"cat\0" {
-        std::thread::yield_now();
-    }
+    let name = || std::fs::read(format!("/proc/{process}/cmdline")).unwrap();
+    wait_for("its name", || (name() == b"cat\0").then_some(()));
     let lock = hold(process);
     let refused = refuse_second_start(&config).unwrap_err();
     assert_eq!(refused.code, ExitCode::JournalLocked);
@@ -91,9 +103,7 @@ fn a_start_waits_for_the_lock_of_a_dead_process_and_not_for_that_of_a_living_one
     // Killed, and not waited for: the kernel still knows its number.
     living.kill().unwrap();
     let stat = || std::fs::read_to_string(format!("/proc/{process}/stat")).unwrap();
-    while !stat().contains(") Z") {
-        std::thread::yield_now();
-    }
+    wait_for("its end", || stat().find(") Z"));
     let is_awaited = || {
         let lock = hold(process);
         let ending = std::thread::spawn(move || {

@@ -65,6 +65,11 @@ fn fields(tail: &LogTail, term: u64) -> SealFields {
 #[ignore = "run as a child process by the other tests"]
 fn journaling_child() {
     let variable = |name| std::env::var_os(name).expect("run by the parent test");
+    // The deadline of the parent, which reads until this process ends.
+    std::thread::spawn(|| {
+        std::thread::sleep(std::time::Duration::from_secs(600));
+        std::process::exit(1);
+    });
     let policy = match variable(POLICY).to_str() {
         Some("durable") => AcknowledgementPolicy::Durable,
         _ => AcknowledgementPolicy::Local,

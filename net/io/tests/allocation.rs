@@ -11,8 +11,9 @@ mod wire;
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
+use std::sync::LazyLock;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use lockstep_net::{
     AnyDriver, BypassRequests, BypassSetup, Close, CloseReason, ConnectionId, Connections, Driver,
@@ -102,6 +103,9 @@ impl Handler for Frames {
 }
 
 fn turn(driver: &mut AnyDriver, frames: &mut Frames) {
+    // Every wait of this test passes here. A watchdog thread would allocate.
+    static BEGUN: LazyLock<Instant> = LazyLock::new(Instant::now);
+    assert!(BEGUN.elapsed().as_secs() < 900, "the test does not end");
     driver.poll(frames);
     driver.flush();
 }

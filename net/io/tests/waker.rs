@@ -26,6 +26,7 @@ fn work_from_another_thread_ends_the_wait(kind: Kind) {
 /// With busy polling, the thread is in the kernel but does not sleep.
 #[test]
 fn work_from_another_thread_ends_busy_polling() {
+    let _watchdog = watchdog::start();
     if !Kind::IoUring.allowed() {
         return;
     }

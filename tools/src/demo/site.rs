@@ -3,7 +3,8 @@
 
 use super::cluster::ClusterDemo;
 use super::{DemoError, PATIENCE, SESSIONS, say};
-use lockstep_tools::harness::site;
+use lockstep_tools::harness::child::WithDeadline;
+use lockstep_tools::harness::site::{self, SiteError};
 use std::path::Path;
 use std::process;
 use std::time::{Duration, Instant};
@@ -28,10 +29,17 @@ impl ClusterDemo {
         self.flow
             .wait_down(PATIENCE)
             .map_err(DemoError::of_clients)?;
+        let until = Instant::now() + PATIENCE;
         let (begun, view) = loop {
             let begun = Instant::now();
             if let Some(view) = site::promote(&mut operator)? {
                 break (begun, view);
+            }
+            if begun >= until {
+                return Err(SiteError::TooSlow {
+                    what: "the promotion",
+                }
+                .into());
             }
             std::thread::sleep(PAUSE);
         };
@@ -53,7 +61,7 @@ impl ClusterDemo {
         let data = |at: usize| self.group.nodes[at].folder.data();
         let mut loss = process::Command::new(binary);
         loss.args(["cluster", "loss"]).arg(data(old));
-        let output = loss.arg("--new").arg(data(new)).output();
+        let output = loss.arg("--new").arg(data(new)).output_in_time();
         let output = output.map_err(|error| DemoError::Folder {
             what: "cannot run",
             path: binary.to_owned(),

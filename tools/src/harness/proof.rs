@@ -3,6 +3,7 @@
 //! The replay uses the same state machine as the node, but nothing else of it: it reads the segments from the first
 //! batch. Every comparison reports how much it compared.
 
+use super::child::WithDeadline;
 use super::flow::Flow;
 use lockstep_client::Trader;
 use lockstep_core::{Capacity, StateMachine};
@@ -107,7 +108,7 @@ pub fn replay_apart(binary: &Path, data: &Path) -> Result<(String, u64), ProofEr
     let output = Command::new(binary)
         .args(["journal", "replay", "--json"])
         .arg(data)
-        .output()
+        .output_in_time()
         .map_err(|e| failed(e.to_string()))?;
     if !output.status.success() {
         return Err(failed(String::from_utf8_lossy(&output.stderr).into_owned()));

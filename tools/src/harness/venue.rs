@@ -2,6 +2,7 @@
 //!
 //! The child is always ended when the guard is dropped, by its own id. No other process ever gets a signal.
 
+use super::child::WithDeadline;
 use lockstep_node::config::{HashCost, hash_password};
 use lockstep_node::runtime::signals;
 use lockstep_wire::soup::{CredentialError, Login, Password};
@@ -471,7 +472,7 @@ pub fn format(binary: &Path, folder: &VenueFolder) -> Result<(), VenueError> {
     let output = Command::new(binary)
         .args(["format", "--config"])
         .arg(folder.config())
-        .output()?;
+        .output_in_time()?;
     if output.status.success() {
         return Ok(());
     }

@@ -8,11 +8,12 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, Checksum};
 use lockstep_record::event::{EventSink, NullSink};
+use lockstep_tools::harness::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -131,11 +132,13 @@ impl Made {
             let mut words = line.split_whitespace();
             words.any(|word| word == process) && words.any(|word| word.ends_with(&inode))
         };
+        let begun = std::time::Instant::now();
         while fs::read_to_string("/proc/locks")
             .unwrap()
             .lines()
             .any(is_held)
         {
+            assert!(begun.elapsed().as_secs() < 60, "the journal stays locked");
             std::thread::sleep(Duration::from_millis(1));
         }
         Self { directory, machine }
@@ -231,8 +234,7 @@ pub fn run_tool(directory: &Path, arguments: &[&str]) -> Ran {
     });
     let output = Command::new(env!("CARGO_BIN_EXE_lockstep"))
         .args(arguments)
-        .stdin(Stdio::null())
-        .output()
+        .output_in_time()
         .unwrap();
     Ran {
         // No test expects -1, so an end by a signal always fails the test.

@@ -2,9 +2,9 @@
 
 use crate::fixture::{Made, begin, fingerprint, run_on, stopped};
 use lockstep_record::event::NullSink;
+use lockstep_tools::harness::child::Running;
 use serde_json::Value;
 use std::collections::HashSet;
-use std::io::Read;
 use std::process::{Command, Stdio};
 
 #[test]
@@ -179,18 +179,22 @@ fn a_live_journal_is_seen_up_to_what_is_published() {
 #[test]
 fn a_reader_that_has_seen_enough_is_no_failure() {
     let made = stopped();
-    let mut child = Command::new(env!("CARGO_BIN_EXE_lockstep"))
-        .args(["journal", "inspect", "--records"])
-        .arg(made.directory.path())
-        .stdout(Stdio::piped())
-        .stderr(Stdio::piped())
-        .spawn()
-        .unwrap();
-    let mut first = [0; 100];
-    let mut out = child.stdout.take().unwrap();
-    out.read_exact(&mut first).unwrap();
-    drop(out);
-    let output = child.wait_with_output().unwrap();
+    let mut head = Command::new("head");
+    head.args(["-c", "100"]).stdout(Stdio::piped());
+    let (reader, writer) = std::io::pipe().unwrap();
+    let mut reading = Running::spawn(head.stdin(reader)).unwrap();
+    // Otherwise the pipe would keep a reader.
+    drop(head);
+    let mut child = Running::spawn(
+        Command::new(env!("CARGO_BIN_EXE_lockstep"))
+            .args(["journal", "inspect", "--records"])
+            .arg(made.directory.path())
+            .stdout(writer)
+            .stderr(Stdio::piped()),
+    )
+    .unwrap();
+    assert_eq!(reading.finish().unwrap().stdout.len(), 100);
+    let output = child.finish().unwrap();
     assert_eq!(
         output.status.code(),
         Some(0),

@@ -4,6 +4,7 @@
 //! disk was lost, with exit code 0.
 
 use crate::fixture::stopped;
+use lockstep_tools::harness::child::{Running, WithDeadline};
 use std::fs::{self, OpenOptions};
 use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
@@ -23,13 +24,14 @@ const COMMANDS: &[&[&str]] = &[
 
 fn run(directory: &str, arguments: &[&str], stdout: Stdio) -> Output {
     let arguments = arguments.iter().map(|a| a.replace("{dir}", directory));
-    let command = Command::new(env!("CARGO_BIN_EXE_lockstep"))
-        .args(arguments)
-        .stdin(Stdio::null())
-        .stdout(stdout)
-        .stderr(Stdio::piped())
-        .output();
-    command.unwrap()
+    let running = Running::spawn(
+        Command::new(env!("CARGO_BIN_EXE_lockstep"))
+            .args(arguments)
+            .stdin(Stdio::null())
+            .stdout(stdout)
+            .stderr(Stdio::piped()),
+    );
+    running.unwrap().finish().unwrap()
 }
 
 #[test]
@@ -85,8 +87,7 @@ fn an_export_without_room_leaves_no_file() {
             .args(["-c", script, env!("CARGO_BIN_EXE_lockstep")])
             .args(["journal", "export", "--format", format, "--out"])
             .args([folder.path(), made.directory.path()])
-            .stdin(Stdio::null())
-            .output()
+            .output_in_time()
             .unwrap();
         let err = String::from_utf8_lossy(&ran.stderr);
         assert_eq!(ran.status.code(), Some(15), "{format}: {err}");

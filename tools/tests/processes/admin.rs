@@ -5,6 +5,7 @@ use crate::raw::{Raw, Witness, bid};
 use crate::venue::{VenueFolder, VenuePlan};
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{Command, InstrumentView, ShowOrders};
+use lockstep_tools::harness::child::WithDeadline;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -342,8 +343,8 @@ fn sighup_is_a_reload() {
     std::fs::write(folder.config(), more_definitions(folder)).expect("write");
     let hung_up = std::process::Command::new("kill")
         .args(["-HUP", &venue.id().to_string()])
-        .status();
-    if !hung_up.is_ok_and(|status| status.success()) {
+        .output_in_time();
+    if !hung_up.is_ok_and(|output| output.status.success()) {
         println!("SKIP: no kill command here");
         return;
     }
@@ -379,8 +380,10 @@ fn without_a_node_the_client_says_what_is_missing() {
 
 #[test]
 fn roles_are_the_kernel_s_word() {
-    let probe = std::process::Command::new("true").uid(65_534).status();
-    if !probe.is_ok_and(|status| status.success()) {
+    let probe = std::process::Command::new("true")
+        .uid(65_534)
+        .output_in_time();
+    if !probe.is_ok_and(|output| output.status.success()) {
         println!("SKIP: only root may run a process as another user");
         return;
     }
@@ -397,7 +400,7 @@ fn roles_are_the_kernel_s_word() {
             .args(all)
             .uid(65_534)
             .gid(65_534)
-            .output()
+            .output_in_time()
     };
     let (mut fixture, venue) = Fixture::serving(VenuePlan {
         more: admin_section(""),
@@ -456,7 +459,14 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
             .shutdown(std::net::Shutdown::Write)
             .expect("shutdown");
         let mut answer = Vec::new();
-        let _ = stream.read_to_end(&mut answer);
+        stream
+            .set_read_timeout(Some(crate::common::PATIENCE))
+            .expect("a timeout");
+        // A reset is an end too.
+        let ended = stream
+            .read_to_end(&mut answer)
+            .map_err(|error| error.kind());
+        assert_ne!(ended, Err(std::io::ErrorKind::WouldBlock), "{case:?}");
         assert!(
             answer.is_empty() || answer.windows(9).any(|w| w == b"malformed"),
             "{case:?}"

@@ -29,10 +29,11 @@ fn write_batch_at(folder: &VenueFolder, timestamp: u64) {
         digest: 0,
         feature_set_version: 0,
     });
-    while !log.writer.is_drained() {
+    wait_until("the batch is written", || {
         log.preparer.do_work();
         log.writer.do_work().expect("written");
-    }
+        log.writer.is_drained()
+    });
     log.buffer.publish_commit(published.index, published.end());
     recovered.finish.after_clean_stop().expect("a clean stop");
 }

@@ -2,6 +2,7 @@
 
 use crate::venue::{Ended, VenueFolder, VenuePlan, VenueProcess, format};
 use lockstep_node::runtime::counters::{CounterId, read_counter};
+use lockstep_tools::harness::child::{Running, WithDeadline};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -139,7 +140,7 @@ pub fn assert_end(ended: &Ended, code: i32, names: &[&str]) {
 pub fn run(arguments: &[&str]) -> Output {
     Command::new(binary())
         .args(arguments)
-        .output()
+        .output_in_time()
         .expect("the binary runs")
 }
 
@@ -205,11 +206,18 @@ pub fn run_page(heading: &'static str, folder: &Path) -> String {
 /// Runs a command that must succeed. Returns its standard output.
 #[track_caller]
 pub fn succeed(command: &mut Command) -> String {
-    let output = command.output().expect("the program runs");
+    let output = command.output_in_time().expect("the program runs");
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{command:?}\n{said}\n{errors}");
     said
+}
+
+/// Waits for a command that must succeed.
+#[track_caller]
+pub fn assert_succeeds(mut running: Running) {
+    let output = running.finish().expect("its end");
+    assert!(output.status.success(), "{output:?}");
 }
 
 /// Repeats `done` until it returns true.

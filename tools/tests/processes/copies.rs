@@ -4,6 +4,7 @@ use crate::common::{Fixture, binary, plan, run, stop_in_order};
 use crate::raw::{Raw, Said, bid, login_packet};
 use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
 use lockstep_journal::log_buffer::{DEFAULT_FOLDER, list};
+use lockstep_tools::harness::child::WithDeadline;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
@@ -22,8 +23,11 @@ fn copy(fixture: &Fixture, name: &str) -> VenueFolder {
     let path = fixture.folder.path.join(name);
     std::fs::create_dir(&path).expect("folder");
     let data = fixture.folder.data();
-    let copied = Command::new("cp").arg("-a").args([&data, &path]).status();
-    assert!(copied.expect("cp").success());
+    let copied = Command::new("cp")
+        .arg("-a")
+        .args([&data, &path])
+        .output_in_time();
+    assert!(copied.expect("cp").status.success());
     let copy = fixture.folder.at(path);
     copy.write_config().expect("write");
     copy

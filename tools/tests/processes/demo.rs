@@ -1,6 +1,7 @@
 //! Runs the demo as a new user does.
 
 use crate::common::{run, wait_until};
+use lockstep_tools::harness::child::WithDeadline;
 use std::process::{Command, Stdio};
 
 #[test]
@@ -34,41 +35,40 @@ fn the_demo_proves_and_says_where_its_files_are() {
 fn a_demo_that_stays_shows_a_book_and_ends_in_order() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
-    let output = temporary.path().join("said");
     let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--seconds", "2", "--stay", "--dir"])
         .arg(&folder)
-        .stdout(std::fs::File::create(&output).expect("a file"))
-        .spawn()
+        .start()
         .expect("the binary runs");
-    let said = || std::fs::read_to_string(&output).unwrap_or_default();
-    wait_until("it stays", || said().contains("show book AAPL\n"));
-    let text = said();
+    wait_until("it stays", || demo.stdout().contains("show book AAPL\n"));
+    let text = demo.stdout();
     let line = text.lines().find(|line| line.contains("show book AAPL"));
     let words: Vec<_> = line.expect("a command").split_whitespace().collect();
-    let shown = Command::new(words[0]).args(&words[1..]).output();
+    let shown = Command::new(words[0]).args(&words[1..]).output_in_time();
     let book = String::from_utf8(shown.expect("the command runs").stdout).expect("UTF-8");
     assert!(book.contains("bid"), "{book}");
     lockstep_node::runtime::signals::terminate(demo.id()).expect("signal");
-    assert_eq!(demo.wait().expect("an end").code(), Some(0));
-    assert!(said().contains("stopped cleanly"), "{}", said());
+    assert_eq!(demo.finish().expect("an end").status.code(), Some(0));
+    assert!(
+        demo.stdout().contains("stopped cleanly"),
+        "{}",
+        demo.stdout()
+    );
 }
 
 #[test]
 fn an_interrupted_demo_ends_its_venue_and_leaves_no_log_buffer() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
-    let demo = Command::new(crate::common::binary())
+    let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--seconds", "60", "--dir"])
         .arg(&folder)
-        .stdout(Stdio::null())
-        .stderr(Stdio::piped())
-        .spawn()
+        .start()
         .expect("the binary runs");
     let id = demo.id();
     wait_until("the venue runs", || folder.join("data/counters").exists());
     lockstep_node::runtime::signals::terminate(id).expect("signal");
-    let output = demo.wait_with_output().expect("an end");
+    let output = demo.finish().expect("an end");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");
     assert!(errors.contains("interrupted"), "{errors}");
@@ -119,7 +119,7 @@ fn a_demo_that_is_killed_takes_its_venue_along() {
     }
 }
 
-/// The guarded change rejects nearly every order, and the guard must end that within the load.
+/// The guarded change rejects nearly every order, and the guard must end that.
 #[test]
 fn the_upgrade_demo_changes_the_rules_and_proves_equal_states() {
     let temporary = tempfile::tempdir().expect("temporary folder");

@@ -6,6 +6,7 @@ use crate::common::{Fixture, plan, stop_in_order};
 use crate::raw::{Raw, bid, order};
 use crate::venue::{VenuePlan, VenueProcess};
 use lockstep_record::Side;
+use lockstep_tools::harness::child::WithDeadline;
 use std::os::unix::net::UnixStream;
 use std::process::{Command, Output};
 
@@ -68,8 +69,8 @@ fn silent_connections_keep_no_operator_out() {
 fn signal(venue: &VenueProcess, name: &str) -> bool {
     let sent = Command::new("kill")
         .args([name, &venue.id().to_string()])
-        .status();
-    sent.is_ok_and(|status| status.success())
+        .output_in_time();
+    sent.is_ok_and(|output| output.status.success())
 }
 
 /// Story: a node did not respond. The halt command waited without a message, so the operator interrupted it, halted

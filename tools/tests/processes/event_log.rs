@@ -6,10 +6,13 @@ use crate::raw::{Raw, Said, bid, login_packet, typed};
 use crate::venue::{VenueFolder, VenuePlan, listening};
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_node::runtime::signals;
+use lockstep_tools::harness::child::WithDeadline;
 use serde_json::Value;
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
 use std::net::SocketAddr;
+use std::os::fd::OwnedFd;
+use std::os::unix::net::UnixStream;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
 
@@ -53,8 +56,8 @@ impl Serving {
 
     fn signal(&self, name: &str) {
         let id = self.0.id().to_string();
-        let sent = Command::new("kill").args([name, &id]).status();
-        assert!(sent.expect("kill").success());
+        let sent = Command::new("kill").args([name, &id]).output_in_time();
+        assert!(sent.expect("kill").status.success());
     }
 }
 
@@ -68,8 +71,10 @@ fn full() -> File {
 #[test]
 fn a_log_that_cannot_be_written_costs_its_lines_and_nothing_else() {
     let fixture = Fixture::formatted(plan());
-    let mut serving = Serving::start(&fixture.folder, Stdio::piped(), full());
-    let mut out = BufReader::new(serving.0.stdout.take().expect("piped"));
+    let (out, theirs) = UnixStream::pair().expect("a socket pair");
+    out.set_read_timeout(Some(PATIENCE)).expect("a timeout");
+    let serving = Serving::start(&fixture.folder, OwnedFd::from(theirs), full());
+    let mut out = BufReader::new(out);
     let mut line = String::new();
     let address = loop {
         line.clear();

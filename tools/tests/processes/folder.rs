@@ -5,6 +5,7 @@ use crate::proof::replay;
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{VenuePlan, format};
 use lockstep_journal::Checksum;
+use lockstep_tools::harness::child::WithDeadline;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -86,7 +87,7 @@ pub fn namespace(fixture: &Fixture, script: &str) -> Option<std::path::PathBuf> 
     let can = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
         .args(["--", "/bin/sh", "-c", script])
-        .output();
+        .output_in_time();
     can.is_ok_and(|output| output.status.success())
         .then(|| in_namespace(fixture, script))
 }

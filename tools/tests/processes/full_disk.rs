@@ -8,25 +8,18 @@ use crate::flow::Flow;
 use crate::proof::{compare_hashes, compare_sessions, replay};
 use crate::raw::{Raw, bid, cancel, user_ref_of};
 use crate::venue::{VenueError, VenueFolder, VenuePlan, VenueProcess};
-use std::io::{BufRead, BufReader};
+use lockstep_tools::harness::child::{Running, WithDeadline};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 
 /// Size of the ext4 image.
 const DISK_MIB: u32 = 64;
 
 /// A process which keeps a mount namespace with the small disk. It ends when this value is dropped.
 struct SmallDisk {
-    keeper: Child,
+    keeper: Running,
     wrapper: PathBuf,
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        let _ = self.keeper.kill();
-        let _ = self.keeper.wait();
-    }
 }
 
 impl SmallDisk {
@@ -40,38 +33,34 @@ impl SmallDisk {
              mount -o loop {image:?} {point:?} && fallocate -l {ballast_mib}M {point:?}/ballast && \
              echo mounted && exec cat"
         );
-        let keeper = Command::new("unshare")
-            .args([
-                "--mount",
-                "--propagation",
-                "private",
-                "--",
-                "/bin/sh",
-                "-c",
-                &script,
-            ])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn();
+        let keeper = Running::spawn(
+            Command::new("unshare")
+                .args([
+                    "--mount",
+                    "--propagation",
+                    "private",
+                    "--",
+                    "/bin/sh",
+                    "-c",
+                    &script,
+                ])
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .stderr(Stdio::piped()),
+        );
         let Ok(mut keeper) = keeper else {
             println!("SKIP: no unshare to mount a small disk with");
             return None;
         };
-        let mut said = String::new();
-        let out = keeper.stdout.take().expect("piped");
-        BufReader::new(out).read_line(&mut said).expect("a line");
-        let wrapper = folder.join("on-small-disk.sh");
-        let mut disk = Self { keeper, wrapper };
-        if said != "mounted\n" {
-            let _ = disk.keeper.kill();
-            let mut why = String::new();
-            if let Some(errors) = disk.keeper.stderr.take() {
-                let _ = BufReader::new(errors).read_line(&mut why);
-            }
+        if let Err(error) = keeper.wait_for_line("mounted") {
+            assert_ne!(error.kind(), std::io::ErrorKind::TimedOut, "{error}");
+            let why = keeper.finish().expect("it has ended").stderr;
+            let why = String::from_utf8_lossy(&why);
             println!("SKIP: a small disk cannot be mounted here: {}", why.trim());
             return None;
         }
+        let wrapper = folder.join("on-small-disk.sh");
+        let disk = Self { keeper, wrapper };
         let enter = format!("nsenter --mount=/proc/{}/ns/mnt --", disk.keeper.id());
         let text = format!("#!/bin/sh\nexec {enter} {:?} \"$@\"\n", binary());
         std::fs::write(&disk.wrapper, text).expect("write");
@@ -81,11 +70,11 @@ impl SmallDisk {
 
     /// Runs a shell command in the namespace. It may fail.
     fn shell(&self, line: &str) {
-        let _ = Command::new("nsenter")
+        Command::new("nsenter")
             .arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()))
             .args(["--", "/bin/sh", "-c", line])
-            .stderr(Stdio::null())
-            .status();
+            .output_in_time()
+            .expect("nsenter");
     }
 
     /// Runs `lockstep admin ARGUMENTS` in the namespace. It must succeed.
@@ -94,7 +83,7 @@ impl SmallDisk {
             .args(["admin", "--config"])
             .arg(folder.config())
             .args(arguments)
-            .output()
+            .output_in_time()
             .expect("lockstep admin");
         let error = String::from_utf8_lossy(&output.stderr);
         assert!(output.status.success(), "{arguments:?}: {error}");
@@ -104,23 +93,23 @@ impl SmallDisk {
     /// Copies the journal to a folder which can be read from outside the namespace.
     fn journal_copy(&self, folder: &VenueFolder) -> PathBuf {
         let copy = folder.path.join("journal-copy");
-        let status = Command::new("nsenter")
+        let output = Command::new("nsenter")
             .arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()))
             .args(["--", "cp", "-r"])
             .args([folder.journal(), copy.clone()])
-            .status();
-        assert!(status.expect("nsenter").success());
+            .output_in_time();
+        assert!(output.expect("nsenter").status.success());
         copy
     }
 
     fn run(&self, command: &str, argument: &Path) {
-        let status = Command::new("nsenter")
+        let output = Command::new("nsenter")
             .arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()))
             .args(["--", command])
             .arg(argument)
-            .status();
+            .output_in_time();
         assert!(
-            status.expect("nsenter").success(),
+            output.expect("nsenter").status.success(),
             "{command} {}",
             argument.display()
         );

@@ -9,7 +9,8 @@ use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::venue::VenuePlan;
 use lockstep_node::runtime::counters::CounterId;
-use std::process::{Command, Stdio};
+use lockstep_tools::harness::child::WithDeadline;
+use std::process::Command;
 
 /// Story: a fire took the only machine. Its archive was on another one, and had everything but the open segment: the whole day.
 #[test]
@@ -84,7 +85,7 @@ fn a_group_goes_on_from_the_cold_copy_of_one_node() {
         let mut list = Command::new(binary());
         list.args(["feature", "list", "--config"])
             .arg(folder.config());
-        let output = list.output().expect("the binary runs");
+        let output = list.output_in_time().expect("the binary runs");
         assert!(output.status.success(), "{output:?}");
         String::from_utf8(output.stderr).expect("UTF-8")
     };
@@ -117,11 +118,10 @@ fn a_group_goes_on_from_the_cold_copy_of_one_node() {
     assert_eq!(told.len(), NODES - 1, "{told:?}");
     // Story: the next node got the number of one that was cut off, and `status` advised to remove it.
     let mut add = cluster(&folder, &["add", "--json"]);
-    let mut add = add.stdout(Stdio::null()).spawn().expect("the binary runs");
+    let mut add = add.start().expect("the binary runs");
     wait_until("the next node's place", || {
         let members = status(&folder).members;
         members.iter().any(|member| member.node > NODES as u64)
     });
-    add.kill().expect("it waits for the node");
-    add.wait().expect("its end");
+    assert!(!add.has_ended().expect("a child"), "it waits for the node");
 }

@@ -28,6 +28,7 @@ mod operator;
 mod packets;
 mod passing;
 mod poison;
+mod polling;
 mod proofs;
 mod raw;
 mod reload;

@@ -1,16 +1,16 @@
 //! What can go wrong before a new node of a group has its log.
 
 use crate::admin::good;
-use crate::common::{PATIENCE, assert_end, binary, plan, wait_until};
+use crate::common::{PATIENCE, assert_end, assert_succeeds, binary, plan, wait_until};
 use crate::group::Group;
 use crate::proofs::{fill, take};
 use crate::raw::Raw;
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
+use lockstep_tools::harness::child::WithDeadline;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
-use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -102,10 +102,8 @@ fn a_new_node_stops_in_the_middle_of_its_copy_and_never_runs_with_a_part_of_it()
     let temporary = tempfile::tempdir().expect("temporary folder");
     let (mut group, leader) = venue(temporary.path());
     let leading = group.nodes[leader].folder.clone();
-    let adding = cluster(&leading, &["add", "4"])
-        .stdout(Stdio::null())
-        .spawn();
-    let mut adding = adding.expect("the binary runs");
+    let adding = cluster(&leading, &["add", "4"]).start();
+    let adding = adding.expect("the binary runs");
     wait_until("its place in the group", || {
         let members = status(&leading).members;
         members.iter().any(|member| member.node == 4)
@@ -153,7 +151,7 @@ fn a_new_node_stops_in_the_middle_of_its_copy_and_never_runs_with_a_part_of_it()
 
     fs::write(folder.config(), &right).expect("its file");
     group.start(new).expect("it listens");
-    assert!(adding.wait().expect("its end").success());
+    assert_succeeds(adding);
     group.wait_alike(PATIENCE).expect("one state");
 }
 
@@ -176,7 +174,7 @@ fn a_new_node_may_be_started_before_it_has_a_place() {
             .iter()
             .any(|node| log_has(&node.folder, hint))
     });
-    let added = cluster(&leading, &["add", "4"]).output();
+    let added = cluster(&leading, &["add", "4"]).output_in_time();
     let added = added.expect("the binary runs");
     assert!(added.status.success(), "{added:?}");
     assert!(has_said(&process, "needs only the rest of the log"));

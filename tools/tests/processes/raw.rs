@@ -1,5 +1,6 @@
 //! A client which can send any bytes and makes no assumptions about the answers.
 
+use crate::common::PATIENCE;
 use crate::venue::VenueFolder;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{
@@ -8,7 +9,7 @@ use lockstep_wire::soup::{
 };
 use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// What the venue sends, without heartbeats.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -100,12 +101,14 @@ impl Raw {
         self.heartbeats
     }
 
-    /// Returns what the venue sends next. Panics after half a minute of silence.
+    /// Returns what the venue sends next. Panics after half a minute of silence, or a minute of nothing but heartbeats.
     pub fn said(&mut self) -> Said {
+        let until = Instant::now() + PATIENCE;
         loop {
             if let Some(said) = self.take() {
                 return said;
             }
+            assert!(Instant::now() < until, "the venue sends only heartbeats");
             let mut bytes = [0; 65_536];
             match self.stream.read(&mut bytes) {
                 Ok(0) => return Said::Closed,

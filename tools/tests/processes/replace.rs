@@ -1,16 +1,16 @@
 //! `lockstep cluster replace` with real processes: a node loses its disk, and a new one takes its place under load.
 
 use crate::admin::good;
-use crate::common::{PATIENCE, binary, plan, segments, wait_until};
+use crate::common::{PATIENCE, assert_succeeds, binary, plan, segments, wait_until};
 use crate::flow::Flow;
 use crate::group::Group;
 use crate::proofs::{fill, take};
 use crate::raw::{Raw, bid};
 use crate::venue::{VenueFolder, VenuePlan};
 use lockstep_node::operator::admin::protocol::ClusterView;
-use std::io::{BufRead, BufReader};
-use std::process::{Command, Stdio};
-use std::sync::mpsc;
+use lockstep_node::runtime::counters::CounterId;
+use lockstep_tools::harness::child::WithDeadline;
+use std::process::Command;
 use std::time::Duration;
 
 pub const NODES: usize = 3;
@@ -47,24 +47,12 @@ fn a_new_node_takes_the_place_of_a_dead_one_under_load_and_the_leader_can_die() 
     std::fs::remove_dir_all(group.nodes[lost].folder.data()).expect("a lost disk");
 
     let number = (lost + 1).to_string();
-    let mut replace = Command::new(binary())
-        .args(["cluster", "replace", &number, "--yes", "--config"])
-        .arg(group.nodes[leader].folder.config())
-        .stdout(Stdio::piped())
-        .spawn()
-        .expect("the binary runs");
-    let output = BufReader::new(replace.stdout.take().expect("a pipe"));
-    let (said, lines) = mpsc::channel();
-    let reading = std::thread::spawn(move || {
-        for line in output.lines().map_while(Result::ok) {
-            let _ = said.send(line);
-        }
-    });
-    let mut told = String::new();
-    let mut has_told = |flow: &mut Flow, text: &str| {
+    let arguments = ["replace", &number, "--yes"];
+    let replace = cluster(&group.nodes[leader].folder, &arguments).start();
+    let replace = replace.expect("the binary runs");
+    let has_told = |flow: &mut Flow, text: &str| {
         trade(flow);
-        told.extend(lines.try_iter());
-        told.contains(text)
+        replace.stdout().contains(text)
     };
     wait_until("the number of the new node", || {
         has_told(&mut flow, "Start node 4 now")
@@ -72,9 +60,7 @@ fn a_new_node_takes_the_place_of_a_dead_one_under_load_and_the_leader_can_die() 
     let new = group.create_substitute(lost, 4).expect("a new machine");
     group.start(new).expect("it listens");
     wait_until("its vote", || has_told(&mut flow, "node 4 votes"));
-    let ended = replace.wait().expect("the end of the command");
-    assert!(ended.success(), "{ended}");
-    reading.join().expect("its output");
+    assert_succeeds(replace);
 
     // Of the two that are left, one is new. No acknowledgement is lost.
     trade(&mut flow);
@@ -105,7 +91,7 @@ pub fn cluster(folder: &VenueFolder, arguments: &[&str]) -> Command {
 }
 
 pub fn status(folder: &VenueFolder) -> ClusterView {
-    let output = cluster(folder, &["status", "--json"]).output();
+    let output = cluster(folder, &["status", "--json"]).output_in_time();
     let output = output.expect("the binary runs");
     serde_json::from_slice(&output.stdout).expect("the status")
 }
@@ -152,10 +138,8 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
     let lost = (leader + 1) % NODES;
     group.kill(lost).expect("its end");
     let number = (lost + 1).to_string();
-    let replace = cluster(&folder, &["replace", &number, "--yes"])
-        .stdout(Stdio::null())
-        .spawn();
-    let mut replace = replace.expect("the binary runs");
+    let replace = cluster(&folder, &["replace", &number, "--yes"]).start();
+    let replace = replace.expect("the binary runs");
     wait_until("the place of the new node", || {
         let members = status(&folder).members;
         members.iter().any(|member| member.node == 4)
@@ -167,14 +151,13 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
     let text = text.replacen("members = [", &format!("members = [\n  {further},"), 1);
     std::fs::write(&file, text).expect("the file of both new nodes");
     group.start(new).expect("it listens");
-    let ended = replace.wait().expect("the end of the command");
-    assert!(ended.success(), "{ended}");
+    assert_succeeds(replace);
     let oldest = segments(&group.nodes[new].folder).remove(0);
     let oldest = oldest.to_string_lossy().into_owned();
     assert!(!oldest.ends_with("0000000000000000.segment"), "{oldest}");
 
     // It leads, and tells the whole day again.
-    let transferred = cluster(&folder, &["transfer", "4"]).output();
+    let transferred = cluster(&folder, &["transfer", "4"]).output_in_time();
     let transferred = transferred.expect("the binary runs");
     assert!(transferred.status.success(), "{transferred:?}");
     let mut client = Raw::logged_in(group.nodes[new].clients, &folder, 1, 1);
@@ -183,7 +166,7 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
     }
     client.message(&bid(101));
     client.hear_of(b'A', 101);
-    let same = cluster(&folder, &["digest"]).output();
+    let same = cluster(&folder, &["digest"]).output_in_time();
     let same = same.expect("the binary runs");
     assert!(same.status.success(), "{same:?}");
 }
@@ -201,7 +184,7 @@ fn a_node_formatted_with_a_wrong_key_learns_what_to_do_and_that_helps() {
         let made = Command::new(binary())
             .args(["format", "--config"])
             .arg(folder.config())
-            .output();
+            .output_in_time();
         let made = made.expect("the binary runs");
         assert!(made.status.success(), "{made:?}");
     };
@@ -213,11 +196,22 @@ fn a_node_formatted_with_a_wrong_key_learns_what_to_do_and_that_helps() {
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let mut text = String::new();
     wait_until("the reason", || {
-        let output = cluster(&folder, &["status"]).output();
+        let output = cluster(&folder, &["status"]).output_in_time();
         text = String::from_utf8_lossy(&output.expect("the binary runs").stdout).into_owned();
         text.contains("correct node 3")
     });
     assert!(text.contains("delete its data folder"), "{text}");
+
+    // Story: the refusal was logged every second for as long as the node ran.
+    let refusing = &group.nodes[0];
+    let warnings = || {
+        let log = std::fs::read_to_string(refusing.folder.log()).expect("the log");
+        log.matches("it belongs to another cluster").count()
+    };
+    wait_until("repeated refusals", || {
+        refusing.counter(CounterId::MembersRefused) >= 10 && warnings() > 0
+    });
+    assert_eq!(warnings(), 1);
 
     group.kill(2).expect("its end");
     // The harness sets `data.log_buffer`. Without that, each start has a new one.

@@ -1,15 +1,18 @@
 //! Two sites, with real processes. The pages of docs/disaster.md about them are run as they are written.
 
 use crate::admin;
-use crate::common::{PATIENCE, Page, assert_end, binary, plan, succeed, wait_until};
+use crate::common::{
+    PATIENCE, Page, assert_end, assert_succeeds, binary, plan, succeed, wait_until,
+};
 use crate::flow::Flow;
 use crate::group::Group;
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::venue::{VenueFolder, VenueProcess};
+use lockstep_tools::harness::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
@@ -26,7 +29,7 @@ pub fn loss(old: &Path) -> Command {
 /// Runs a command that must be refused. Returns why it was.
 #[track_caller]
 fn fail(command: &mut Command) -> String {
-    let output = command.output().expect("the binary runs");
+    let output = command.output_in_time().expect("the binary runs");
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!output.status.success(), "{command:?}: {output:?}");
     error
@@ -36,7 +39,7 @@ fn fail(command: &mut Command) -> String {
 fn diagnosis(folder: &VenueFolder, name: &str) -> String {
     let mut doctor = Command::new(binary());
     doctor.args(["doctor", "--json", "--config"]);
-    let output = doctor.arg(folder.config()).output();
+    let output = doctor.arg(folder.config()).output_in_time();
     let report: Value = serde_json::from_slice(&output.expect("the binary runs").stdout)
         .expect("the doctor's report");
     let findings = report["findings"].as_array().expect("findings");
@@ -103,7 +106,7 @@ impl Sites {
         let mut page = Page::open("Before anything happens: a standby at another site");
         let leading = self.folder(self.leader);
         let mut adding = page.next("the leader", &leading);
-        let mut adding = adding.stdout(Stdio::null()).spawn().expect("bash");
+        let adding = adding.start().expect("bash");
         wait_until("its place in the group", || {
             status(&leading).members.iter().any(|member| member.standby)
         });
@@ -116,7 +119,7 @@ impl Sites {
         fs::copy(meta, new.path.join("journal.meta")).expect("a copy");
         succeed(&mut page.next("node 4", &new));
         self.group.start(at).expect("it listens");
-        assert!(adding.wait().expect("its end").success());
+        assert_succeeds(adding);
         self.wait_alike();
         let said = succeed(&mut page.next("the leader", &leading));
         let ready = "If this site were lost now, and standby 4 went on alone: ";
@@ -278,13 +281,14 @@ fn the_pages_about_two_sites_work_as_they_are_written() {
         "three such nodes would begin a second, empty venue"
     );
     let mut adding = page.next("node 4", &alone);
-    let mut adding = adding.stdout(Stdio::null()).spawn().expect("bash");
+    let adding = adding.start().expect("bash");
     wait_until("its place in the group", || {
         status(&alone).members.len() == 2
     });
     sites.renumber(sites.leader, 5);
     sites.group.start(sites.leader).expect("it listens");
-    assert!(adding.wait().expect("its end").success());
+    assert_succeeds(adding);
+    assert_eq!(status(&alone).members.len(), 2, "one standby was added");
     succeed(&mut page.next("node 4", &alone));
     page.close();
     let heard: Vec<_> = status(&old)

@@ -1,20 +1,22 @@
 //! Two standbys that are both promoted, with real processes.
 
-use crate::common::{PATIENCE, assert_end, binary, plan, succeed, wait_until};
+use crate::common::{PATIENCE, assert_end, assert_succeeds, binary, plan, succeed, wait_until};
 use crate::group::Group;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::site::loss;
+use lockstep_tools::harness::child::WithDeadline;
 use std::path::Path;
-use std::process::Stdio;
 
-fn three_nodes(path: &Path) -> (Group, usize) {
+pub fn three_nodes(path: &Path) -> (Group, usize) {
     let group = Group::create(binary(), path, NODES, &plan(), CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let first = group.nodes[0].folder.clone();
     wait_until("a leader", || status(&first).leader.is_some());
     let leader = status(&first).leader.expect("a leader") as usize - 1;
+    // A leader takes commands only once it serves clients.
+    wait_until("its service", || status(&group.nodes[leader].folder).serves);
     (group, leader)
 }
 
@@ -23,7 +25,7 @@ fn promote(group: &Group, at: usize) {
     let folder = &group.nodes[at].folder;
     let arguments = ["promote", "--force", "--yes", "--cut-off", "it burned"];
     wait_until("its promotion", || {
-        let promoted = cluster(folder, &arguments).output();
+        let promoted = cluster(folder, &arguments).output_in_time();
         promoted.expect("the binary runs").status.success()
     });
 }
@@ -31,15 +33,15 @@ fn promote(group: &Group, at: usize) {
 fn add_standby(group: &mut Group, leader: usize, number: usize) -> usize {
     let leading = group.nodes[leader].folder.clone();
     let arguments = ["add", "--standby", &number.to_string()];
-    let adding = cluster(&leading, &arguments).stdout(Stdio::null()).spawn();
-    let mut adding = adding.expect("the binary runs");
+    let adding = cluster(&leading, &arguments).start();
+    let adding = adding.expect("the binary runs");
     wait_until("its place in the group", || {
         let members = status(&leading).members;
         members.iter().any(|member| member.node == number as u64)
     });
     let at = group.create_further(number).expect("a new machine");
     group.start(at).expect("it listens");
-    assert!(adding.wait().expect("its end").success());
+    assert_succeeds(adding);
     at
 }
 

@@ -1,6 +1,7 @@
 //! Runs every command of docs/tutorial.md, as a reader would type it.
 
 use crate::common::binary;
+use lockstep_tools::harness::child::WithDeadline;
 use std::fmt::Write;
 use std::net::TcpListener;
 use std::process::Command;
@@ -19,7 +20,11 @@ fn blocks(language: &str) -> Vec<&'static str> {
 /// Without a test, the commands in a document become wrong after some time.
 #[test]
 fn every_command_of_the_tutorial_works_as_written() {
-    if Command::new("python3").arg("--version").output().is_err() {
+    if Command::new("python3")
+        .arg("--version")
+        .output_in_time()
+        .is_err()
+    {
         eprintln!("SKIP: the tutorial's client needs python3");
         return;
     }
@@ -70,7 +75,7 @@ fn every_command_of_the_tutorial_works_as_written() {
         .args(["-c", &script])
         .current_dir(folder.path())
         .env("PATH", format!("{bin}:{path}"))
-        .output()
+        .output_in_time()
         .expect("bash");
     let said = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);

@@ -3,6 +3,7 @@
 use crate::common::{PATIENCE, binary, plan, run, wait_until};
 use crate::flow::Flow;
 use crate::group::Group;
+use lockstep_tools::harness::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
@@ -53,7 +54,7 @@ fn the_procedure_works_as_written_under_load() {
             .args(["-e", "-c", block])
             .current_dir(&group.nodes[leader].folder.path)
             .env("PATH", format!("{bin}:{path}"))
-            .output()
+            .output_in_time()
             .expect("bash");
         let said = String::from_utf8_lossy(&output.stdout);
         let errors = String::from_utf8_lossy(&output.stderr);

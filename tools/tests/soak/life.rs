@@ -5,6 +5,7 @@ use crate::binary;
 use crate::venue::{VenueFolder, VenuePlan, VenueProcess, format};
 use lockstep_bench::random::Random;
 use lockstep_net::probe;
+use lockstep_tools::harness::child::WithDeadline;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -144,7 +145,7 @@ impl Life {
             .args(["admin", "--config"])
             .arg(&self.config)
             .args(arguments)
-            .output()
+            .output_in_time()
             .expect("the binary runs");
         assert!(
             output.status.success(),

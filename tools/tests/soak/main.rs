@@ -25,6 +25,7 @@ use flow::Flow;
 use life::{Life, Venues};
 use lockstep_bench::random::Random;
 use lockstep_client::{SessionEnd, Trader};
+use lockstep_tools::harness::child::WithDeadline;
 use lockstep_tools::harness::{flow, proof, venue};
 use proof::{compare_hashes, compare_traders, replay, replay_apart};
 use slow::SlowReaders;
@@ -273,7 +274,7 @@ impl Soak {
         let verified = Command::new(binary())
             .args(["journal", "verify"])
             .arg(folder.data())
-            .output()
+            .output_in_time()
             .expect("the binary runs");
         assert_eq!(verified.status.code(), Some(0), "{verified:?}");
         let machine = &replayed.machine;

@@ -96,6 +96,11 @@ pub fn terminate(process_id: u32) -> std::io::Result<()> {
     send(process_id, libc::SIGTERM)
 }
 
+/// Kills a descendant of this process (SIGKILL).
+pub fn kill(process_id: u32) -> std::io::Result<()> {
+    send(process_id, libc::SIGKILL)
+}
+
 /// Stops all threads of a child (SIGSTOP), as if its machine hung.
 pub fn freeze(process_id: u32) -> std::io::Result<()> {
     send(process_id, libc::SIGSTOP)

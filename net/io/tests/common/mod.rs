@@ -4,6 +4,7 @@
 
 pub mod bad_network;
 pub mod place;
+pub mod watchdog;
 pub mod wire;
 
 use std::io::{self, ErrorKind, Read, Write};

@@ -82,6 +82,7 @@ macro_rules! on_drivers {
             $(#[test]
             fn $name() {
                 let kind = $crate::common::Kind::$kind;
+                let _watchdog = $crate::common::watchdog::start();
                 if kind.allowed() {
                     super::$name(kind);
                 }

@@ -1,0 +1,124 @@
+//! Cluster commands poll the leader until their change is complete. Whatever happens between two requests, they cause one change.
+
+use crate::common::{PATIENCE, binary, succeed, wait_until};
+use crate::replace::{NODES, cluster, status};
+use crate::standbys::three_nodes;
+use crate::venue::VenueFolder;
+use lockstep_tools::harness::child::WithDeadline;
+use std::io::{self, Read, Write};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::process::{Command, Output};
+
+/// Runs `lockstep cluster ARGUMENTS` through a proxy for the leader's admin socket. `between` is called after each request has been
+/// carried out, before the command gets the response.
+fn run_stepped(leader: &VenueFolder, arguments: &[&str], mut between: impl FnMut()) -> Output {
+    let path = leader.path.join("proxy.sock");
+    let listener = UnixListener::bind(&path).expect("a socket");
+    listener.set_nonblocking(true).expect("non-blocking");
+    let mut command = Command::new(binary());
+    command.arg("cluster").args(arguments);
+    command.args(["--timeout", "600s", "--socket"]).arg(&path);
+    let mut running = command.start().expect("the binary runs");
+    let mut accepted = None;
+    wait_until("the command to connect", || {
+        accepted = listener.accept().ok();
+        accepted.is_some()
+    });
+    let (mut client, _) = accepted.expect("a connection");
+    wait_until("the command to end", || {
+        let Ok(request) = read_frame(&mut client) else {
+            return true;
+        };
+        let mut node = UnixStream::connect(leader.admin_socket()).expect("the leader");
+        node.write_all(&request).expect("a request");
+        let response = read_frame(&mut node).expect("a response");
+        between();
+        client.write_all(&response).expect("the command waits");
+        false
+    });
+    running.finish().expect("its end")
+}
+
+fn read_frame(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
+    stream.set_read_timeout(Some(PATIENCE))?;
+    let mut length = [0; 4];
+    stream.read_exact(&mut length)?;
+    let mut content = vec![0; u32::from_le_bytes(length) as usize];
+    stream.read_exact(&mut content)?;
+    Ok([&length[..], &content].concat())
+}
+
+/// The ids of all nodes, once the changes that were requested so far are committed.
+fn nodes(leader: &VenueFolder) -> Vec<u64> {
+    // It changes nothing, and waits while another change is in progress.
+    succeed(&mut cluster(leader, &["policy", "durable"]));
+    let members = status(leader).members;
+    members.iter().map(|member| member.node).collect()
+}
+
+/// Story: the standby caught up before `cluster add --standby` polled for the first time. That request added a second standby,
+/// and the command waited for it for ever.
+#[test]
+fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
+    for add in [&["add", "--standby"][..], &["add"]] {
+        let temporary = tempfile::tempdir().expect("temporary folder");
+        let (mut group, leader) = three_nodes(temporary.path());
+        let leader = group.nodes[leader].folder.clone();
+        let output = run_stepped(&leader, add, || {
+            let nodes = nodes(&leader);
+            assert!(
+                nodes.len() <= NODES + 1,
+                "{add:?} added {:?}",
+                &nodes[NODES..]
+            );
+            if nodes.len() > group.nodes.len() {
+                let at = group.create_further(4).expect("a new machine");
+                group.start(at).expect("it listens");
+                succeed(cluster(&leader, add).arg("4"));
+            }
+        });
+        assert!(output.status.success(), "{output:?}");
+        assert_eq!(nodes(&leader), [1, 2, 3, 4]);
+    }
+}
+
+/// Story: an operator removed a node that had been added by mistake. The `cluster add` that still waited for it added it again.
+#[test]
+fn add_does_not_undo_the_removal_of_its_node() {
+    let temporary = tempfile::tempdir().expect("temporary folder");
+    let (group, leader) = three_nodes(temporary.path());
+    let leader = &group.nodes[leader].folder;
+    let mut is_removed = false;
+    let output = run_stepped(leader, &["add", "4"], || {
+        if nodes(leader).contains(&4) {
+            assert!(!is_removed, "node 4 was added again");
+            succeed(&mut cluster(leader, &["remove", "4", "--yes"]));
+            is_removed = true;
+        }
+    });
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(error.contains("node 4 was removed"), "{output:?}");
+    assert_eq!(nodes(leader), [1, 2, 3]);
+}
+
+/// Story: two operators set opposite policies. Each poll of one command reverted the change of the other.
+#[test]
+fn policy_does_not_undo_a_later_change() {
+    let temporary = tempfile::tempdir().expect("temporary folder");
+    let (group, leader) = three_nodes(temporary.path());
+    let leader = &group.nodes[leader].folder;
+    let output = run_stepped(leader, &["policy", "replicated"], || {
+        succeed(&mut cluster(leader, &["policy", "durable"]));
+        let log = std::fs::read_to_string(leader.log()).expect("the log");
+        let is_change =
+            |line: &&str| line.contains("the policy changes") && line.contains("Replicated");
+        let changes = log.lines().filter(is_change).count();
+        assert!(changes <= 1, "the policy was changed again");
+    });
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(
+        error.contains("another command has changed it"),
+        "{output:?}"
+    );
+    assert_eq!(status(leader).policy, "durable");
+}

@@ -7,6 +7,7 @@
 use crate::demo::{self, DemoError};
 use crate::output::{complain, print_report};
 use clap::Args;
+use lockstep_bench::cli::Verdict;
 use lockstep_bench::echo::EchoOptions;
 use lockstep_bench::load::floor::{FloorError, run_floor};
 use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run as run_load};
@@ -140,7 +141,9 @@ struct Report {
 }
 
 pub fn run(arguments: &CatchUpArguments) -> Result<(), Fatal> {
-    print_report("catch-up", measure(arguments), arguments.json)
+    print_report("catch-up", measure(arguments), arguments.json, |report| {
+        Verdict::of_target(report.is_good)
+    })
 }
 
 fn measure(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {

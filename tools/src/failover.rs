@@ -8,6 +8,7 @@ mod promotion;
 use crate::demo::{self, DemoError};
 use crate::output::{complain, print_report};
 use clap::{Args, ValueEnum};
+use lockstep_bench::cli::Verdict;
 use lockstep_bench::measure::latency::{Latency, Summary};
 use lockstep_bench::measure::setting::Setting;
 use lockstep_journal::storage::Volatility;
@@ -129,7 +130,9 @@ struct Report {
 }
 
 pub fn run(arguments: &FailoverArguments) -> Result<(), Fatal> {
-    print_report("failover", measure(arguments), arguments.json)
+    print_report("failover", measure(arguments), arguments.json, |report| {
+        Verdict::of_target(report.is_good)
+    })
 }
 
 fn measure(arguments: &FailoverArguments) -> Result<Report, FailoverError> {

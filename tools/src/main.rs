@@ -133,10 +133,7 @@ fn bench(command: &lockstep_bench::cli::BenchCommand) -> Result<(), Fatal> {
     lockstep_bench::measure::cost::count_allocations_with(allocation::count);
     let failed = |what: String| Fatal::new(ExitCode::CheckFailed, what);
     match lockstep_bench::cli::run(command) {
-        Ok(lockstep_bench::cli::Verdict::Good) => Ok(()),
-        Ok(lockstep_bench::cli::Verdict::Bad) => {
-            Err(failed("bench: the outcome is not good; see above".into()))
-        }
+        Ok(verdict) => output::exit_with(verdict),
         // The reader of the pipe has seen enough.
         Err(BenchError::Write { source, .. }) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
         Err(error) => Err(failed(format!("bench: {error}"))),

@@ -4,6 +4,7 @@
 //! that is reported as an error. The macros `println!` and `eprintln!` would panic in both cases, so clippy forbids
 //! them in the binary (`main.rs`).
 
+use lockstep_bench::cli::Verdict;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use serde::Serialize;
 use std::fmt::Display;
@@ -34,18 +35,30 @@ pub fn print(text: &str) -> Result<(), Fatal> {
     printed(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
 }
 
-/// Prints what a bench has measured, as a table or as one JSON object.
+/// Prints what a bench has measured, as a table or as one JSON object, and ends with the exit code of its verdict.
 pub fn print_report<R: Serialize + Display>(
     bench: &str,
     measured: Result<R, impl Display>,
     as_json: bool,
+    verdict: impl FnOnce(&R) -> Verdict,
 ) -> Result<(), Fatal> {
     let failed = |e: &dyn Display| Fatal::new(ExitCode::CheckFailed, format!("bench {bench}: {e}"));
     let report = measured.map_err(|e| failed(&e))?;
     match as_json {
-        true => print(&(serde_json::to_string_pretty(&report).map_err(|e| failed(&e))? + "\n")),
-        false => print(&report.to_string()),
+        true => print(&(serde_json::to_string_pretty(&report).map_err(|e| failed(&e))? + "\n"))?,
+        false => print(&report.to_string())?,
     }
+    exit_with(verdict(&report))
+}
+
+/// The exit code of every bench that has printed its report (docs/bench.md).
+pub fn exit_with(verdict: Verdict) -> Result<(), Fatal> {
+    let (code, what) = match verdict {
+        Verdict::Good => return Ok(()),
+        Verdict::Missed => (ExitCode::TargetMissed, "a target was missed"),
+        Verdict::Bad => (ExitCode::CheckFailed, "the result is invalid"),
+    };
+    Err(Fatal::new(code, format!("bench: {what}; see the report")))
 }
 
 /// Prints a line on standard error. If this fails, nobody can be told.

@@ -9,6 +9,7 @@ pub mod restore;
 use crate::demo::{self, DemoError};
 use crate::output::{complain, print_report};
 use clap::Args;
+use lockstep_bench::cli::Verdict;
 use lockstep_bench::measure::median;
 use lockstep_bench::measure::setting::Setting;
 use lockstep_node::runtime::counters::{CounterId, read_counter};
@@ -100,7 +101,9 @@ struct Report {
 }
 
 pub fn run(arguments: &StartArguments) -> Result<(), Fatal> {
-    print_report("start", measure(arguments), arguments.json)
+    print_report("start", measure(arguments), arguments.json, |report| {
+        Verdict::of_target(report.is_good)
+    })
 }
 
 fn measure(arguments: &StartArguments) -> Result<Report, StartError> {

@@ -82,8 +82,10 @@ pub enum BenchCommand {
 /// The result of a run.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Verdict {
-    /// The figures are valid, and the comparison found no difference.
+    /// The figures are valid and meet the bench's target, if it has one.
     Good,
+    /// The figures miss the target. This depends on the machine and its load, so tests accept it.
+    Missed,
     /// The command ran, but its result is not valid or not as expected. It has printed why.
     Bad,
 }
@@ -91,6 +93,10 @@ pub enum Verdict {
 impl Verdict {
     const fn of(is_good: bool) -> Self {
         if is_good { Self::Good } else { Self::Bad }
+    }
+
+    pub const fn of_target(is_met: bool) -> Self {
+        if is_met { Self::Good } else { Self::Missed }
     }
 }
 
@@ -180,7 +186,10 @@ pub fn run_to(command: &BenchCommand, out: &mut dyn Write) -> Result<Verdict, Be
         BenchCommand::Compare(args) => {
             let report = crate::compare::run(args)?;
             print(&report, args.json, out)?;
-            Ok(Verdict::of(report.is_good()))
+            if !report.is_comparable() {
+                return Ok(Verdict::Bad);
+            }
+            Ok(Verdict::of_target(report.is_good()))
         }
         BenchCommand::Flow(args) => {
             let files: Vec<_> = args.compare.iter().map(PathBuf::as_path).collect();
@@ -210,16 +219,19 @@ pub fn run_to(command: &BenchCommand, out: &mut dyn Write) -> Result<Verdict, Be
             Ok(Verdict::Good)
         }
         BenchCommand::Group(args) => {
-            print(&crate::group::run(args)?, args.json, out)?;
-            Ok(Verdict::Good)
+            let report = crate::group::run(args)?;
+            print(&report, args.json, out)?;
+            Ok(Verdict::of_target(report.is_good()))
         }
         BenchCommand::Activation(args) => {
-            print(&crate::activation::run(args)?, args.json, out)?;
-            Ok(Verdict::Good)
+            let report = crate::activation::run(args)?;
+            print(&report, args.json, out)?;
+            Ok(Verdict::of_target(report.is_good))
         }
         BenchCommand::Migration(args) => {
-            print(&crate::migration::run(args)?, args.json, out)?;
-            Ok(Verdict::Good)
+            let report = crate::migration::run(args)?;
+            print(&report, args.json, out)?;
+            Ok(Verdict::of_target(report.is_good))
         }
         BenchCommand::Layout(args) => {
             print(&crate::layout::run(args)?, args.json, out)?;

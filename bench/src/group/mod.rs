@@ -408,6 +408,16 @@ fn verdict(is_good: bool) -> &'static str {
 /// Highest cost of a record on the leader's consensus thread, at a million records a second.
 const RECORD_NS_MAX: f64 = 150.0;
 
+impl GroupReport {
+    /// Whether every target that the report prints is met.
+    pub fn is_good(&self) -> bool {
+        let is_met = |stored: &Stored| {
+            stored.p50_share <= 1.0 && stored.p99_share.is_none_or(|share| share <= 1.0)
+        };
+        self.stored.iter().all(is_met) && self.work.ns_per_record <= RECORD_NS_MAX
+    }
+}
+
 impl fmt::Display for GroupReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(f, "{}", self.setting)?;

@@ -2,8 +2,8 @@
 //!
 //! `cargo run --profile production -p lockstep-net --example bypass_figures -- [SECONDS [TABLE…]]`, as root, on an idle machine
 //! with two cores. (The profile `release` does not inline across modules, which makes the bypass slower than it is.) `SECONDS` is the time for each table, by default 10; all tables take about nine times as long. Nothing of the
-//! host changes. `TABLE` is `venues`, `turns`, `both`, `floor`, `many`, `flood` or `loss`. The last table compares the figures with the limits that they must keep. The exit code is 1 if one is
-//! not kept, and 2 if other programs used the processor, so that the figures mean little.
+//! host changes. `TABLE` is `venues`, `turns`, `both`, `floor`, `many`, `flood` or `loss`. The last table compares the figures with the limits that they must keep. As for `lockstep bench`, the exit code is 3 if one is
+//! not kept, and 1 if other programs used the processor, so that the figures mean little.
 //!
 //! An echo server spins on one core and a client on the other, with one message of 60 bytes on its way. Kernel and
 //! bypass take turns, so a change of the machine's load meets both.
@@ -652,7 +652,7 @@ fn main() -> ExitCode {
     println!("other programs used {others:.1} % of a processor");
     if others > OTHERS_MAX {
         println!("INVALID: repeat this on an idle machine");
-        return ExitCode::from(2);
+        return ExitCode::FAILURE;
     }
-    ExitCode::from(u8::from(!bars.iter().all(Bar::is_kept)))
+    ExitCode::from(if bars.iter().all(Bar::is_kept) { 0 } else { 3 })
 }

@@ -7,6 +7,7 @@ use super::{StartError, call, of_file, venue};
 use crate::demo;
 use crate::output::{complain, print_report};
 use clap::Args;
+use lockstep_bench::cli::Verdict;
 use lockstep_bench::measure::setting::Setting;
 use lockstep_node::runtime::counters::{CounterId, read_counter};
 use lockstep_node::runtime::fatal::Fatal;
@@ -54,7 +55,9 @@ struct Report {
 }
 
 pub fn run(arguments: &RestoreArguments) -> Result<(), Fatal> {
-    print_report("restore", measure(arguments), arguments.json)
+    print_report("restore", measure(arguments), arguments.json, |_| {
+        Verdict::Good
+    })
 }
 
 fn measure(arguments: &RestoreArguments) -> Result<Report, StartError> {

@@ -1,17 +1,32 @@
 //! The benches that run whole nodes, with little work, so that they keep working. Their figures mean nothing here.
 
-use crate::common::{binary, succeed};
+use crate::common::binary;
+use lockstep_tools::harness::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
 
+const TARGET_MISSED: i32 = 3;
+
+/// Returns the report. A missed target is accepted, an error is not, and the exit code must agree with the report.
 fn bench(arguments: &[&str]) -> Value {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let mut command = Command::new(binary());
     command.arg("bench").args(arguments).arg("--json");
     command.arg("--dir").arg(temporary.path().join("bench"));
-    serde_json::from_str(&succeed(&mut command)).expect("JSON")
+    let output = command.output_in_time().expect("the bench ends");
+    let report = serde_json::from_slice::<Value>(&output.stdout);
+    let report = report.unwrap_or_else(|error| panic!("{error}: {output:?}"));
+    let code = if report["is_good"] == false {
+        TARGET_MISSED
+    } else {
+        0
+    };
+    assert_eq!(output.status.code(), Some(code), "{output:?}");
+    report
 }
 
+/// Story: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if the standby needs
+/// longer than the load's 100 ms, and then so few records are far below 3 million a second.
 #[test]
 fn a_standby_that_lacks_records_gets_them_while_clients_trade() {
     let few = ["--records", "5000", "--rounds", "1"];
@@ -21,6 +36,19 @@ fn a_standby_that_lacks_records_gets_them_while_clients_trade() {
     let round = &report["rounds"][0];
     assert!(round["records"].as_u64() >= Some(4_000), "{report}");
     assert!(round["alone_p99_ns"].as_u64() > Some(0), "{report}");
+    assert_eq!(report["is_good"], false, "{report}");
+}
+
+#[test]
+fn clients_return_after_the_leader_is_killed() {
+    let report = bench(&["failover", "--times", "1"]);
+    assert_eq!(report["first"]["count"], 1, "{report}");
+}
+
+#[test]
+fn a_venue_starts_from_both_snapshots() {
+    let report = bench(&["start", "--live-orders", "100", "--rounds", "1"]);
+    assert!(report["ratio"].as_f64() > Some(0.0), "{report}");
 }
 
 #[test]

@@ -12,6 +12,8 @@ pub enum ExitCode {
     CheckFailed = 1,
     /// The command line could not be understood (clap's own code).
     Usage = 2,
+    /// A bench has measured valid figures that miss its target.
+    TargetMissed = 3,
     /// The configuration is missing, unreadable or wrong.
     Configuration = 10,
     /// The journal folder does not exist or is not a journal.
@@ -61,6 +63,7 @@ impl ExitCode {
         Self::Success,
         Self::CheckFailed,
         Self::Usage,
+        Self::TargetMissed,
         Self::Configuration,
         Self::JournalMissing,
         Self::JournalLocked,

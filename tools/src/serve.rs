@@ -2,7 +2,6 @@
 
 use clap::Args;
 use lockstep_journal::storage::DirectStorage;
-use lockstep_net::BypassRequests;
 use lockstep_node::config::Config;
 use lockstep_node::node::{Node, NodeOptions};
 use lockstep_node::pipeline::poison::{Poison, mark, write_poison};
@@ -60,12 +59,6 @@ fn say(text: &str) {
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
 
-/// Kernel bypass of the running venue, for the panic hook.
-static BYPASS: OnceLock<BypassRequests> = OnceLock::new();
-/// How long a panic waits until the gateway has returned connections to the kernel. If the gateway itself has panicked,
-/// nobody does it.
-const RETURN_PATIENCE: Duration = Duration::from_millis(100);
-
 /// The journal of the running venue, for the panic hook.
 static JOURNAL: OnceLock<PathBuf> = OnceLock::new();
 
@@ -103,10 +96,6 @@ fn abort_on_panic() {
         }
         if let Some(line) = poison {
             text += &format!("\n{line}");
-        }
-        // Without this, clients with kernel bypass would notice the end a second later than others.
-        if let Some(bypass) = BYPASS.get() {
-            bypass.give_back_before_abort(RETURN_PATIENCE);
         }
         event_log::last_words(&text);
         std::process::abort();
@@ -176,9 +165,6 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         }
         started => started?,
     };
-    if let Some(bypass) = node.bypass() {
-        let _ = BYPASS.set(bypass.clone());
-    }
     let mut listening = false;
     while !signals::stop_requested() && !node.has_stopped() {
         if !listening && let Some((address, driver)) = node.listening() {

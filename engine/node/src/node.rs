@@ -9,7 +9,9 @@ pub mod path;
 pub mod pipeline;
 pub mod stage;
 
-use crate::config::{AgentName, Config, ThreadConfig, counters_file, journal_folder};
+use crate::config::{
+    AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_folder,
+};
 use crate::gateway::{Network, Sockets};
 use crate::node::host::{run_thread, start_helper};
 use crate::node::pipeline::{HelperParts, MakeAgent, Parts, Pipeline};
@@ -32,7 +34,6 @@ use crate::storage::recovery::Finish;
 use crate::storage::snapshot::SnapshotRequest;
 use lockstep_journal::folder::{self, FormatOptions, JournalMeta};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
-use lockstep_net::BypassRequests;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -65,7 +66,6 @@ pub struct Node {
     status: Arc<Status>,
     snapshot_request: Arc<SnapshotRequest>,
     finish: Finish,
-    bypass: Option<BypassRequests>,
 }
 
 /// Creates the journal folder. Refuses a folder that is not empty. `like`: `journal.meta` of a node with the same log.
@@ -166,9 +166,20 @@ impl Node {
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
         let (platform, report) = (ThisMachine::shared(), options.report);
         let descriptors = descriptors::prepare(config, report)?;
+        let network = Sockets::new(&config.network);
+        // This forks, so it comes before the large allocations, the journal's lock and the listeners.
+        if let Some(bypass) = network.bypass()
+            && let Err(error) =
+                bypass.start_reset_watcher(descriptors.connections_max + SPARE_CONNECTIONS)
+        {
+            tracing::warn!(
+                %error,
+                "no reset watcher: if this process is killed, bypassed clients notice it only at their next request or heartbeat"
+            );
+        }
         let mut parts = Parts {
             platform: Arc::clone(&platform),
-            network: Sockets::new(&config.network),
+            network,
             connections_max: descriptors.connections_max,
             report,
             accept_clock: options.accept_clock,
@@ -201,7 +212,6 @@ impl Node {
             keeper: KeeperParts::open(config)?,
             segments_nice: segments_nice(config, are_helpers_apart),
         };
-        let bypass = parts.network.bypass();
         let pipeline = Pipeline::new(config, recovered, parts, helper_parts, &counters)?;
         let wakers = vec![sleeper.waker(), pipeline.operator_waker];
         signals::wake(wakers.clone());
@@ -227,18 +237,12 @@ impl Node {
             status: pipeline.status,
             snapshot_request: pipeline.snapshot_request,
             finish: pipeline.finish,
-            bypass,
         })
     }
 
     /// Asks the agent `snapshot` for a snapshot. Without that agent there is no answer.
     pub fn snapshot_request(&self) -> &Arc<SnapshotRequest> {
         &self.snapshot_request
-    }
-
-    /// Where to ask about kernel bypass. `None` if it is off.
-    pub fn bypass(&self) -> Option<&BypassRequests> {
-        self.bypass.as_ref()
     }
 
     /// Address and driver, returned once, when the gateway has begun to listen.

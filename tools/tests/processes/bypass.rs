@@ -7,12 +7,12 @@ use crate::venue::VenuePlan;
 use lockstep_net::VirtualWire;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command, SetBypass};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 const SESSIONS: u32 = 3;
 
 /// A virtual network for this test's thread. `None`, with the reason, if this host does not allow it.
-fn wire() -> Option<VirtualWire> {
+pub fn wire() -> Option<VirtualWire> {
     let wire = VirtualWire::new(1);
     if let Err(error) = &wire {
         eprintln!("SKIP: kernel bypass needs root and `ip`: {error}");
@@ -20,7 +20,7 @@ fn wire() -> Option<VirtualWire> {
     wire.ok()
 }
 
-fn bypass_plan(bypass: &str) -> VenuePlan {
+pub fn bypass_plan(bypass: &str) -> VenuePlan {
     VenuePlan {
         sessions: SESSIONS,
         listen: format!("{}:0", VirtualWire::VENUE),
@@ -105,29 +105,6 @@ fn a_killed_venue_starts_again_at_once() {
     };
     wire.as_client(end).expect("the clients' side");
     stop_in_order(venue);
-}
-
-/// Story: a killed venue does not end the connections that left the kernel. Its clients must notice it at their next
-/// heartbeat, although they have nothing to send.
-#[test]
-fn quiet_clients_notice_that_their_venue_was_killed() {
-    let Some(wire) = wire() else { return };
-    let (fixture, venue) = Fixture::serving(bypass_plan("required"));
-    let socket = fixture.folder.data().join("admin.sock");
-    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
-    let mut flow = Flow::new(&fixture.folder, 5).expect("traders");
-    let leave = || {
-        flow.connect(venue.address, PATIENCE).expect("logins");
-        trade_until(&mut flow, &mut admin, "sessions leave the kernel", |it| {
-            it.carried > 0
-        });
-        flow.settle(PATIENCE).expect("every request is answered");
-    };
-    wire.as_client(leave).expect("the clients' side");
-    venue.kill().expect("an end");
-    let killed = Instant::now();
-    flow.wait_down(PATIENCE).expect("the clients notice it");
-    println!("noticed after {} ms", killed.elapsed().as_millis());
 }
 
 #[test]

@@ -33,6 +33,7 @@ mod proofs;
 mod raw;
 mod reload;
 mod replace;
+mod reset_watcher;
 mod resources;
 mod site;
 mod slow;

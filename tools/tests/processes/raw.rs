@@ -31,6 +31,7 @@ pub struct Raw {
     buffer: Vec<u8>,
     next_number: u64,
     heartbeats: u64,
+    was_reset: bool,
 }
 
 impl Raw {
@@ -45,6 +46,7 @@ impl Raw {
             buffer: Vec::new(),
             next_number: 0,
             heartbeats: 0,
+            was_reset: false,
         }
     }
 
@@ -101,6 +103,11 @@ impl Raw {
         self.heartbeats
     }
 
+    /// Returns whether the connection was closed by an RST rather than a FIN.
+    pub fn was_reset(&self) -> bool {
+        self.was_reset
+    }
+
     /// Returns what the venue sends next. Panics after half a minute of silence, or a minute of nothing but heartbeats.
     pub fn said(&mut self) -> Said {
         let until = Instant::now() + PATIENCE;
@@ -113,7 +120,10 @@ impl Raw {
             match self.stream.read(&mut bytes) {
                 Ok(0) => return Said::Closed,
                 Ok(length) => self.buffer.extend_from_slice(&bytes[..length]),
-                Err(e) if e.kind() == ErrorKind::ConnectionReset => return Said::Closed,
+                Err(e) if e.kind() == ErrorKind::ConnectionReset => {
+                    self.was_reset = true;
+                    return Said::Closed;
+                }
                 Err(error) => panic!("the venue says nothing: {error}"),
             }
         }

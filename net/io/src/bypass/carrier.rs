@@ -30,6 +30,7 @@ use super::queue::{self, Queue, Sizes};
 use super::requests::BypassRequests;
 use super::returned::Returned;
 use super::table::SlotByTuple;
+use super::watcher::{ResetWatcher, Sequences};
 use crate::any::BypassSetup;
 use crate::connections::Connections;
 use crate::error::NetError;
@@ -253,6 +254,7 @@ pub(crate) struct Carrier {
     /// True if an operator has returned all connections. Then new ones stay with the kernel, too.
     pub(super) is_off: bool,
     requests: BypassRequests,
+    pub(super) watcher: ResetWatcher,
     pub(super) capture: Capture,
     pub(super) entries: Box<[Entry]>,
     pub(super) by_tuple: SlotByTuple,
@@ -348,6 +350,7 @@ impl Carrier {
             carried_max: setup.carried_max.into(),
             is_off: false,
             requests: setup.requests.clone(),
+            watcher: setup.requests.reset_watcher(),
             capture: Capture::new(),
             entries: (0..count).map(|_| Entry::new()).collect(),
             by_tuple: SlotByTuple::with_capacity_and_hasher(2 * count, Default::default()),
@@ -527,6 +530,7 @@ impl Carrier {
         let entry = &mut self.entries[index as usize];
         let flow = entry.flow.as_mut().expect("it was not returned");
         let queue = &mut self.queues[entry.queue];
+        let flushed = flow.sequences().next;
         for _ in 0..SEGMENTS_PER_FLUSH_MAX {
             if !queue.can_send() {
                 connections.attend(index);
@@ -535,6 +539,12 @@ impl Carrier {
             let Some(segment) = flow.poll_segment(queued, self.now) else {
                 return self.watch_time(index);
             };
+            let sequences = Sequences {
+                flushed,
+                ..flow.sequences()
+            };
+            self.watcher
+                .record(index, self.card.index, &flow.route, sequences);
             let payload = connections.out_bytes(index, segment.offset, segment.length);
             queue.send(|out| {
                 let length = frame::write(out, &flow.route, &segment.header, payload);

@@ -214,6 +214,7 @@ impl Carrier {
             return;
         }
         entry.state = State::Kernel;
+        self.watcher.remove(index);
         // A client may already have connected again from the same port.
         if self.by_tuple.get(&entry.tuple) == Some(&index) {
             // This fails only if the map cannot be changed. Then the frames take the longer way, which does no harm.
@@ -272,6 +273,8 @@ impl Carrier {
         match Flow::take(&saved, route, &segment, self.now) {
             Ok(mut flow) => {
                 flow.is_heard = self.is_heard;
+                self.watcher
+                    .record(index, self.card.index, &route, flow.sequences());
                 entry.flow = Some(flow);
             }
             Err(why) => {

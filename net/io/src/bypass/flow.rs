@@ -12,6 +12,7 @@
 
 use super::frame::{self, Header, Route, Segment, Why};
 use super::repair::{Agreed, Saved};
+use super::watcher::Sequences;
 
 /// How long a sent segment waits for its acknowledgement before it is sent again. A peer that sends nothing itself
 /// acknowledges late, so the first repetition is often unnecessary, but it is short.
@@ -179,6 +180,15 @@ impl Flow {
 
     pub(crate) fn in_flight(&self) -> usize {
         self.send_next.wrapping_sub(self.send_first) as usize
+    }
+
+    /// The sequence numbers that the peer may expect next, between two flushes.
+    pub(super) fn sequences(&self) -> Sequences {
+        Sequences {
+            next: self.send_next,
+            flushed: self.send_next,
+            unacknowledged: self.send_first,
+        }
     }
 
     fn clock_at(&self, now: u64) -> u32 {

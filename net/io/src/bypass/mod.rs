@@ -8,6 +8,7 @@
 //! - `flow`: TCP for the normal case, as a pure state machine
 //! - `frame`: the bytes on the wire
 //! - `habit`: when user space may take a connection
+//! - `watcher`: resets the bypassed connections of a killed venue
 //!
 //! `table` finds a connection by the addresses in a frame. The other files each contain one part of the kernel's interface: `queue` (AF_XDP), `bpf` and `program` (which frames
 //! come to this process), `repair` (a connection's state in the kernel), `returned` (frames that are passed to the
@@ -37,6 +38,7 @@ mod repair;
 mod requests;
 mod returned;
 mod table;
+mod watcher;
 mod wire;
 
 pub use bare::BareCard;

@@ -3,13 +3,14 @@
 //! Only one is handled at a time. The driver checks one flag in each duty cycle, and writes its answer into memory of
 //! the asking thread.
 
+use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, TryLockError};
-use std::thread::ThreadId;
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::capture::CAPTURE_BYTES;
 use super::carrier::{BypassReport, BypassStats, Carriage};
+use super::watcher::ResetWatcher;
 
 /// The possible requests. A session is the number given to [`crate::Connections::let_bypass`]; `None` means all,
 /// including those that log in later.
@@ -53,8 +54,7 @@ struct Shared {
     is_asked: AtomicBool,
     asked: Mutex<Option<Asked>>,
     report: OnceLock<BypassReport>,
-    /// The driver's thread.
-    thread: OnceLock<ThreadId>,
+    watcher: OnceLock<ResetWatcher>,
 }
 
 /// Asks the bypass. Cheap to clone. Create it first, then create the driver with it.
@@ -119,41 +119,22 @@ impl BypassRequests {
         }
     }
 
-    /// Returns all connections to the kernel in a process that is about to abort. The kernel then ends them at once.
-    /// Otherwise clients would notice the end only at their next request or heartbeat.
+    /// Forks a process that resets the bypassed connections when this one dies, for a driver with up to `connections_max`
+    /// connections. Without it, their clients notice a kill only at their next request or heartbeat.
     ///
-    /// Returns at once if there is no driver, or if the calling thread is the driver's. This thread may also have panicked
-    /// while it held the lock, so this waits for at most `patience`.
-    pub fn give_back_before_abort(&self, patience: Duration) {
-        let driver = self.shared.thread.get();
-        if driver.is_none_or(|&driver| driver == std::thread::current().id()) {
-            return;
-        }
-        let start = Instant::now();
-        let mut is_placed = false;
-        while start.elapsed() < patience {
-            let place = match self.shared.asked.try_lock() {
-                Err(TryLockError::WouldBlock) => None,
-                Err(TryLockError::Poisoned(place)) => Some(place.into_inner()),
-                Ok(place) => Some(place),
-            };
-            if let Some(mut place) = place {
-                if is_placed && place.as_ref().is_none_or(|asked| asked.is_done) {
-                    return;
-                }
-                if !is_placed {
-                    *place = Some(Asked {
-                        order: BypassOrder::GiveBack(None),
-                        view: BypassView::default(),
-                        is_done: false,
-                    });
-                    is_placed = true;
-                }
-                drop(place);
-                self.shared.is_asked.store(true, Ordering::Release);
-            }
-            std::thread::sleep(PAUSE);
-        }
+    /// Call it once, on the main thread, before the driver is created and while the process is still small: the fork makes all
+    /// memory copy-on-write, so each existing page causes a page fault when it is next written.
+    ///
+    /// # Errors
+    /// If the system refuses it, for example without `CAP_NET_RAW`.
+    pub fn start_reset_watcher(&self, connections_max: u32) -> io::Result<()> {
+        let watcher = ResetWatcher::start(connections_max)?;
+        let _ = self.shared.watcher.set(watcher);
+        Ok(())
+    }
+
+    pub(super) fn reset_watcher(&self) -> ResetWatcher {
+        self.shared.watcher.get().copied().unwrap_or_default()
     }
 
     /// How the bypass is attached. `None` until the driver exists, and if the host does not allow the bypass.
@@ -164,7 +145,6 @@ impl BypassRequests {
 
     pub(crate) fn set_report(&self, report: BypassReport) {
         let _ = self.shared.report.set(report);
-        let _ = self.shared.thread.set(std::thread::current().id());
     }
 
     fn place(&self) -> std::sync::MutexGuard<'_, Option<Asked>> {
@@ -222,35 +202,5 @@ mod tests {
         }
         assert_eq!(asking.join().unwrap().unwrap().stats.returned, 7);
         assert_eq!(served, CYCLES);
-    }
-
-    /// Story: a venue panicked, and its clients noticed it a second later than those without kernel bypass. A venue that
-    /// panics returns their connections first, but it must end also if nobody can do that.
-    #[test]
-    fn an_aborting_process_returns_connections_and_never_hangs() {
-        const LONG: Duration = Duration::from_secs(1_000);
-        let requests = BypassRequests::default();
-        requests.give_back_before_abort(LONG);
-        let _ = requests.shared.thread.set(std::thread::current().id());
-        requests.give_back_before_abort(LONG);
-        let driver = requests.clone();
-        let other = requests.clone();
-        let locked = driver.shared.asked.lock().unwrap();
-        let patience = Duration::from_millis(5);
-        let hangs = std::thread::spawn(move || other.give_back_before_abort(patience));
-        hangs.join().unwrap();
-        drop(locked);
-        let aborting = std::thread::spawn(move || {
-            requests.give_back_before_abort(Duration::from_secs(20));
-        });
-        let mut served = false;
-        while !aborting.is_finished() {
-            driver.serve(|order, _| {
-                served = order == BypassOrder::GiveBack(None);
-                true
-            });
-            std::thread::yield_now();
-        }
-        assert!(served);
     }
 }

@@ -1,0 +1,122 @@
+//! Bypassed clients of a killed venue. Needs root; elsewhere the tests say SKIP.
+
+use crate::bypass::{bypass_plan, wire};
+use crate::common::{Fixture, PATIENCE, stop_in_order, wait_until};
+use crate::raw::{Raw, bid};
+use crate::venue::VenueProcess;
+use lockstep_net::VirtualWire;
+use lockstep_node::operator::admin::client::AdminClient;
+use lockstep_node::operator::admin::protocol::{CarriersView, Command};
+use lockstep_node::runtime::signals;
+use std::fs;
+use std::time::Duration;
+
+/// Longer than any delayed ACK.
+const ACK_DELAY_MAX: Duration = Duration::from_millis(500);
+
+/// Returns a client whose last order and its acknowledgement were bypassed, and the reference of that order.
+fn bypassed_client(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProcess) -> (Raw, u32) {
+    let socket = fixture.folder.admin_socket();
+    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
+    let log_in = || Raw::logged_in(venue.address, &fixture.folder, 1, 0);
+    let mut client = wire.as_client(log_in).expect("the clients' side");
+    let mut user_ref = 0;
+    wait_until("the session is bypassed", || {
+        user_ref += 1;
+        client.message(&bid(user_ref));
+        client.hear_of(b'A', user_ref);
+        let view: CarriersView = admin.ask(Command::ShowCarriers, None).expect("a response");
+        view.carried == 1 && view.packets_sent > 0
+    });
+    (client, user_ref)
+}
+
+/// A field of `/proc/PID/status`. `None` if the process is gone.
+fn status(process: u32, field: &str) -> Option<String> {
+    let text = fs::read_to_string(format!("/proc/{process}/status")).ok()?;
+    let value = text.lines().find_map(|line| line.strip_prefix(field))?;
+    Some(value.trim().to_owned())
+}
+
+fn watcher_of(venue: &VenueProcess) -> u32 {
+    let mut found = None;
+    wait_until("the reset watcher runs", || {
+        let entries = fs::read_dir("/proc").expect("/proc").flatten();
+        let mut processes = entries.filter_map(|it| it.file_name().to_str()?.parse().ok());
+        found = processes.find(|&process| {
+            status(process, "PPid:") == Some(venue.id().to_string())
+                && status(process, "Name:").as_deref() == Some("reset-watcher")
+        });
+        found.is_some()
+    });
+    found.expect("it was found")
+}
+
+fn wait_for_exit(process: u32) {
+    wait_until("the reset watcher exits", || {
+        status(process, "State:").is_none_or(|state| state.starts_with(['Z', 'X']))
+    });
+}
+
+/// Story: a leader was killed. Clients of the kernel knew after 3 ms. The kernel does not know the sequence numbers of bypassed
+/// connections, so their clients got nothing: a quiet one found out at its heartbeat after 900 ms, a sending one after 200 ms.
+fn check_quiet_client_is_reset(driver: &str) {
+    let Some(wire) = wire() else { return };
+    let mut plan = bypass_plan("required");
+    plan.network += &format!("\ndriver = \"{driver}\"");
+    // On a loaded host, a session can fall back just before the kill. The kernel then sends a FIN, which proves nothing.
+    wait_until("a kill while the session is bypassed", || {
+        let (fixture, venue) = Fixture::serving(plan.clone());
+        assert_eq!(venue.driver, driver);
+        let (mut client, _) = bypassed_client(&wire, &fixture, &venue);
+        // If the client's kernel sent an ACK after the kill, the venue's kernel would answer it with an RST.
+        venue.freeze().expect("SIGSTOP");
+        std::thread::sleep(ACK_DELAY_MAX);
+        venue.kill().expect("an end");
+        client.said_to_the_end();
+        client.was_reset()
+    });
+}
+
+#[test]
+fn a_quiet_bypassed_client_of_a_killed_venue_is_reset_with_io_uring() {
+    if lockstep_net::probe().chosen() != lockstep_net::DriverKind::IoUring {
+        return eprintln!("SKIP: this host does not allow io_uring");
+    }
+    check_quiet_client_is_reset("io_uring");
+}
+
+#[test]
+fn a_quiet_bypassed_client_of_a_killed_venue_is_reset_with_epoll() {
+    check_quiet_client_is_reset("epoll");
+}
+
+#[test]
+fn the_watcher_holds_nothing_spares_a_living_venue_and_exits_with_it() {
+    let Some(wire) = wire() else { return };
+    let (fixture, venue) = Fixture::serving(bypass_plan("required"));
+    let (mut client, user_ref) = bypassed_client(&wire, &fixture, &venue);
+    let watcher = watcher_of(&venue);
+    let descriptors = fs::read_dir(format!("/proc/{watcher}/fd")).expect("its descriptors");
+    assert_eq!(descriptors.count(), 1, "only its AF_PACKET socket");
+    let capabilities = status(watcher, "CapPrm:").expect("it runs");
+    assert_eq!(u64::from_str_radix(&capabilities, 16), Ok(0));
+
+    for process in [watcher, venue.id()] {
+        signals::freeze(process).expect("SIGSTOP");
+        wait_until("the process is stopped", || {
+            status(process, "State:").is_some_and(|state| state.starts_with('T'))
+        });
+        signals::thaw(process).expect("SIGCONT");
+    }
+    signals::terminate(watcher).expect("SIGTERM");
+    client.message(&bid(user_ref + 1));
+    client.hear_of(b'A', user_ref + 1);
+    wait_until("the watcher waits again", || {
+        status(watcher, "State:").is_some_and(|state| state.starts_with('S'))
+    });
+
+    stop_in_order(venue);
+    client.said_to_the_end();
+    wait_for_exit(watcher);
+}

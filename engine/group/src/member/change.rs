@@ -18,17 +18,16 @@ impl Member {
             return Err(ChangeRefused::UnderWay);
         }
         let next = self.membership.with(change)?;
+        if matches!(change, MembershipChange::SwitchSite)
+            && let Some(lagging) = next.voters.iter().find(|node| !self.peer_is_filled(*node))
+        {
+            return Err(ChangeRefused::NotFilled(lagging));
+        }
         match change {
             MembershipChange::Promote(new) | MembershipChange::Replace { new, .. }
                 if !self.peer_is_filled(new) =>
             {
                 Err(ChangeRefused::NotFilled(new))
-            }
-            MembershipChange::SwitchSite
-                if let Some(lagging) =
-                    next.voters.iter().find(|node| !self.peer_is_filled(*node)) =>
-            {
-                Err(ChangeRefused::NotFilled(lagging))
             }
             MembershipChange::SetPolicy(AcknowledgePolicy::Durable) => self
                 .volatile_voter()

@@ -209,7 +209,7 @@ pub struct ReplayMarketArgs {
     /// Highest number of unanswered requests.
     #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=WINDOW_MAX as i64))]
     pub window: u16,
-    /// Only print the [[instrument]] tables that a venue needs for the files.
+    /// Only print the `[[instrument]]` tables that a venue needs for the files.
     #[arg(long)]
     pub instruments: bool,
     /// Highest number of rows (ITCH: messages) to replay.

@@ -2,7 +2,7 @@
 //! with faults.
 //!
 //! The important types are [`Driver`] (listeners, connections, one duty cycle), [`Handler`] (receives what happens) and
-//! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests. [`probe`]
+//! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests. [`probe()`]
 //! says which of the kernel's drivers this host allows, and why.
 //!
 //! `connections`, `inbox`, `delivery`, `turns` and `accepts` are the same for all drivers and own no socket. `uring`

@@ -8,7 +8,7 @@
 //! a new field does not compile until it is in its `walk_*` function. A new list needs a `write_*` function here and a
 //! `read_*` function in `load.rs`.
 //!
-//! If most states do not have the new field, [`walk_flags`] writes it only where it is needed. Then older images
+//! If most states do not have the new field, `walk_flags` writes it only where it is needed. Then older images
 //! stay readable, and older journals keep their state hashes.
 
 mod features;

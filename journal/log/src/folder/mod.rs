@@ -1,4 +1,4 @@
-//! The journal folder: created once by [`format`], and used by one process at a time.
+//! The journal folder: created once by [`format()`], and used by one process at a time.
 //!
 //! Each reason to refuse a folder has its own error type, so that a command can say what to do. Recovery, not this
 //! module, decides about batches.

@@ -77,7 +77,7 @@ pub struct Identity {
     pub base_position: LogPosition,
     /// Id of the process that initialised it, for people.
     pub process: u32,
-    /// The offset of the ring in the file, in bytes; see [`ring_offset`].
+    /// The offset of the ring in the file, in bytes; see the function `ring_offset`.
     pub ring_offset: u32,
     /// Identity of the owner's file `hard.state`. It distinguishes the owner from copies of its folder.
     pub hard_state: FileId,
@@ -115,7 +115,7 @@ impl Identity {
         bytes
     }
 
-    /// `bytes` are the first [`IDENTITY_LENGTH`] of the file.
+    /// `bytes` are the first `IDENTITY_LENGTH` of the file.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
         let (cluster_id, journal_id) = header_block::check(bytes, MAGIC)?;
         Ok(Self {

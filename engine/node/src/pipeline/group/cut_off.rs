@@ -2,7 +2,7 @@
 //!
 //! Nobody else tells them that the group has gone on without them: they know only the addresses of their own members, and all of these may
 //! have been exchanged since. When their power came back, a majority of them would trade again, and the orders of one site would be lost. So
-//! each member keeps this list, and greets the nodes in it ([`super::peers`]) until an operator has brought them back or removed them.
+//! each member keeps this list, and greets the nodes in it (`super::peers`) until an operator has brought them back or removed them.
 //!
 //! Members tell each other the list when they connect, and each change of it. It only grows: a node in it gets other states in one
 //! direction, so the order of the messages does not matter.

@@ -586,7 +586,7 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
         });
     }
 
-    /// [`Core::work`] reads the position from the log buffer itself, because it must know to which log it belongs.
+    /// `Core::work` reads the position from the log buffer itself, because it must know to which log it belongs.
     fn handle_persisted(&mut self, _: u64) {}
 
     fn poll_order(&mut self) -> Option<Vec<u8>> {

@@ -28,4 +28,6 @@ pub mod migration;
 pub mod random;
 pub mod replay;
 pub mod snapshots;
+#[doc(hidden)]
+pub mod test_data;
 pub mod workload;

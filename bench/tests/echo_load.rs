@@ -18,7 +18,7 @@ fn drivers() -> Vec<DriverKind> {
     match &report.io_uring {
         Ok(()) => vec![DriverKind::Epoll, DriverKind::IoUring],
         Err(lack) => {
-            println!("SKIP io_uring: {lack}");
+            println!("SKIP: no io_uring here: {lack}");
             vec![DriverKind::Epoll]
         }
     }

@@ -21,7 +21,6 @@ use lockstep_record::{Price, SessionId, Side};
 use lockstep_wire::soup::Login;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::Path;
 use std::time::{Duration, Instant};
 
 const SYMBOL: [u8; 8] = *b"TEST    ";
@@ -33,7 +32,7 @@ fn drivers() -> Vec<DriverKind> {
     match &report.io_uring {
         Ok(()) => vec![DriverKind::Epoll, DriverKind::IoUring],
         Err(lack) => {
-            println!("SKIP io_uring: {lack}");
+            println!("SKIP: no io_uring here: {lack}");
             vec![DriverKind::Epoll]
         }
     }
@@ -323,12 +322,10 @@ fn the_replay_runs_over_sockets_and_again_on_the_same_day() {
 
 #[test]
 fn a_real_file_runs_over_sockets() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data");
-    let path = Path::new(folder).join("AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz");
-    if !path.exists() {
-        println!("SKIP: {} is absent", path.display());
+    let name = "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz";
+    let Some(path) = lockstep_bench::test_data::file(name) else {
         return;
-    }
+    };
     let symbol = *b"AAPL    ";
     let durable = Durable::new(&USERS, &[symbol]);
     let server = Server::start(&durable, DriverKind::Auto);

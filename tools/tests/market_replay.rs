@@ -1,8 +1,9 @@
 //! Replays recorded markets through a venue, and compares every visible price and size with the venue's answers.
 //!
-//! A replay of the journal must give the same state hash. The recorded files are not part of the project; if they are
-//! absent, the test says so and passes.
+//! A replay of the journal must give the same state hash. The recorded files are not part of the repository: see
+//! `LOCKSTEP_TEST_DATA` in `docs/testing.md`.
 
+use lockstep_bench::test_data;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
@@ -11,7 +12,7 @@ use lockstep_node::runtime::signals;
 use lockstep_node::storage::replay::Replayer;
 use lockstep_record::event::NullSink;
 use lockstep_tools::harness::child::{Running, WithDeadline};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
 
 const LOCKSTEP: &str = env!("CARGO_BIN_EXE_lockstep");
@@ -98,18 +99,10 @@ fn replayed_hash(journal: &Path) -> String {
         .collect()
 }
 
-fn data_file(name: &str) -> Option<PathBuf> {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
-    let path = root.join(name);
-    if !path.exists() {
-        println!("SKIP: {} is absent", path.display());
-        return None;
-    }
-    Some(path)
-}
-
 fn replay_through_the_wire(name: &str, symbol: &str, rows_min: &str) {
-    let Some(file) = data_file(name) else { return };
+    let Some(file) = test_data::file(name) else {
+        return;
+    };
     let instrument = format!("[[instrument]]\nid = 1\nsymbol = \"{symbol}\"\ntick_size = 0.01\n");
     replay_and_compare(&file, &instrument, rows_min);
 }
@@ -146,19 +139,19 @@ fn replay_and_compare(file: &Path, instruments: &str, rows_min: &str) {
 
 #[test]
 fn amazon_best_bid_and_ask_of_a_whole_day() {
-    replay_through_the_wire("AMZN_message_kv6003.csv.xz", "AMZN", "43500");
+    replay_through_the_wire("data/AMZN_message_kv6003.csv.xz", "AMZN", "43500");
 }
 
 #[test]
 fn apple_ten_levels() {
-    let name = "AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz";
+    let name = "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz";
     replay_through_the_wire(name, "AAPL", "950");
 }
 
 /// Replays every stock of an ITCH file. The command lists the instruments which the venue needs.
 #[test]
 fn every_stock_of_an_itch_file() {
-    let Some(file) = data_file("ritch_example_framed.itch.gz") else {
+    let Some(file) = test_data::file("data/ritch_example_framed.itch.gz") else {
         return;
     };
     let needed = Command::new(LOCKSTEP)

@@ -3,7 +3,6 @@
 use super::*;
 use crate::workload::generate::generate_shape;
 use crate::workload::record::Operation;
-use std::path::Path;
 use std::process::Command;
 
 fn arguments(seed: u64, operations: u64) -> BookArgs {
@@ -42,14 +41,9 @@ fn the_book_gives_the_generators_trades_for_many_seeds() {
 /// Compares with the published generator's own output: trades, quantity, hash and the last book.
 #[test]
 fn files_of_the_published_generator_give_what_it_prints() {
-    let source = Path::new(concat!(
-        env!("CARGO_MANIFEST_DIR"),
-        "/../../shared/workload/generate.cpp"
-    ));
-    if !source.exists() {
-        println!("SKIP: {} is absent", source.display());
+    let Some(source) = crate::test_data::file("workload/generate.cpp") else {
         return;
-    }
+    };
     let folder = tempfile::tempdir().expect("temporary folder");
     let binary = folder.path().join("generate");
     let compiled = Command::new("g++")
@@ -58,10 +52,10 @@ fn files_of_the_published_generator_give_what_it_prints() {
         .arg(&binary)
         .arg(source)
         .status();
-    if !compiled.is_ok_and(|status| status.success()) {
-        println!("SKIP: no g++ that compiles the published generator");
-        return;
-    }
+    let Ok(compiled) = compiled else {
+        return println!("SKIP: g++ is not installed");
+    };
+    assert!(compiled.success(), "g++ cannot compile the generator");
     for seed in ["11400714819323198485", "3", "99"] {
         let file = folder.path().join("stream");
         let output = Command::new(&binary)

@@ -237,21 +237,12 @@ mod tests {
 
     /// The files in the order of the document.
     fn files() -> Option<Vec<PathBuf>> {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data");
         let names = [
-            "AMZN_message_kv6003.csv.xz",
-            "AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz",
-            "ritch_example_framed.itch.gz",
+            "data/AMZN_message_kv6003.csv.xz",
+            "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz",
+            "data/ritch_example_framed.itch.gz",
         ];
-        let paths: Vec<_> = names
-            .iter()
-            .map(|name| Path::new(folder).join(name))
-            .collect();
-        if let Some(absent) = paths.iter().find(|path| !path.exists()) {
-            println!("SKIP: {} is absent", absent.display());
-            return None;
-        }
-        Some(paths)
+        names.into_iter().map(crate::test_data::file).collect()
     }
 
     #[test]

@@ -275,12 +275,9 @@ fn a_venues_own_file_comes_back_whole_and_needs_no_lanes() {
 
 #[test]
 fn the_sample_file_comes_back_whole() {
-    let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data");
-    let path = Path::new(folder).join("ritch_example_framed.itch.gz");
-    if !path.exists() {
-        println!("SKIP: {} is absent", path.display());
+    let Some(path) = crate::test_data::file("data/ritch_example_framed.itch.gz") else {
         return;
-    }
+    };
     let needs = needs(&path, u64::MAX).expect("sound");
     let mut venue = venue(&needs);
     let report = replay(&path, &needs, &mut venue);

@@ -6,7 +6,6 @@ use super::super::run::run;
 use super::*;
 use crate::market::counts::{NotCompared, PlanCounts, Skip};
 use lockstep_client::request::symbol;
-use std::path::PathBuf;
 use std::time::Duration;
 
 fn options() -> ReplayOptions {
@@ -260,24 +259,21 @@ fn an_empty_file_is_an_empty_report() {
     assert!(report.is_clean() && report.plan.rows == 0);
 }
 
-/// The recorded files, if present: (file, minimum number of compared rows).
+/// The recorded files: (file, minimum number of compared rows).
 #[test]
 fn the_real_files_agree_with_a_naive_venue() {
-    let folder = PathBuf::from(concat!(env!("CARGO_MANIFEST_DIR"), "/../../shared/data"));
     let targets = [
-        ("AMZN_message_kv6003.csv.xz", "AMZN", 43_500),
+        ("data/AMZN_message_kv6003.csv.xz", "AMZN", 43_500),
         (
-            "AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz",
+            "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz",
             "AAPL",
             950,
         ),
     ];
     for (name, ticker, rows_min) in targets {
-        let path = folder.join(name);
-        if !path.exists() {
-            println!("SKIP {name}: {} is absent", folder.display());
-            continue;
-        }
+        let Some(path) = crate::test_data::file(name) else {
+            return;
+        };
         let files = LobsterFiles::open(&path).expect("readable files");
         let mut venue = NaiveVenue::new(Bug::None);
         let recording = LobsterRecording::new(files, symbol(ticker).expect("symbol"));

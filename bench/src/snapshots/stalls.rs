@@ -82,7 +82,7 @@ mod tests {
     fn waiting_for_a_core_shows() {
         let core = core_affinity::get_core_ids().and_then(|ids| ids.first().copied());
         let Some(core) = core else {
-            println!("SKIP the host does not say which cores there are");
+            println!("SKIP: the host does not say which cores there are");
             return;
         };
         let spin = move || {

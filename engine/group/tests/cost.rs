@@ -204,7 +204,7 @@ fn a_batch_for_two_followers_costs_the_leader_few_instructions() {
         .arg(this)
         .args(["--exact", "thousand_batches", "--test-threads=1"]);
     let Ok(output) = command.output() else {
-        println!("SKIP instructions a batch: valgrind is not installed");
+        println!("SKIP: valgrind is not installed");
         return;
     };
     let text = String::from_utf8_lossy(&output.stderr);

@@ -237,7 +237,7 @@ mod tests {
         let table: Vec<u64> = (0..1 << 20).collect();
         assert!(is_in_spaces(&table));
         if mode.is_empty() || mode.contains("[never]") {
-            println!("SKIP the kernel has no transparent huge pages: {mode:?}");
+            println!("SKIP: the kernel has no transparent huge pages: {mode:?}");
             return;
         }
         // The kernel may have no free huge pages, but it was asked for some.

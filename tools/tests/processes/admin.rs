@@ -344,10 +344,7 @@ fn sighup_is_a_reload() {
     let hung_up = std::process::Command::new("kill")
         .args(["-HUP", &venue.id().to_string()])
         .output_in_time();
-    if !hung_up.is_ok_and(|output| output.status.success()) {
-        println!("SKIP: no kill command here");
-        return;
-    }
+    assert!(hung_up.expect("the kill command").status.success());
     wait_until("the reload", || {
         json(folder, &["show", "instruments"])
             .as_array()

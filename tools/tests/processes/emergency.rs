@@ -79,10 +79,7 @@ fn signal(venue: &VenueProcess, name: &str) -> bool {
 fn a_command_to_a_node_that_hangs_says_what_is_known_and_is_not_carried_out_later() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
-    if !signal(&venue, "-STOP") {
-        println!("SKIP: no kill command here");
-        return;
-    }
+    assert!(signal(&venue, "-STOP"), "kill -STOP failed");
     let halted = admin(folder, &["--timeout", "200ms", "halt", "--all"]);
     assert!(signal(&venue, "-CONT"));
     let (_, log) = said(&halted);

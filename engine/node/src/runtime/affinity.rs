@@ -104,7 +104,7 @@ mod tests {
     fn threads_started_later_stay_off_the_cores_in_use() {
         let all = cores().expect("cores");
         let Some((taken, left)) = all.split_last().filter(|(_, left)| !left.is_empty()) else {
-            println!("SKIP keeping off a core: there is only one");
+            println!("SKIP: this test needs two cores");
             return;
         };
         let taken = *taken;

@@ -497,7 +497,7 @@ fn huge_bytes(path: &Path) -> u64 {
 fn a_ring_in_shared_memory_lies_in_huge_pages() {
     let shm = Path::new("/dev/shm");
     let Ok(folder) = tempfile::tempdir_in(shm) else {
-        println!("SKIP no /dev/shm to write to");
+        println!("SKIP: no /dev/shm to write to");
         return;
     };
     let options = LogBufferOptions {
@@ -508,7 +508,7 @@ fn a_ring_in_shared_memory_lies_in_huge_pages() {
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[]).unwrap();
         if let RingMemory::SmallPages { code } = buffer.memory() {
             assert_ne!(code, 0, "long enough for huge pages");
-            println!("SKIP this kernel: {}", buffer.memory());
+            println!("SKIP: no huge pages in shared memory: {}", buffer.memory());
             return;
         }
         assert_eq!(huge_bytes(&options.path), 2 * options.ring_length);

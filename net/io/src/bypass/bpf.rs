@@ -282,7 +282,7 @@ mod tests {
         let carried = match Map::new(MapKind::Hash, program::KEY_BYTES, 8) {
             Ok(map) => map,
             Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
-                return eprintln!("SKIP the_kernel_accepts_the_program: not root");
+                return eprintln!("SKIP: not root");
             }
             Err(error) => panic!("{error}"),
         };

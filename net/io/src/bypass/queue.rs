@@ -657,7 +657,7 @@ mod tests {
     fn one_call_sends_all_waiting_frames_on_virtual_cards() {
         const COUNT: u32 = 200;
         if std::env::var_os("LOCKSTEP_BYPASS").is_none() {
-            return eprintln!("SKIP one_call_sends_all_waiting_frames: see docs/bypass.md");
+            return eprintln!("SKIP: kernel bypass is tested with LOCKSTEP_BYPASS=1, as root");
         }
         let _wire = VirtualWire::new(1).unwrap();
         let card = Card::named(VirtualWire::CARD).unwrap();

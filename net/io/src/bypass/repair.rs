@@ -393,7 +393,7 @@ mod tests {
             let (mut held, _) = listener.accept().unwrap();
             if let Err(error) = set(&held, libc::TCP_REPAIR, &REPAIR_ON) {
                 assert_eq!(error.raw_os_error(), Some(libc::EPERM));
-                return eprintln!("SKIP bytes_that_arrive_while_the_state_is_read: not root");
+                return eprintln!("SKIP: not root");
             }
             let info = info(&held).unwrap();
             let before = read(&held, &info, || ()).unwrap().unwrap();

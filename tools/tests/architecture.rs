@@ -1,7 +1,7 @@
-//! Checks the rules of docs/ARCHITECTURE.md: dependencies of crates, what the core must not use, and where unsafe code
-//! may be.
+//! Checks the rules of docs/ARCHITECTURE.md that neither the compiler nor clippy can express: dependencies between
+//! crates and modules, features, where unsafe code may be, and that the binary is static.
 //!
-//! It also checks that the binary needs no libraries of its host.
+//! Bans of functions and types are in `engine/core/clippy.toml` and `engine/node/clippy.toml`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -187,9 +187,9 @@ const WINGS: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// Returns the wings which the file's shipped code imports.
-fn imported_wings(text: &str) -> Vec<String> {
-    let code = shipped(text);
+/// Returns the first segment of each path that starts at the crate's root, in a module `depth` levels below it.
+fn imported_wings(code: &str, depth: usize) -> Vec<String> {
+    let code = code.replace(&"super::".repeat(depth), "crate::");
     let paths = code.split("crate::").skip(1);
     paths
         .map(|path| {
@@ -202,71 +202,30 @@ fn imported_wings(text: &str) -> Vec<String> {
 
 #[test]
 fn wings_import_only_what_is_below_them() {
-    let mut imports = 0;
+    let mut upward = Vec::new();
     for (folder, wings) in WINGS {
+        let mut imports = 0;
         let place = |wing: &str| wings.iter().position(|name| *name == wing);
         for (path, text) in sources(folder) {
-            let inside = path.strip_prefix(root().join(folder)).unwrap();
-            let first = inside.components().next().unwrap().as_os_str();
-            let wing = first.to_str().unwrap().trim_end_matches(".rs").to_owned();
-            let is_test = inside.to_str().unwrap().contains("tests");
-            if wing == "lib" || is_test {
+            let module = path.strip_prefix(folder).unwrap().with_extension("");
+            let module = module.iter().map(|name| name.to_str().unwrap());
+            let module: Vec<_> = module.filter(|name| *name != "mod").collect();
+            let wing = module[0];
+            if wing == "lib" || is_test(&path) {
                 continue;
             }
-            let from = place(&wing).unwrap_or_else(|| panic!("{wing} is no wing of {folder}"));
-            for imported in imported_wings(&text) {
-                if let Some(to) = place(&imported) {
-                    assert!(from <= to, "{}: {wing} imports {imported}", path.display());
-                    imports += 1;
+            let from = place(wing).unwrap_or_else(|| panic!("{wing} is no wing of {folder}"));
+            for imported in imported_wings(&shipped(&text), module.len()) {
+                // A name that the crate's root re-exports has no place, and could hide an upward import.
+                if place(&imported).is_none_or(|to| to < from) {
+                    upward.push(format!("{}: crate::{imported}", path.display()));
                 }
+                imports += 1;
             }
         }
+        assert!(imports > 100, "only {imports} imports read in {folder}");
     }
-    assert!(imports > 100, "only {imports} imports read");
-}
-
-/// A simulated node must do exactly the same when it is run again with the same seed, on one thread. So the code of a
-/// node gets its time, its random numbers and its sleeps from outside (decision 0034).
-#[test]
-fn a_node_has_its_time_and_its_random_numbers_from_outside() {
-    const BANNED: &[&str] = &[
-        "Instant::now",
-        "SystemTime::now",
-        "SystemClock",
-        "ThisMachine",
-        "thread::sleep",
-        "thread::Builder",
-        "thread::spawn",
-        "RandomState",
-        "lockstep_journal::random_id",
-        "/dev/urandom",
-        "BootId::current",
-    ];
-    // Not part of a simulated node: the operators' sockets, the tools that run beside a node, and the sleep of helper
-    // threads.
-    const OUTSIDE: &[&str] = &[
-        "operator/admin/server.rs",
-        "operator/admin/client.rs",
-        "operator/run.rs",
-        "storage/snapshot/process.rs",
-        "storage/snapshot/content.rs",
-        "storage/recovery/mod.rs",
-    ];
-    let mut looked_at = 0;
-    for wing in ["operator", "gateway", "storage", "pipeline"] {
-        for (path, text) in sources(&format!("engine/node/src/{wing}")) {
-            let name = path.to_string_lossy().into_owned();
-            if name.contains("tests") || OUTSIDE.iter().any(|outside| name.ends_with(outside)) {
-                continue;
-            }
-            let code = shipped(&text);
-            for banned in BANNED {
-                assert!(!code.contains(banned), "{name}: {banned}");
-            }
-            looked_at += 1;
-        }
-    }
-    assert!(looked_at > 50, "only {looked_at} files looked at");
+    assert!(upward.is_empty(), "not from a lower module: {upward:#?}");
 }
 
 #[test]
@@ -290,6 +249,7 @@ fn every_dependency_has_its_reason() {
 /// would never run.
 #[test]
 fn every_file_of_tests_belongs_to_a_program() {
+    let mut files = 0;
     for (folder, ..) in members() {
         let manifest = manifest(folder);
         let looks = manifest["package"].get("autotests");
@@ -315,8 +275,10 @@ fn every_file_of_tests_belongs_to_a_program() {
                 is_program || texts.contains(&format!("mod {module};")),
                 "{folder}/tests/{name} is in no test program: add it to tests/main.rs"
             );
+            files += 1;
         }
     }
+    assert!(files > 20, "only {files} test files were found");
 }
 
 /// Files and dot-directories (tool configuration, `.github`) may be added at the top level; other directories may not.
@@ -335,17 +297,19 @@ fn the_top_level_directories_are_fixed() {
     );
 }
 
+/// Returns the Rust files below `folder`. Their paths are relative to the repository, so that no check depends on
+/// where it was cloned.
 fn sources(folder: &str) -> BTreeMap<PathBuf, String> {
     let mut found = BTreeMap::new();
     let mut todo = vec![root().join(folder)];
     while let Some(dir) = todo.pop() {
         for entry in std::fs::read_dir(&dir).unwrap() {
             let path = entry.unwrap().path();
-            if path.is_dir() {
+            if path.is_dir() && !path.ends_with("target") {
                 todo.push(path);
             } else if path.extension().is_some_and(|e| e == "rs") {
                 let text = std::fs::read_to_string(&path).unwrap();
-                found.insert(path, text);
+                found.insert(path.strip_prefix(root()).unwrap().to_owned(), text);
             }
         }
     }
@@ -353,73 +317,65 @@ fn sources(folder: &str) -> BTreeMap<PathBuf, String> {
     found
 }
 
-/// Returns the part of the file that ships: without comments and without the test module.
-fn shipped(text: &str) -> String {
-    let end = text.find("#[cfg(test)]\nmod ").unwrap_or(text.len());
-    let lines = text[..end]
-        .lines()
-        .map(|l| l.split("//").next().unwrap_or(""));
-    lines.collect::<Vec<_>>().join("\n")
+/// Whether the file is `tests.rs` or `NAME_tests.rs`, or lies in a directory `tests`.
+fn is_test(path: &Path) -> bool {
+    let module = path.with_extension("");
+    let mut names = module.iter().map(|name| name.to_str().unwrap());
+    names.any(|name| name == "tests" || name.ends_with("_tests"))
 }
 
-/// The core must not use anything that can make two nodes compute different states.
+/// Returns the file without comment lines and inline test modules. Relies on rustfmt: a top-level module ends with the
+/// first unindented `}`.
+fn shipped(text: &str) -> String {
+    let (mut code, mut previous) = (Vec::new(), "");
+    let mut lines = text.lines();
+    while let Some(line) = lines.next() {
+        if previous == "#[cfg(test)]" && line.contains("mod ") && line.ends_with('{') {
+            let end = lines.find(|line| *line == "}");
+            assert!(end.is_some(), "`{line}` has no end");
+        } else if !line.trim_start().starts_with("//") {
+            code.push(line);
+        }
+        previous = line;
+    }
+    code.join("\n")
+}
+
+/// The checks once stopped at a file's first test module, so they saw 20 of the 646 lines of `gateway/mod.rs`. They
+/// also cut lines at a `//` inside a string.
+#[test]
+fn code_after_a_test_module_is_checked() {
+    let text = "#[cfg(test)]\nmod tests;\nfirst();\n// comment\n\
+                #[cfg(test)]\nmod inline {\n    fn test() {\n    }\n}\nsecond(\"//\", third);";
+    assert_eq!(
+        shipped(text),
+        "#[cfg(test)]\nmod tests;\nfirst();\n#[cfg(test)]\nsecond(\"//\", third);"
+    );
+}
+
+/// The core must not use anything that can make two nodes compute different states. The compiler and clippy enforce
+/// that, as long as the conditions checked here hold.
 #[test]
 fn the_core_is_pure() {
-    const BANNED: &[&str] = &[
-        "std::",
-        "f32",
-        "f64",
-        "HashMap",
-        "HashSet",
-        "SystemTime",
-        "Instant",
-        "rand::",
-        "RandomState",
-        "thread",
-        "println!",
-        "static mut",
-        "AtomicU",
-        "core::ptr",
-        "unsafe {",
-    ];
-    for folder in ["engine/core/src", "journal/record/src"] {
-        for (path, text) in sources(folder) {
-            // Oracles and test models may use std, because they are compiled for tests only.
-            if path.to_string_lossy().contains("oracle") || path.to_string_lossy().contains("test")
-            {
-                continue;
-            }
-            let code = shipped(&text);
-            for word in BANNED {
-                assert!(!code.contains(word), "{} uses {word}", path.display());
-            }
+    const REVIEWED: &[&str] = &["rkyv", "sha2", "thiserror"];
+    for folder in ["engine/core", "journal/record"] {
+        let files = sources(&format!("{folder}/src"));
+        let root_file = &files[&Path::new(folder).join("src/lib.rs")];
+        for attribute in ["#![no_std]", "#![forbid(unsafe_code)]"] {
+            let is_set = root_file.lines().any(|line| line == attribute);
+            assert!(is_set, "{folder} lacks {attribute}");
         }
-        let root_file = std::fs::read_to_string(root().join(folder).join("lib.rs")).unwrap();
-        assert!(root_file.contains("#![no_std]") && root_file.contains("#![forbid(unsafe_code)]"));
-    }
-}
-
-/// A node writes and reads its files only through the trait `Storage`, so that the simulator can replace the disk by
-/// one that fails.
-#[test]
-fn a_node_uses_files_only_through_storage() {
-    const BANNED: &[&str] = &["std::fs", "fs::File", "RoomGauge", ".canonicalize("];
-    let mut files = sources("engine/node/src/storage");
-    files.extend(
-        sources("engine/node/src/operator")
-            .into_iter()
-            .filter(|(path, _)| path.ends_with("disk_space.rs")),
-    );
-    assert!(files.len() > 10, "the test no longer sees the files");
-    for (path, text) in files {
-        let is_test = path.to_string_lossy().contains("test");
-        // The keeper reads the key file named in the configuration. That file is not part of the node's data.
-        if is_test || path.ends_with("keeper.rs") {
-            continue;
+        for (path, text) in &files {
+            let links_std = text.contains("extern crate std");
+            assert!(!links_std, "{} links std", path.display());
         }
-        let code = shipped(&text);
-        for word in BANNED {
-            assert!(!code.contains(word), "{} uses {word}", path.display());
+        let bans = root().join(folder).join("clippy.toml");
+        assert!(bans.is_file(), "{} is missing", bans.display());
+        for dependency in dependencies(&manifest(folder), "dependencies") {
+            assert!(
+                dependency.starts_with("lockstep-") || REVIEWED.contains(&dependency.as_str()),
+                "{folder}: check that {dependency} is deterministic, then add it to this test"
+            );
         }
     }
 }
@@ -440,20 +396,12 @@ fn no_crate_is_built_differently_for_the_simulator() {
             !manifest.contains_key("features"),
             "{folder} has features: the simulator could switch one on"
         );
-        for (path, text) in sources(folder) {
-            if path.components().any(|part| part.as_os_str() == "tests") {
-                continue;
-            }
-            let mut code = shipped(&text);
+        for (path, text) in sources(&format!("{folder}/src")) {
+            let mut code = text;
             if *folder == "engine/core" {
-                code = code.replace(r#"cfg(feature = "future")"#, "");
+                code = code.replace(r#"(feature = "future")"#, "");
             }
-            for word in [
-                "cfg(feature",
-                "cfg(sim",
-                "cfg(any(feature",
-                "cfg(not(feature",
-            ] {
+            for word in ["(feature = \"", ", feature = \"", "cfg(sim", "cfg!(sim"] {
                 assert!(!code.contains(word), "{} has {word}", path.display());
             }
             read += 1;
@@ -462,39 +410,38 @@ fn no_crate_is_built_differently_for_the_simulator() {
     assert!(read > 300, "only {read} files were read");
 }
 
-/// Unsafe code is allowed only in leaf modules which say so in their header, and each unsafe block needs a `SAFETY`
-/// comment.
+/// The workspace's lints deny unsafe code and unsafe blocks without a `SAFETY` comment. A module that needs unsafe code
+/// allows it in its own header, and does not inherit the permission from a parent.
 #[test]
 fn unsafe_code_is_only_in_named_leaf_modules() {
-    let mut blocks = 0;
+    let lints = &manifest(".")["workspace"]["lints"];
+    assert_eq!(lints["rust"]["unsafe_code"].as_str(), Some("deny"));
+    let undocumented = &lints["clippy"]["undocumented_unsafe_blocks"];
+    assert_eq!(undocumented.as_str(), Some("deny"));
+    // Assembled at run time, so that this file does not match.
+    let forms = ["{", "impl", "fn", "extern", "trait"].map(|form| format!("unsafe {form}"));
+    let mut files = 0;
     for (folder, ..) in members() {
+        let manifest = manifest(folder);
+        let inherits = manifest.get("lints").and_then(|it| it.get("workspace"));
+        assert!(inherits.is_some(), "{folder} lacks the workspace's lints");
         for (path, text) in sources(folder) {
-            let code = shipped(&text);
-            let word = "unsafe"; // written apart, or this file would count itself
-            let uses = code.matches(&format!("{word} {{")).count()
-                + code.matches(&format!("{word} impl")).count();
-            if uses == 0 {
+            let mut code = text.lines().filter(|l| !l.trim_start().starts_with("//"));
+            if !code.any(|line| forms.iter().any(|form| line.contains(form))) {
                 continue;
             }
-            blocks += uses;
-            // Tests may allow unsafe code in place, for example for a counting allocator. Shipped files must say so in
-            // their header.
-            let is_test = path.components().any(|c| c.as_os_str() == "tests");
-            let named = text.contains("#![allow(unsafe_code)]")
-                || is_test && text.contains("#[allow(unsafe_code");
+            files += 1;
+            // Tests may allow unsafe code in place, for example for a counting allocator.
+            let named = text.lines().any(|line| line == "#![allow(unsafe_code)]")
+                || is_test(&path) && text.contains("#[allow(unsafe_code");
             assert!(
                 named,
                 "{} has unsafe code but does not say so at its top",
                 path.display()
             );
-            assert!(
-                text.matches("SAFETY:").count() >= uses,
-                "{}: a block without SAFETY",
-                path.display()
-            );
         }
     }
-    assert!(blocks > 0, "the test no longer sees unsafe blocks");
+    assert!(files > 10, "only {files} files with unsafe code were found");
 }
 
 /// The binary is static: it has no interpreter (PT_INTERP) and needs no libraries (DT_NEEDED).

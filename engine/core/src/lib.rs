@@ -27,6 +27,7 @@
 //! ```
 #![no_std]
 #![forbid(unsafe_code)]
+#![deny(clippy::float_arithmetic, clippy::ref_as_ptr)]
 // Only the crate in `engine/core/future` has this feature.
 #![allow(unexpected_cfgs)]
 

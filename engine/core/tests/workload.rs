@@ -3,6 +3,10 @@
 //! The stream is generated here, by a port of the published generator with the same operations in the same order, but
 //! shorter. The book must give the same number of trades, quantity and hash as a naive book. For the sizes below the
 //! original generator printed the same results.
+#![expect(
+    clippy::disallowed_types,
+    reason = "the generator draws from floating-point distributions"
+)]
 
 use lockstep_core::book::{BookBounds, LiveOrder, OrderBook, OrderKey, Side, Trade};
 use std::collections::{BTreeMap, VecDeque};

@@ -19,7 +19,7 @@ use crate::operator::admin::AdminServer;
 use crate::pipeline::journal;
 use crate::pipeline::status::{FinalState, Status};
 use crate::runtime::agent::Stop;
-use crate::runtime::clock::{SystemClock, WallClock};
+use crate::runtime::clock::system_time_ns;
 use crate::runtime::counters::Counters;
 use crate::runtime::event_log;
 use crate::runtime::fatal::{ExitCode, Fatal};
@@ -69,11 +69,12 @@ pub struct Node {
 }
 
 /// Creates the journal folder. Refuses a folder that is not empty. `like`: `journal.meta` of a node with the same log.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, Fatal> {
     let path = journal_folder(config);
     let storage = DirectStorage::create(&path)
         .map_err(|e| Fatal::new(journal::storage_code(&e), e.to_string()))?;
-    let mut options = FormatOptions::new_cluster(SystemClock.now_ns())
+    let mut options = FormatOptions::new_cluster(system_time_ns())
         .map_err(|e| Fatal::new(ExitCode::Io, format!("random ids: {e}")))?;
     if let Some(key) = member::read_key(config)? {
         (options.cluster_id, options.lineage) = member::ids(&key);
@@ -102,6 +103,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(2);
 
 /// Refuses a start while another process holds the journal. Called before anything of the venue is touched, including
 /// its log file, so that the running venue is not affected.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
     let folder = journal_folder(config);
     if !folder.join(folder::LOCK_NAME).is_file() {
@@ -143,6 +145,7 @@ pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
 
 /// Whether the process that a lock names has ended. This process does not hold that lock: if it is named, an earlier one had its
 /// number.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn is_dead(process: u32) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat"));
     // The state comes after the program's name, which is in brackets and may have brackets in it.
@@ -155,6 +158,7 @@ fn is_dead(process: u32) -> bool {
 }
 
 /// Program and arguments of a process, if this process may see them.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn command_line(process: u32) -> Option<String> {
     let bytes = std::fs::read(format!("/proc/{process}/cmdline")).ok()?;
     let words = bytes.split(|byte| *byte == 0).map(String::from_utf8_lossy);
@@ -163,6 +167,7 @@ fn command_line(process: u32) -> Option<String> {
 
 impl Node {
     /// Recovers and starts every thread. Returns when they run. Clients are served when [`Node::listening`] says so.
+    #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
         let (platform, report) = (ThisMachine::shared(), options.report);
         let descriptors = descriptors::prepare(config, report)?;
@@ -325,6 +330,7 @@ fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
 }
 
 /// Starts one thread for each `[[thread]]`, each with its agents in the order of the data flow.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 fn start_threads(
     config: &Config,
     mut plans: Vec<(AgentName, MakeAgent)>,

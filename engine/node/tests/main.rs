@@ -1,4 +1,5 @@
 //! Tests the node from outside, run step by step, and compares its documents with its types.
+#![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 mod admin_document;
 mod by_hand;

@@ -5,11 +5,16 @@
 //! their layout. This crate never reads a clock, does I/O, or depends on another crate of the workspace.
 #![no_std]
 #![forbid(unsafe_code)]
+#![deny(clippy::float_arithmetic, clippy::ref_as_ptr)]
 
 #[cfg(test)]
 extern crate alloc;
 
 pub mod batch;
+#[expect(
+    clippy::disallowed_macros,
+    reason = "rkyv's derives project pointers to fields"
+)]
 pub mod command;
 pub mod event;
 pub mod ids;

@@ -385,6 +385,7 @@ impl<'a> Record<'a> {
     /// This checks every byte of the header and of the part headers, so that the record can be applied, stored and sent
     /// without another check.
     #[inline]
+    #[expect(clippy::disallowed_methods, reason = "checks only the alignment")]
     pub fn parse(bytes: &'a [u8]) -> Result<(Self, &'a [u8]), RecordError> {
         if !bytes.as_ptr().addr().is_multiple_of(8) {
             return Err(RecordError::Misaligned);

@@ -5,7 +5,7 @@ use crate::common::{Fixture, PATIENCE, assert_end, binary, plan, stop_in_order, 
 use crate::venue::{VenueFolder, VenueProcess};
 use lockstep_journal::SealFields;
 use lockstep_node::config::Config;
-use lockstep_node::runtime::clock::{SystemClock, WallClock};
+use lockstep_node::runtime::clock::system_time_ns;
 use lockstep_node::storage::recovery::recover;
 use lockstep_record::batch::BatchKind;
 
@@ -48,7 +48,7 @@ fn serve(fixture: &Fixture, arguments: &[&str]) -> VenueProcess {
 fn a_start_with_a_clock_behind_the_log_is_refused_or_serves_with_time_that_advances() {
     let (fixture, venue) = Fixture::serving(plan());
     stop_in_order(venue);
-    write_batch_at(&fixture.folder, SystemClock.now_ns() + HOUR_NS);
+    write_batch_at(&fixture.folder, system_time_ns() + HOUR_NS);
     let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an end");
     let names = ["before the log's last batch", "UTC", "--accept-clock"];
     assert_end(&refused, 23, &names);
@@ -72,7 +72,7 @@ fn a_start_with_a_clock_behind_the_log_is_refused_or_serves_with_time_that_advan
 #[test]
 fn a_start_with_a_clock_far_ahead_of_the_log_is_refused_before_it_writes() {
     let fixture = Fixture::formatted(plan());
-    write_batch_at(&fixture.folder, SystemClock.now_ns() - 365 * 24 * HOUR_NS);
+    write_batch_at(&fixture.folder, system_time_ns() - 365 * 24 * HOUR_NS);
     for _ in 0..2 {
         let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an end");
         let names = ["365 d after the log's last batch", "--accept-clock"];

@@ -128,6 +128,7 @@ impl Records {
     }
 
     /// Passes the bytes on, copied to memory aligned to 8 bytes.
+    #[allow(clippy::disallowed_methods, reason = "aligns a buffer")]
     pub fn with<T>(&self, look: impl FnOnce(&[u8]) -> T) -> T {
         let length = self.words.len() * 8;
         let mut buffer = vec![0u8; length + 8];

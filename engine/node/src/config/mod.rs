@@ -97,6 +97,10 @@ pub struct Config {
 
 impl Config {
     /// Reads, parses and checks a file. Relative paths in it are taken from the file's folder.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the configuration file is not part of the node's data"
+    )]
     pub fn load(path: &Path) -> Result<Self, Fatal> {
         let text = std::fs::read_to_string(path).map_err(|e| {
             let what = format!(

@@ -2,6 +2,10 @@
 //! [`lockstep_journal::filling`]. So it needs not replay the whole log.
 //!
 //! This only saves time. If no node can help, the new node starts with an empty journal and gets the log from its beginning.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "state sync runs before the node starts, on its own sockets and threads"
+)]
 
 mod link;
 

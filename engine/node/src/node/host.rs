@@ -1,4 +1,8 @@
 //! Runs agents and helpers on threads: pins the threads, calls the agents, idles as configured, and stops cleanly.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs agents on threads; the simulator steps them instead"
+)]
 
 use crate::config::{AgentName, Idle, ThreadConfig};
 use crate::node::pipeline::MakeAgent;

@@ -320,6 +320,10 @@ fn log_state<S: Storage>(
 pub const REJOINED_NAME: &str = "rejoined";
 
 /// The number that this machine had before `cluster rejoin`.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "`cluster rejoin` writes this marker while the node is stopped"
+)]
 fn number_before(config: &Config) -> Option<NodeId> {
     let old = std::fs::read_to_string(config.data.directory.join(REJOINED_NAME)).ok()?;
     // Whatever it says, the machine was a node of a lost site.
@@ -416,6 +420,10 @@ pub fn ids(key: &SealKey) -> (ClusterId, Lineage) {
 }
 
 /// The key by which the nodes of the group know each other; `None`: this node runs alone.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the key file is not part of the node's data"
+)]
 pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
     let Some(path) = config
         .cluster

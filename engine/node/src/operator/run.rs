@@ -93,6 +93,10 @@ impl Helper for OperatorHelper {
         self.task.do_work(now)
     }
 
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the simulator never calls `sleep`"
+    )]
     fn sleep(&mut self, timeout: Duration) {
         if timeout < TERM_PAUSE {
             // It waits for the engine's answer, and new requests wait until it has finished.

@@ -33,17 +33,14 @@ pub trait WallClock: Send {
     }
 }
 
-#[derive(Clone, Copy, Debug, Default)]
-pub struct SystemClock;
-
-impl WallClock for SystemClock {
-    #[inline]
-    fn now_ns(&self) -> u64 {
-        // A clock before 1970 counts as a change beyond the limit, and is refused.
-        SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .map_or(0, |d| d.as_nanos() as u64)
-    }
+/// Reads the host's wall clock: ns since the Unix epoch, UTC.
+#[inline]
+#[expect(clippy::disallowed_methods, reason = "the wall clock of `ThisMachine`")]
+pub fn system_time_ns() -> u64 {
+    // A clock before 1970 counts as a change beyond the limit, and is refused.
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |d| d.as_nanos() as u64)
 }
 
 /// Creates the timestamps of batches.

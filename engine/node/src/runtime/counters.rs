@@ -102,6 +102,10 @@ pub struct Counter {
 
 impl Counters {
     /// Creates the counters file at `path`, or replaces it.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "counters are a shared mapping of a real file"
+    )]
     pub fn create(path: &Path) -> io::Result<Self> {
         // Removing it first creates a new inode, so that a reader of the previous run keeps its last values.
         let _ = std::fs::remove_file(path);
@@ -187,6 +191,10 @@ pub struct CountersView {
 }
 
 impl CountersView {
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "counters are a shared mapping of a real file"
+    )]
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = std::fs::File::open(path)?;
         // SAFETY: read-only view; the node never truncates the file, and values may change under us.

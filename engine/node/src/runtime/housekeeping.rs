@@ -34,6 +34,10 @@ pub struct Housekeeping {
 impl Housekeeping {
     /// # Errors
     /// If the system does not report how much memory this process uses.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "reads /proc about the real process"
+    )]
     pub fn new(
         counters: &Counters,
         allocation_count: Option<AllocationCount>,

@@ -4,7 +4,7 @@
 //! repeated.
 
 use crate::runtime::agent::Now;
-use crate::runtime::clock::{SystemClock, WallClock};
+use crate::runtime::clock::{WallClock, system_time_ns};
 use crate::runtime::signals;
 use lockstep_core::Capacity;
 use lockstep_journal::{BootId, random_id};
@@ -78,6 +78,7 @@ pub struct ThisMachine {
 
 impl ThisMachine {
     /// Creates the platform. Its monotonic time begins now.
+    #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
     pub fn shared() -> SharedPlatform {
         Arc::new(Self {
             begun: Instant::now(),
@@ -85,10 +86,11 @@ impl ThisMachine {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
 impl Platform for ThisMachine {
     #[inline]
     fn wall_ns(&self) -> u64 {
-        SystemClock.now_ns()
+        system_time_ns()
     }
 
     #[inline]
@@ -119,6 +121,7 @@ impl Platform for ThisMachine {
     }
 }
 
+#[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
 fn hash_of(file: &Path) -> io::Result<[u8; 16]> {
     let (mut hash, mut file) = (Sha256::new(), File::open(file)?);
     let mut bytes = vec![0; 1 << 20];

@@ -4,6 +4,10 @@
 //! Pages are locked when they are first used, so mapped files are not read without need. This also locks later
 //! mappings. With a limit on locked memory such a mapping could fail in the middle of the day, so the start refuses a
 //! limit. This module also loads the program's own pages, and counts the first uses of pages.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "reads /proc about the real process"
+)]
 #![allow(unsafe_code)]
 
 use std::io;

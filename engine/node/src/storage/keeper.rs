@@ -38,6 +38,10 @@ pub struct KeeperParts<S: Storage> {
 
 impl KeeperParts<DirectStorage> {
     /// Opens the files and folders that the configuration names.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the simulator supplies its own `KeeperParts`"
+    )]
     pub fn open(config: &Config) -> Result<Self, Fatal> {
         let key_file = config.seal.key_file.as_ref();
         let key_file = key_file.filter(|_| config.seal.enabled);
@@ -143,6 +147,10 @@ fn sealer<S: Storage>(
 }
 
 /// Reads the key for seals from a file.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the key file is not part of the node's data"
+)]
 pub fn read_key(path: &Path) -> Result<SealKey, Fatal> {
     let wrong = |what: String| {
         let what = format!("seal key {}: {what}", path.display());

@@ -12,6 +12,10 @@
 //! header block, 4096 bytes: magic "LKSPROOF" · u32 version 0 · 4 zeros · key, 32 bytes · u16 length · data folder
 //! session N at 4096 + 64 N: HMAC-SHA-256, 32 bytes · u64 network · u64 last used, s since 1970 · zeros
 //! ```
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the login cache is a file in `Platform::memory_folder`, not on the disk"
+)]
 
 use super::{Credential, network_of};
 use crate::pipeline::group::{SharedLogins, notice};

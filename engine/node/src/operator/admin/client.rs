@@ -1,4 +1,5 @@
 //! The client's side of the admin socket: sends one request and waits for its answer.
+#![expect(clippy::disallowed_methods, reason = "runs in the command-line tool")]
 
 use super::frame::{ANSWER_LENGTH_MAX, FrameReader, write_frame};
 use super::protocol::{Answer, Command, Outcome, Problem, Request, VERSION};

@@ -77,6 +77,10 @@ impl CommandContext {
     /// Reads the configuration file again when this node begins to lead, if it has changed: an operator may have put it
     /// into force on the last leader. If it cannot be read, the node goes on with what it has. Returns whether there is
     /// a new one.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the configuration file is not part of the node's data"
+    )]
     pub(super) fn read_file_again(&mut self) -> bool {
         let Some(path) = &self.config.file else {
             return false;

@@ -14,6 +14,7 @@ pub const REFUSALS_PERIOD_NS: u64 = 1_000_000_000;
 const COMMAND_LENGTH_MAX: usize = 500;
 
 /// The name of a user of this host, if `/etc/passwd` has it.
+#[expect(clippy::disallowed_methods, reason = "the name is only displayed")]
 fn user_name(uid: u32) -> String {
     let users = fs::read_to_string("/etc/passwd").unwrap_or_default();
     let named = users.lines().find_map(|line| {

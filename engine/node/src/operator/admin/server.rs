@@ -2,6 +2,10 @@
 //!
 //! It carries out one request at a time, so the commands of two operators never mix. A client that does not read its
 //! answers gets no further request served, and a silent one is disconnected. All memory is limited.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the simulator submits commands without a socket"
+)]
 
 use super::carriers::Carriers;
 use super::feature::FeatureChanged;

@@ -3,6 +3,10 @@
 //! All threads put their messages into one limited queue, and one thread writes them. So a stalled reader, a full disk
 //! or a closed terminal costs only lines, which are counted, and never delays trading. Any code can report through the
 //! macros of `tracing`; events of clients use [`Happening`], which allocates nothing.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the event log only writes; nothing in the node depends on it"
+)]
 
 mod bucket;
 mod happening;

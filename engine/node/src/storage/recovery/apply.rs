@@ -64,6 +64,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     }
 
     /// Starts the journal, and applies its batches while they are being verified.
+    #[expect(clippy::disallowed_methods, reason = "the simulator calls `run_alone`")]
     pub fn run<S: Storage>(
         mut self,
         folder: JournalFolder<S>,

@@ -149,6 +149,10 @@ impl std::fmt::Debug for Outside<'_> {
 }
 
 /// Recovers the journal of a configuration, for a caller that serves no clients.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the simulator calls `recover_in`"
+)]
 pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
     let platform = ThisMachine::shared();
     let mut outside = Outside {
@@ -184,6 +188,10 @@ const COPIED: &str = "this data folder was copied or restored here after its las
                       orders, and those of one of them would be lost";
 
 /// Like [`recover`], in any storage. `data` is the folder with everything that this node keeps on a disk.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "spawns no thread if `uses_one_thread`"
+)]
 pub fn recover_in<S: Storage>(
     data: &S,
     config: &Config,

@@ -152,6 +152,10 @@ pub struct LoadedSnapshot {
 }
 
 /// Verifies a snapshot and loads its state. Another thread calculates the hash at the same time.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "joins a pure computation, so scheduling cannot change the result"
+)]
 pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, Unusable> {
     file.verify()?;
     let name = || file.name().to_owned();
@@ -192,6 +196,10 @@ pub fn load(file: &SnapshotFile, capacity: Capacity) -> Result<LoadedSnapshot, U
     })
 }
 
+#[expect(
+    clippy::disallowed_methods,
+    reason = "joins a pure computation, so scheduling cannot change the result"
+)]
 fn both_at_once(one: Part<'_>, other: Part<'_>) -> (Counted, Counted) {
     std::thread::scope(|scope| {
         let one = scope.spawn(one);

@@ -1,6 +1,10 @@
 //! Snapshots from a separate process: `lockstep snapshotter DIR`, and one snapshot on demand.
 //!
 //! It locks only the snapshot that it writes. It works beside a live node, and on a folder that no node uses.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs as a separate process beside the node"
+)]
 
 use super::retry::Retry;
 use super::shadow::Shadow;

@@ -30,6 +30,8 @@ enum Task {
     Ratchet(ratchet::Arguments),
     /// Run fuzz targets
     Fuzz(fuzz::Arguments),
+    /// Check that the simulator kills the named mutants
+    Mutants(mutants::Arguments),
 }
 
 fn main() -> Result<()> {
@@ -43,5 +45,6 @@ fn main() -> Result<()> {
         Task::Nightly(selection) => selection.run(&sh, &nightly::parts()),
         Task::Ratchet(arguments) => ratchet::run(&sh, &arguments),
         Task::Fuzz(arguments) => fuzz::run(&sh, &arguments),
+        Task::Mutants(arguments) => mutants::run(&sh, &arguments),
     }
 }

@@ -1,9 +1,375 @@
-//! Not written yet.
+//! Mutation testing of the simulator: it must find the bug in each patch of `engine/sim/mutants` (docs/simulator.md).
+//!
+//! A patch is only ever applied to a temporary copy of the sources, which has a target directory of its own. Cargo judges
+//! freshness by modification times, so in a shared directory a later normal build would reuse the mutated artifacts.
 
+use crate::cargo::{host, target_dir};
+use crate::sim::{commit_number, simulator};
 use crate::step::Step;
+use anyhow::{Context, Result, bail, ensure};
+use clap::Args;
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+use xshell::{Shell, TempDir, cmd};
 
-pub const NIGHTLY: &[Step] = &[];
+const DIRECTORY: &str = "engine/sim/mutants";
+/// Mutants that the simulator does not kill reliably yet. They must apply, and run only by name.
+const UNTRIED: &str = "engine/sim/mutants/untried";
+/// In place of a scenario: the consensus core's own simulator, which is a test of `lockstep-group`.
+const CONSENSUS: &str = "groups";
+/// The rule of a run that an assertion or an overflow check has ended.
+const NO_PANIC: &str = "no-panic";
+/// The limit of one search, unless the patch has a line `Seeds:`.
+const SEEDS_MAX: u64 = 500;
+/// Searches for each mutant outside CI, each from where the last one ended.
+const SEARCHES: usize = 5;
 
-pub fn ci(_: &xshell::Shell) -> anyhow::Result<()> {
-    anyhow::bail!("not written yet")
+pub const NIGHTLY: &[Step] = &[
+    shard("mutants-1", |sh| nightly(sh, 0)),
+    shard("mutants-2", |sh| nightly(sh, 1)),
+    shard("mutants-3", |sh| nightly(sh, 2)),
+    shard("mutants-4", |sh| nightly(sh, 3)),
+];
+
+const fn shard(name: &'static str, run: fn(&Shell) -> Result<()>) -> Step {
+    let about = "the simulator kills a quarter of the mutants, five times each";
+    Step { name, about, run }
+}
+
+#[derive(Args)]
+pub struct Arguments {
+    /// Patches in engine/sim/mutants or its directory untried, without the extension
+    #[arg(required = true)]
+    names: Vec<String>,
+}
+
+pub fn ci(sh: &Shell) -> Result<()> {
+    let mutants = Mutant::all_in(sh, DIRECTORY)?;
+    let untried = Mutant::all_in(sh, UNTRIED)?;
+    for_each(mutants.iter().chain(&untried), |mutant| {
+        mutant.apply(sh, Some("--check"))
+    })?;
+    println!("all {} patches apply", mutants.len() + untried.len());
+    let chosen = commit_number(sh)?.checked_rem(mutants.len() as u64);
+    let chosen = chosen.with_context(|| format!("{DIRECTORY} has no patch"))?;
+    kill_all(sh, &[&mutants[chosen as usize]], 1)
+}
+
+fn nightly(sh: &Shell, shard: usize) -> Result<()> {
+    let mutants = Mutant::all_in(sh, DIRECTORY)?;
+    let chosen: Vec<_> = mutants.iter().skip(shard).step_by(NIGHTLY.len()).collect();
+    kill_all(sh, &chosen, SEARCHES)
+}
+
+pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
+    let mut mutants = Mutant::all_in(sh, DIRECTORY)?;
+    mutants.extend(Mutant::all_in(sh, UNTRIED)?);
+    let find = |name: &String| {
+        let mutant = mutants.iter().find(|mutant| mutant.name == *name);
+        mutant.with_context(|| format!("there is no {name}.patch in {DIRECTORY} or {UNTRIED}"))
+    };
+    let chosen: Result<Vec<_>> = arguments.names.iter().map(find).collect();
+    kill_all(sh, &chosen?, SEARCHES)
+}
+
+fn kill_all(sh: &Shell, mutants: &[&Mutant], searches: usize) -> Result<()> {
+    // Built before the copy is made, so that a mutant recompiles only its own crate and those above it.
+    for mutant in mutants {
+        mutant.build(sh)?;
+    }
+    let sandbox = Sandbox::new(sh)?;
+    for_each(mutants.iter().copied(), |mutant| {
+        let (original, mutated) = (mutant.build(sh)?, sandbox.build(sh, mutant)?);
+        let mut first = 1;
+        for _ in 0..searches {
+            let kill = mutant.kill(
+                first,
+                |seeds| mutant.simulate(sh, &mutated, seeds),
+                |seeds| mutant.simulate(sh, &original, seeds),
+            )?;
+            let (name, seeds) = (&mutant.name, kill.seed - first + 1);
+            println!("killed {name} after {seeds} seeds: {}", kill.rule);
+            first = kill.seed + 1;
+        }
+        Ok(())
+    })
+}
+
+/// Continues after a failure, so that one run reports all of them.
+fn for_each<'a>(
+    mutants: impl Iterator<Item = &'a Mutant>,
+    check: impl Fn(&Mutant) -> Result<()>,
+) -> Result<()> {
+    let mut failed = Vec::new();
+    for mutant in mutants {
+        if let Err(error) = check(mutant) {
+            println!("FAIL {}: {error:#}", mutant.name);
+            failed.push(mutant.name.as_str());
+        }
+    }
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    Ok(())
+}
+
+/// A patch, and what its header says.
+struct Mutant {
+    name: String,
+    patch: PathBuf,
+    /// The files that it changes.
+    files: Vec<String>,
+    /// The rules that are expected to find it.
+    rules: Vec<String>,
+    scenario: String,
+    seeds_max: u64,
+}
+
+/// The first run of a search that broke a rule.
+#[derive(PartialEq, Debug)]
+struct Violation {
+    seed: u64,
+    rule: String,
+}
+
+impl Mutant {
+    /// Sorted by name.
+    fn all_in(sh: &Shell, directory: &str) -> Result<Vec<Self>> {
+        let mut patches = sh.read_dir(directory)?;
+        patches.retain(|path| path.extension().is_some_and(|e| e == "patch"));
+        let read = |patch: &PathBuf| {
+            Self::parse(patch, &sh.read_file(patch)?).with_context(|| patch.display().to_string())
+        };
+        patches.iter().map(read).collect()
+    }
+
+    fn parse(patch: &Path, text: &str) -> Result<Self> {
+        let values = |key| text.lines().filter_map(move |line| line.strip_prefix(key));
+        let value = |key| values(key).next().context(format!("no line `{key}`"));
+        let name = patch.file_stem().unwrap_or_default();
+        Ok(Self {
+            name: name.to_string_lossy().into_owned(),
+            patch: patch.to_owned(),
+            files: values("+++ b/").map(str::to_owned).collect(),
+            rules: value("Rules: ")?.split(", ").map(str::to_owned).collect(),
+            scenario: value("Scenario: ")?.to_owned(),
+            seeds_max: value("Seeds: ").map_or(Ok(SEEDS_MAX), str::parse)?,
+        })
+    }
+
+    fn apply(&self, sh: &Shell, option: Option<&str>) -> Result<()> {
+        let patch = &self.patch;
+        let command = cmd!(sh, "git apply -C1 {option...} {patch}").quiet();
+        command
+            .run()
+            .context("the patch no longer applies: put the bug into today's code and make it again")
+    }
+
+    /// Builds the simulator for this mutant's scenario from the shell's directory, and returns its path.
+    fn build(&self, sh: &Shell) -> Result<PathBuf> {
+        if self.scenario != CONSENSUS {
+            return simulator(sh);
+        }
+        let command = cmd!(
+            sh,
+            "cargo test --profile sim --locked -p lockstep-group --test simulator --no-run"
+        );
+        let messages = command
+            .arg("--message-format=json-render-diagnostics")
+            .read()?;
+        let path = between(&messages, r#""executable":""#, |c| c == '"');
+        Ok(path.context("cargo named no test executable")?.into())
+    }
+
+    /// Runs the seeds until one breaks a rule.
+    fn simulate(&self, sh: &Shell, binary: &Path, seeds: Range<u64>) -> Result<Option<Violation>> {
+        let scenario = &self.scenario;
+        let [first, count] = [seeds.start, seeds.end - seeds.start].map(|n| n.to_string());
+        // A mutant may loop for ever.
+        let command = cmd!(sh, "timeout 1800 {binary}").ignore_status();
+        let command = match scenario.as_str() {
+            CONSENSUS => command
+                .arg("elections::")
+                .env("LOCKSTEP_GROUP_SEED", first)
+                .env("LOCKSTEP_GROUP_LIVES", count),
+            _ => command.args(["--scenario", scenario, "--seed", &first, "--seeds", &count]),
+        };
+        let output = command.output()?;
+        if output.status.success() {
+            return Ok(None);
+        }
+        let text = [output.stdout, output.stderr].concat();
+        let text = String::from_utf8_lossy(&text);
+        let violation = Violation::parse(&text);
+        let unexplained = || format!("{command}: {}, and no rule named:\n{text}", output.status);
+        violation.with_context(unexplained).map(Some)
+    }
+
+    /// Searches from seed `first` for a run that kills the mutant (decision 0051).
+    fn kill(
+        &self,
+        first: u64,
+        mutated: impl Fn(Range<u64>) -> Result<Option<Violation>>,
+        original: impl Fn(Range<u64>) -> Result<Option<Violation>>,
+    ) -> Result<Violation> {
+        let mut seeds = first..first + self.seeds_max;
+        let mut unlisted = BTreeSet::new();
+        while !seeds.is_empty() {
+            let Some(violation) = mutated(seeds.clone())? else {
+                break;
+            };
+            if let Some(Violation { seed, rule }) = original(violation.seed..violation.seed + 1)? {
+                let scenario = &self.scenario;
+                bail!("seed {seed} of {scenario} breaks `{rule}` without the mutant: fix that bug");
+            }
+            if violation.rule == NO_PANIC || self.rules.contains(&violation.rule) {
+                return Ok(violation);
+            }
+            seeds.start = violation.seed + 1;
+            unlisted.insert(violation.rule);
+        }
+        bail!(
+            "survived {} seeds of {} from seed {first}: none broke one of {:?} (other rules broken: {unlisted:?}). \
+             The simulator lacks a fault or a check",
+            self.seeds_max,
+            self.scenario,
+            self.rules
+        )
+    }
+}
+
+impl Violation {
+    /// From the output of either simulator.
+    fn parse(output: &str) -> Option<Self> {
+        let number = |text, key| between(text, key, |c| !c.is_ascii_digit())?.parse().ok();
+        let (seed, rule) = match number(output, "LOCKSTEP_GROUP_SEED=") {
+            Some(seed) => {
+                let rule = between(output, "RULE ", |c| c == ':' || c == '\n');
+                (seed, rule.unwrap_or(NO_PANIC))
+            }
+            None => {
+                let mut lines = output.lines();
+                let (seed, rule) = lines.find_map(|line| line.split_once(" broke a rule: "))?;
+                (seed.split_once(':')?.1.parse().ok()?, rule)
+            }
+        };
+        let rule = rule.to_owned();
+        Some(Self { seed, rule })
+    }
+}
+
+/// The text after the first `start`, up to the next character that `is_end`.
+fn between<'a>(text: &'a str, start: &str, is_end: fn(char) -> bool) -> Option<&'a str> {
+    text.split_once(start)?.1.split(is_end).next()
+}
+
+/// A temporary copy of the sources and of the `sim` profile's artifacts.
+struct Sandbox(TempDir);
+
+impl Sandbox {
+    /// Keeps all modification times, so that cargo finds the copied artifacts fresh.
+    fn new(sh: &Shell) -> Result<Self> {
+        let sandbox = Self(sh.create_temp_dir()?);
+        let files = cmd!(sh, "git ls-files -z --cached --others --exclude-standard").read()?;
+        for file in files.split_terminator('\0') {
+            let (from, to) = (sh.current_dir().join(file), sandbox.sources().join(file));
+            // Git still lists a file whose deletion is not staged.
+            if from.is_file() {
+                sh.write_file(&to, sh.read_binary_file(&from)?)?;
+                File::open(to)?.set_modified(from.metadata()?.modified()?)?;
+            }
+        }
+        // Build scripts and macros are in the first directory, everything else in the second.
+        for parent in ["", &host(sh)?] {
+            let from = target_dir(sh).join(parent).join("sim");
+            let to = sh.create_dir(sandbox.target().join(parent))?;
+            cmd!(sh, "cp -a {from} {to}").quiet().run()?;
+        }
+        Ok(sandbox)
+    }
+
+    fn sources(&self) -> PathBuf {
+        self.0.path().join("sources")
+    }
+
+    fn target(&self) -> PathBuf {
+        self.0.path().join("target")
+    }
+
+    /// Builds the simulator with this mutant and no other. The next call overwrites the binary.
+    fn build(&self, sh: &Shell, mutant: &Mutant) -> Result<PathBuf> {
+        let built = {
+            let _directory = sh.push_dir(self.sources());
+            let _variables = [
+                sh.push_env("CARGO_TARGET_DIR", self.target()),
+                sh.push_env("CARGO_BUILD_BUILD_DIR", self.target()),
+                // Git must not find a repository above the copy.
+                sh.push_env("GIT_CEILING_DIRECTORIES", self.0.path()),
+            ];
+            mutant.apply(sh, None).and_then(|()| mutant.build(sh))
+        };
+        // The new modification time makes the next build replace the mutated artifacts.
+        for file in &mutant.files {
+            sh.write_file(self.sources().join(file), sh.read_binary_file(file)?)?;
+        }
+        built
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn violation(seed: u64, rule: &str) -> Violation {
+        let rule = rule.to_owned();
+        Violation { seed, rule }
+    }
+
+    /// Searches 10 seeds for the rule `streams`. The arguments are the seeds that break a rule.
+    fn kill(mutated: &[(u64, &str)], original: &[(u64, &str)]) -> Result<Violation, String> {
+        let header = "Rules: replay, streams\nScenario: mixed\nSeeds: 10\n";
+        let mutant = Mutant::parse(Path::new("a.patch"), header).unwrap();
+        let simulate = |broken: &[(u64, &str)], seeds: Range<u64>| {
+            let first = broken.iter().find(|(seed, _)| seeds.contains(seed));
+            Ok(first.map(|(seed, rule)| violation(*seed, rule)))
+        };
+        let kill = mutant.kill(1, |s| simulate(mutated, s), |s| simulate(original, s));
+        kill.map_err(|error| error.to_string())
+    }
+
+    #[test]
+    fn a_listed_rule_or_an_assertion_kills_a_mutant() {
+        let unlisted_first = [(2, "serves"), (10, "streams")];
+        assert_eq!(kill(&unlisted_first, &[]), Ok(violation(10, "streams")));
+        assert_eq!(kill(&[(3, NO_PANIC)], &[]), Ok(violation(3, NO_PANIC)));
+    }
+
+    #[test]
+    fn other_failures_do_not_kill_a_mutant() {
+        let survived = |mutated| kill(mutated, &[]).unwrap_err().contains("survived");
+        assert!(survived(&[]));
+        assert!(survived(&[(10, "serves"), (11, "streams")]));
+        let both = [(3, NO_PANIC)];
+        let error = kill(&both, &both).unwrap_err();
+        assert!(error.contains("without the mutant"), "{error}");
+    }
+
+    #[test]
+    fn the_output_of_both_simulators_is_understood() {
+        let repeat = "repeat it with LOCKSTEP_GROUP_SEED=12 LOCKSTEP_GROUP_LIVES=1";
+        for (output, rule) in [
+            (
+                "seed 10:11: every rule holds\nseed 10:12 broke a rule: one-order\n".to_owned(),
+                "one-order",
+            ),
+            (
+                format!("RULE one leader a term: 1 and 2\n{repeat}"),
+                "one leader a term",
+            ),
+            (format!("assertion failed\n{repeat}"), NO_PANIC),
+        ] {
+            assert_eq!(Violation::parse(&output), Some(violation(12, rule)));
+        }
+        assert_eq!(Violation::parse("Segmentation fault"), None);
+    }
 }

@@ -1,9 +1,162 @@
-//! Not written yet.
+//! Simulations of every scenario, with debug assertions and overflow checks (docs/simulator.md).
 
+use crate::cargo::{profile_dir, release_binary};
 use crate::step::Step;
+use anyhow::{Context, Result, ensure};
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::time::{SystemTime, UNIX_EPOCH};
+use xshell::{Shell, cmd};
 
-pub const NIGHTLY: &[Step] = &[];
+/// CI runs these seeds for every commit, beside those that follow from the commit's id.
+const FIXED_SEED: u64 = 17_000;
 
-pub fn ci(_: &xshell::Shell) -> anyhow::Result<()> {
-    anyhow::bail!("not written yet")
+/// The nightly part that runs a scenario.
+#[derive(Clone, Copy, PartialEq)]
+enum Part {
+    Node,
+    Cluster,
+    Sites,
+}
+
+/// Scenario, seeds in each of CI's two batches, nightly part, seeds in each of its two batches.
+///
+/// A seed costs 0.1 to 0.2 s of processor time with one node, and 0.8 to 2 s with a cluster. A nightly part has about 1,000 s for
+/// each of two cores.
+const SCENARIOS: &[(&str, u64, Part, u64)] = &[
+    ("mixed", 15, Part::Node, 2_000),
+    ("crashes", 15, Part::Node, 1_000),
+    ("absences", 15, Part::Node, 500),
+    ("lying-disk", 15, Part::Node, 1_000),
+    ("local", 15, Part::Node, 500),
+    ("steady", 4, Part::Node, 100),
+    ("poison-alone", 15, Part::Node, 500),
+    ("journals", 15, Part::Node, 1_000),
+    ("cluster", 8, Part::Cluster, 500),
+    ("cluster-five", 2, Part::Cluster, 120),
+    ("poison", 2, Part::Cluster, 200),
+    ("upgrades", 4, Part::Cluster, 200),
+    ("sites", 8, Part::Sites, 400),
+    ("poison-sites", 2, Part::Sites, 200),
+];
+
+pub const NIGHTLY: &[Step] = &[
+    Step {
+        name: "sim-node",
+        about: "fresh seeds of the scenarios with one node",
+        run: |sh| nightly(sh, Part::Node),
+    },
+    Step {
+        name: "sim-cluster",
+        about: "fresh seeds of the scenarios with a cluster",
+        run: |sh| nightly(sh, Part::Cluster),
+    },
+    Step {
+        name: "sim-sites",
+        about: "fresh seeds of the scenarios with two sites",
+        run: |sh| nightly(sh, Part::Sites),
+    },
+];
+
+pub fn ci(sh: &Shell) -> Result<()> {
+    let first_seeds = [FIXED_SEED, commit_number(sh)?];
+    let batches = SCENARIOS
+        .iter()
+        .map(|&(scenario, seeds, ..)| (scenario, first_seeds, seeds));
+    run_scenarios(sh, batches)?;
+    check_shipped_binary(sh)
+}
+
+fn nightly(sh: &Shell, part: Part) -> Result<()> {
+    let first = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
+    let batches = SCENARIOS
+        .iter()
+        .filter(|(_, _, of, _)| *of == part)
+        .map(|&(scenario, .., seeds)| (scenario, [first, first + seeds], seeds));
+    run_scenarios(sh, batches)
+}
+
+/// Builds the simulator with debug assertions and overflow checks, and returns its path.
+pub fn simulator(sh: &Shell) -> Result<PathBuf> {
+    cmd!(
+        sh,
+        "cargo build --profile sim --locked -p lockstep-sim --example sim"
+    )
+    .run()?;
+    Ok(profile_dir(sh, "sim")?.join("examples/sim"))
+}
+
+/// A number that follows from the commit's id: each commit tries something new, and a rerun repeats it.
+pub fn commit_number(sh: &Shell) -> Result<u64> {
+    let commit = cmd!(sh, "git rev-parse HEAD").read()?;
+    let prefix = commit.get(..7).context("git printed no commit id")?;
+    Ok(u64::from_str_radix(prefix, 16)?)
+}
+
+/// For each scenario, runs two batches at the same time, each from its own first seed.
+fn run_scenarios(
+    sh: &Shell,
+    batches: impl Iterator<Item = (&'static str, [u64; 2], u64)>,
+) -> Result<()> {
+    let simulator = &simulator(sh)?;
+    check_table(sh, simulator)?;
+    let mut failed = Vec::new();
+    for (scenario, first_seeds, seeds) in batches {
+        let passed = std::thread::scope(|scope| {
+            first_seeds
+                .map(|first| scope.spawn(move || run_batch(simulator, scenario, first, seeds)))
+                .map(|thread| thread.join().expect("a batch does not panic"))
+        });
+        if passed.into_iter().collect::<Result<Vec<_>>>()? != [true; 2] {
+            failed.push(scenario);
+        }
+    }
+    ensure!(failed.is_empty(), "failed: {}", failed.join(", "));
+    Ok(())
+}
+
+/// Prints the report of the batch, or its failure. Returns whether it passed.
+fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result<bool> {
+    let arguments = format!("--scenario {scenario} --seed {first} --seeds {seeds} --report");
+    let output = Command::new(simulator)
+        .args(arguments.split(' '))
+        .output()?;
+    let text = [output.stdout, output.stderr].concat();
+    let text = String::from_utf8_lossy(&text);
+    let lines = text.lines().filter(|l| !l.contains("every rule holds"));
+    let text: String = lines.flat_map(|line| ["  ", line, "\n"]).collect();
+    print!("sim {arguments}: {}\n{text}", output.status);
+    Ok(output.status.success())
+}
+
+/// Fails if the simulator has a scenario that [`SCENARIOS`] lacks, because nothing would run it.
+fn check_table(sh: &Shell, simulator: &Path) -> Result<()> {
+    let command = cmd!(sh, "{simulator} --scenario ?").ignore_status();
+    let refusal = command.read_stderr()?;
+    let names = refusal
+        .split_once("possible values:")
+        .and_then(|(_, rest)| rest.split_once(']'));
+    let (names, _) = names.with_context(|| format!("no list of scenarios in: {refusal}"))?;
+    for name in names.split(',').map(str::trim) {
+        ensure!(
+            SCENARIOS.iter().any(|(scenario, ..)| *scenario == name),
+            "no check runs the scenario `{name}`: add it to SCENARIOS in {}",
+            file!()
+        );
+    }
+    Ok(())
+}
+
+/// The shipped binary simulates too. It has no poison records, and must say so instead of passing without them.
+fn check_shipped_binary(sh: &Shell) -> Result<()> {
+    let lockstep = release_binary(sh)?;
+    cmd!(sh, "{lockstep} sim --seeds 15 --report").run()?;
+    let command = cmd!(sh, "{lockstep} sim --scenario poison-alone");
+    let output = command.ignore_status().output()?;
+    let refusal = String::from_utf8_lossy(&output.stderr);
+    ensure!(
+        !output.status.success() && refusal.contains("cannot inject"),
+        "the shipped binary did not refuse the scenario poison-alone: {output:?}"
+    );
+    Ok(())
 }

@@ -13,8 +13,8 @@ use std::str::FromStr;
 use std::time::{Duration, Instant};
 
 /// The most seeds that are added to those asked for, until every required fault has fired. The rarest fault fires in more than
-/// a fifth of the runs, so a working one stays silent for so long in fewer than one of 10^9 commands.
-const EXTRA_SEEDS_MAX: u64 = 100;
+/// a tenth of the runs, so a working one stays silent for so long in fewer than one of 10^9 commands.
+const EXTRA_SEEDS_MAX: u64 = 200;
 
 /// Why the command failed.
 #[derive(Debug)]

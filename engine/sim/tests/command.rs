@@ -37,7 +37,7 @@ fn a_poison_scenario_aborts_a_node_or_is_refused() {
 fn a_fault_that_never_fires_fails_the_command_unless_it_is_left_out() {
     let (result, _) = sim("--scenario crashes --ticks 1 --without kill");
     let failure = result.unwrap_err().to_string();
-    assert!(failure.contains("never fired in 101 runs"), "{failure}");
+    assert!(failure.contains("never fired in 201 runs"), "{failure}");
     assert!(failure.contains("them: power-cut."), "{failure}");
     let (result, out) = sim("--scenario crashes --ticks 1 --without kill --without power-cut");
     result.unwrap();

@@ -65,9 +65,15 @@ pub fn table(view: &CarriersView) -> String {
             it.reason.clone().unwrap_or_default(),
         ]
     }));
+    let failures = view.last_fallback_error.as_ref().map(|error| {
+        format!(
+            "failed fallbacks: {}; the last: {error}\n",
+            view.fallbacks_failed
+        )
+    });
     format!(
         "{} ({mode}, {copies}): {} connections have kernel bypass\n\
-         since the start: {} taken, {} returned; packets: {} received, {} sent, {} passed to the kernel, {} lost\n\n{}",
+         since the start: {} taken, {} returned; packets: {} received, {} sent, {} passed to the kernel, {} lost\n{}\n{}",
         view.interface,
         view.carried,
         view.taken,
@@ -76,6 +82,7 @@ pub fn table(view: &CarriersView) -> String {
         view.packets_sent,
         view.packets_returned,
         view.packets_lost,
+        failures.unwrap_or_default(),
         columns(&rows)
     )
 }

@@ -177,11 +177,12 @@ impl Demo {
         let after = self.carriers()?;
         say(&format!(
             "one packet of 100 lost, both ways, for {} s: {SESSIONS} sessions sent {} requests\n  \
-             the kernel took connections back {} times, and they left it {} times\n  \
+             the kernel took connections back {} times ({} attempts failed), and they left it {} times\n  \
              every one of {} answers came, once and in order; the day, read again, is the same",
             load.as_secs(),
             sums.requests,
             after.returned - before.returned,
+            after.fallbacks_failed - before.fallbacks_failed,
             after.taken - before.taken,
             sums.acknowledgements
         ));

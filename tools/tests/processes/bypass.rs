@@ -1,12 +1,14 @@
 //! The shipped binary with kernel bypass, in network namespaces of its own. Needs root; elsewhere the tests say SKIP.
 
-use crate::admin::good;
+use crate::admin::{bad, good};
 use crate::common::{Fixture, PATIENCE, assert_end, plan, run, stop_in_order, wait_until};
 use crate::flow::Flow;
+use crate::raw::{Raw, bid, typed};
 use crate::venue::VenuePlan;
 use lockstep_net::VirtualWire;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command, SetBypass};
+use lockstep_node::runtime::counters::CounterId;
 use std::time::Duration;
 
 const SESSIONS: u32 = 3;
@@ -150,6 +152,68 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
     stop_in_order(venue);
 }
 
+/// Story: every fallback failed, and nothing showed it. `admin bypass off` reported success without effect, and the
+/// orders of a client that had disconnected stayed in the book until its heartbeat timeout.
+#[test]
+fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
+    let Some(wire) = wire() else { return };
+    let (fixture, venue) = Fixture::serving(bypass_plan("required"));
+    let folder = &fixture.folder;
+    good(
+        folder,
+        &["define", "session", "--id", "1", "--cancel-on-disconnect"],
+    );
+    let socket = folder.admin_socket();
+    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
+    let mut carriers =
+        || -> CarriersView { admin.ask(Command::ShowCarriers, None).expect("a view") };
+    let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
+    let mut client = wire.as_client(log_in).expect("the clients' side");
+    let mut orders = 0;
+    wait_until("the session is bypassed", || {
+        orders += 1;
+        client.message(&bid(orders));
+        client.hear_of(b'A', orders);
+        carriers().carried == 1
+    });
+    // User space needs no route, but the fallback does.
+    let mut ip = std::process::Command::new("ip");
+    crate::common::succeed(ip.args(["route", "flush", "dev", VirtualWire::CARD]));
+    let cause = "cannot find a route to the client";
+    let heartbeat = typed(b'R', b"");
+    for which in ["1", "--all"] {
+        bad(folder, &["bypass", "off", which], 1, cause);
+        client.send(&heartbeat);
+    }
+    assert!(good(folder, &["show", "carriers"]).contains(cause));
+    wait_until("several attempts have failed", || {
+        client.send(&heartbeat);
+        fixture.counter(CounterId::BypassFallbacksFailed) >= 10
+    });
+    assert_eq!(fixture.counter(CounterId::OpenOrders), u64::from(orders));
+
+    client.hang_up();
+    wait_until("the orders are cancelled", || {
+        fixture.counter(CounterId::OpenOrders) == 0
+    });
+    assert_eq!(fixture.counter(CounterId::PeersTimedOut), 0);
+    wait_until("the connection is gone", || carriers().carried == 0);
+    let view = carriers();
+    assert_eq!(view.returned, view.taken - 1, "{view:?}");
+    let log = stop_in_order(venue).log;
+    assert!(!log.contains("kernel bypass was changed"), "{log}");
+    let is_warning = |line: &&str| line.contains("a bypassed connection cannot fall back");
+    let warnings: Vec<_> = log.lines().filter(is_warning).collect();
+    assert!(
+        (1..view.fallbacks_failed / 2).contains(&(warnings.len() as u64)),
+        "{log}"
+    );
+    assert!(
+        warnings[0].contains(cause) && warnings[0].contains("101"),
+        "{log}"
+    );
+}
+
 #[test]
 fn a_host_without_the_card_refuses_the_start_or_leaves_it_to_the_kernel() {
     let on = |bypass| VenuePlan {
@@ -185,6 +249,7 @@ fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
     for part in [
         "one packet of 100 lost",
+        "(0 attempts failed)",
         "once and in order",
         "stopped cleanly",
     ] {

@@ -3,7 +3,7 @@
 use crate::config::{BypassChoice, DriverChoice, NetworkConfig};
 use crate::runtime::counters::{Counter, CounterId, Counters};
 use lockstep_net::{
-    AnyDriver, BypassRequests, BypassSetup, Driver, DriverKind, Limits, MemoryDriver,
+    AnyDriver, BypassRequests, BypassSetup, BypassStats, Driver, DriverKind, Limits, MemoryDriver,
     MemoryNetwork, NetError, ReservedAddress, XdpMode, card_of, require_bypass,
 };
 use std::fmt::Debug;
@@ -38,6 +38,46 @@ pub trait Network: Send + Debug {
     fn bypass(&self) -> Option<BypassRequests> {
         None
     }
+
+    /// Counts and logs the driver's failed kernel fallbacks. Called in every duty cycle.
+    fn report_failures(&mut self, _driver: &Self::Driver, _now_ns: u64) {}
+
+    /// Moves bypassed connections to the kernel before the driver is dropped, so that a failure is still reported.
+    fn stop(&mut self, _driver: &mut Self::Driver) {}
+}
+
+/// Shortest time between two warnings about failed fallbacks. Each affected connection tries ten times a second.
+const FALLBACK_WARNING_INTERVAL_NS: u64 = 10_000_000_000;
+
+/// Reports failed kernel fallbacks to the counters file and the event log.
+#[derive(Debug, Default)]
+struct FallbackFailures {
+    counter: Option<Counter>,
+    /// Number of failures that the warnings so far cover.
+    logged: u64,
+    next_warning_ns: u64,
+}
+
+impl FallbackFailures {
+    #[cold]
+    fn report(&mut self, stats: &BypassStats, now_ns: u64) {
+        if let Some(counter) = &self.counter {
+            counter.set(stats.fallbacks_failed);
+        }
+        if now_ns >= self.next_warning_ns
+            && let Some((session, error)) = stats.last_failure
+        {
+            tracing::warn!(
+                session,
+                errno = error.errno,
+                %error,
+                failures = stats.fallbacks_failed - self.logged,
+                "a bypassed connection cannot fall back to the kernel; it stays in user space and retries every 100 ms"
+            );
+            self.logged = stats.fallbacks_failed;
+            self.next_warning_ns = now_ns.saturating_add(FALLBACK_WARNING_INTERVAL_NS);
+        }
+    }
 }
 
 /// The machine's sockets.
@@ -52,6 +92,7 @@ pub struct Sockets {
     requests: BypassRequests,
     /// Counts starts on which the bypass was wanted and not possible.
     refused: Option<Counter>,
+    fallback_failures: FallbackFailures,
     address: Option<SocketAddr>,
     reserved: Option<ReservedAddress>,
 }
@@ -77,6 +118,7 @@ impl Sockets {
             bypass_sessions_max: 0,
             requests: BypassRequests::default(),
             refused: None,
+            fallback_failures: FallbackFailures::default(),
             address: None,
             reserved: None,
         }
@@ -84,6 +126,7 @@ impl Sockets {
 
     pub fn count(&mut self, counters: &Counters) {
         self.refused = Some(counters.counter(CounterId::BypassRefused));
+        self.fallback_failures.counter = Some(counters.counter(CounterId::BypassFallbacksFailed));
     }
 
     /// The network card for the bypass.
@@ -164,6 +207,21 @@ impl Network for Sockets {
 
     fn bypass(&self) -> Option<BypassRequests> {
         (self.bypass != BypassChoice::Off).then(|| self.requests.clone())
+    }
+
+    #[inline]
+    fn report_failures(&mut self, driver: &AnyDriver, now_ns: u64) {
+        if let Some(stats) = driver.bypass_stats()
+            && stats.fallbacks_failed != self.fallback_failures.logged
+        {
+            self.fallback_failures.report(stats, now_ns);
+        }
+    }
+
+    fn stop(&mut self, driver: &mut AnyDriver) {
+        driver.give_back(None);
+        // The last warning is exempt from the rate limit.
+        self.report_failures(driver, u64::MAX);
     }
 }
 

@@ -105,6 +105,8 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
         work += self.driver.poll(&mut Callbacks {
             gateway: &mut self.gateway,
         });
+        let network = &mut self.setup.network;
+        network.report_failures(&self.driver, now.monotonic_ns);
         Ok(work)
     }
 
@@ -130,10 +132,13 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
     /// The gateway stops last. Everything is in the egress ring; clients get a short time to read it.
     fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         let began = *self.stop_began_ns.get_or_insert(now.monotonic_ns);
-        if now.monotonic_ns - began > STOP_FLUSH_NS_MAX {
-            return Ok(true);
+        let is_done = now.monotonic_ns - began > STOP_FLUSH_NS_MAX
+            || self.gateway.egress_is_drained()
+                && !self.gateway.has_unsent(self.driver.connections());
+        if is_done {
+            self.setup.network.stop(&mut self.driver);
         }
-        Ok(self.gateway.egress_is_drained() && !self.gateway.has_unsent(self.driver.connections()))
+        Ok(is_done)
     }
 
     fn awaits(&self) -> String {

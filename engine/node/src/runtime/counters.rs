@@ -51,6 +51,7 @@ counter_ids! {
     ConnectionsRefused = 17, "gateway: connections refused because all places were taken";
     BypassRefused = 18, "gateway: 1 if kernel bypass is configured, but this host does not allow it";
     ConnectionsSlowed = 19, "gateway: times a connection had sent more than requests_per_second_max";
+    BypassFallbacksFailed = 29, "gateway: failed attempts of bypassed connections to fall back to the kernel";
     Batches = 20, "sequencer: batches sealed";
     Records = 21, "sequencer: records sequenced";
     LogBufferFull = 22, "sequencer: times the log buffer was full";

@@ -4,12 +4,11 @@
 //! It must never lose a frame that it has read, except damaged and forged ones, and must keep those of one connection in
 //! order. So a frame that has to wait makes the later ones of its connection wait, too, but nobody else's.
 
-use super::carrier::{Carrier, Lender, State};
+use super::carrier::{Carrier, Entry, Lender, State};
 use super::frame::{self, Tuple, Unusual, Why};
 use super::queue::Received;
 use crate::delivery::{self, Delivery};
 use crate::seam::Handler;
-use crate::slot::Phase;
 
 /// Highest number of frames taken from one queue in a duty cycle.
 const FRAMES_PER_POLL_MAX: usize = 64;
@@ -19,7 +18,7 @@ const LETTING_GO_US: u64 = 2_000;
 const WAITING_MAX: u32 = 32;
 /// A connection that brings this much at once is not taken. Requests of a quick session are much shorter, and the
 /// packets of a busy one would delay those of others in the ring.
-const LIGHT_BYTES_MAX: usize = 1_024;
+pub(super) const LIGHT_BYTES_MAX: usize = 1_024;
 
 /// A frame of a listed connection.
 #[derive(Debug)]
@@ -27,6 +26,13 @@ pub(super) struct Held {
     pub(super) index: u32,
     pub(super) queue: usize,
     pub(super) received: Received,
+}
+
+/// How the peer ended its connection.
+#[derive(Copy, Clone, Debug)]
+pub(super) enum PeerEnd {
+    Fin,
+    Reset,
 }
 
 /// What to do with a frame that user space does not accept.
@@ -195,9 +201,15 @@ impl Carrier {
             // A later duty cycle has time for the change.
             Err(Refused::ForKernel(_)) if self.changes_left == 0 => return self.hold(driver, held),
             Err(Refused::ForKernel(why)) => {
-                // If the kernel cannot take the connection now, the frame counts as lost, and the peer sends it again.
                 if self.give_back(driver, index, why) {
                     return self.hand_over(held.queue, held.received);
+                }
+                // The end of a connection cannot wait for the kernel, because cancel-on-disconnect depends on it. Any
+                // other frame counts as lost, and the peer retransmits it.
+                match why {
+                    Why::Finish => self.accept_fin(driver, &held),
+                    Why::Reset => self.mark_fresh(index).peer_end = Some(PeerEnd::Reset),
+                    _ => {}
                 }
             }
         }
@@ -219,9 +231,6 @@ impl Carrier {
         })?;
         entry.queue = held.queue;
         let (connections, inboxes) = driver.parts();
-        if connections.phase(index) != Phase::Open {
-            return Err(Refused::ForKernel(Why::Closing));
-        }
         let length = segment.payload.len();
         let turn = connections.limits().receive_turn_bytes as usize;
         if entry.stored > 0 && entry.stored + length > turn {
@@ -240,26 +249,64 @@ impl Carrier {
                 .armed(index, room.start..room.start + length)
                 .copy_from_slice(segment.payload);
             delivery::store(connections, inboxes, index, length);
-            if entry.stored == 0 {
-                self.fresh.push(index);
-            }
-            entry.stored += length;
+            self.mark_fresh(index).stored += length;
         }
         Ok(())
     }
 
-    /// Passes the bytes of this duty cycle to the venue.
+    /// Handles a FIN in user space, after the fallback has failed.
+    #[cold]
+    fn accept_fin<D: Lender>(&mut self, driver: &mut D, held: &Held) {
+        let index = held.index;
+        let bytes = self.queues[held.queue].bytes(&held.received);
+        let segment = frame::read(bytes, self.is_unfinished_allowed);
+        let (Ok(segment), Some(flow)) = (segment, &mut self.entries[index as usize].flow) else {
+            return;
+        };
+        let (connections, inboxes) = driver.parts();
+        let room = inboxes.arm(index).unwrap_or(0..0);
+        let Some(new) = flow.handle_fin(&segment, room.len(), self.now) else {
+            return;
+        };
+        let length = new.len();
+        if length > 0 {
+            let inbox = inboxes.armed(index, room.start..room.start + length);
+            inbox.copy_from_slice(new);
+            delivery::store(connections, inboxes, index, length);
+        }
+        let entry = self.mark_fresh(index);
+        entry.stored += length;
+        entry.peer_end.get_or_insert(PeerEnd::Fin);
+    }
+
+    /// Adds the connection to `fresh` if it is not there. The caller must then set `stored` or `peer_end`.
+    fn mark_fresh(&mut self, index: u32) -> &mut Entry {
+        let entry = &mut self.entries[index as usize];
+        if entry.stored == 0 && entry.peer_end.is_none() {
+            self.fresh.push(index);
+        }
+        entry
+    }
+
+    /// Passes the bytes of this duty cycle to the venue, and then the peer's FIN or RST.
     pub(super) fn offer_fresh<D: Lender, H: Handler>(&mut self, driver: &mut D, handler: &mut H) {
         for index in self.fresh.drain(..) {
-            let stored = std::mem::take(&mut self.entries[index as usize].stored);
+            let entry = &mut self.entries[index as usize];
+            let stored = std::mem::take(&mut entry.stored);
             let (connections, inboxes) = driver.parts();
-            Delivery {
+            let mut delivery = Delivery {
                 connections,
                 inboxes,
                 handler,
+            };
+            if stored > 0 {
+                delivery.offer_new(index);
             }
-            .offer_new(index);
-            driver.received_elsewhere(index, stored);
+            match entry.peer_end.take() {
+                None => driver.received_elsewhere(index, stored),
+                Some(PeerEnd::Fin) => delivery.peer_finished(index),
+                Some(PeerEnd::Reset) => delivery.failed(index, libc::ECONNRESET),
+            }
         }
     }
 }

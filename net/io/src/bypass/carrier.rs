@@ -16,7 +16,7 @@ use std::net::{SocketAddr, TcpStream};
 use std::os::fd::{OwnedFd, RawFd};
 use std::time::{Duration, Instant};
 
-use super::arrivals::Held;
+use super::arrivals::{Held, PeerEnd};
 use super::bpf::{Map, MapKind, Program, ProgramKind, XdpMode};
 use super::capture::Capture;
 use super::card::Card;
@@ -27,6 +27,7 @@ use super::habit::{Changes, Habit};
 use super::netlink::Ways;
 use super::program;
 use super::queue::{self, Queue, Sizes};
+use super::repair::FallbackError;
 use super::requests::BypassRequests;
 use super::returned::Returned;
 use super::table::SlotByTuple;
@@ -36,7 +37,7 @@ use crate::connections::Connections;
 use crate::error::NetError;
 use crate::inbox::Inboxes;
 use crate::nic::NicSettings;
-use crate::seam::{Driver, Handler};
+use crate::seam::{CloseReason, Driver, Handler};
 use crate::slot::Phase;
 use crate::socket::Mode;
 
@@ -93,6 +94,8 @@ pub(super) struct Entry {
     pub(super) queue: usize,
     /// Number of bytes that arrived in this duty cycle.
     pub(super) stored: usize,
+    /// A valid FIN or RST of this duty cycle that the kernel could not take. It is delivered after the stored bytes.
+    pub(super) peer_end: Option<PeerEnd>,
     /// Number of its frames in `held`.
     pub(super) waiting: u32,
     /// Why it should return to the kernel, which has not been possible yet, and when to try next.
@@ -131,6 +134,7 @@ impl Entry {
             flow: None,
             queue: 0,
             stored: 0,
+            peer_end: None,
             waiting: 0,
             returning: None,
             return_at: 0,
@@ -212,8 +216,12 @@ pub struct BypassStats {
     pub carried: u64,
     /// How often user space took a connection.
     pub taken: u64,
-    /// How often a connection returned to the kernel.
+    /// Number of successful fallbacks to the kernel.
     pub returned: u64,
+    /// Number of failed attempts to fall back. A connection tries again every 100 ms until it ends.
+    pub fallbacks_failed: u64,
+    /// The label of the connection whose fallback failed last, and the cause.
+    pub last_failure: Option<(u32, FallbackError)>,
     /// Number of frames received in user space.
     pub frames_received: u64,
     /// Number of frames sent from user space.
@@ -263,7 +271,7 @@ pub(crate) struct Carrier {
     pub(super) held_max: usize,
     /// Empty between calls. Exchanged with `held` while that is handled.
     pub(super) spare_held: Vec<Held>,
-    /// Connections with bytes that arrived in this duty cycle, each once.
+    /// Connections with bytes or a `peer_end` that arrived in this duty cycle, each once.
     pub(super) fresh: Vec<u32>,
     /// Connections that are logged in, each once. They are checked in turn.
     pub(super) members: Vec<u32>,
@@ -522,12 +530,21 @@ impl Carrier {
             flow.wants_to_leave(self.now)
         };
         if let Some(why) = why
-            && (self.return_soon(driver, index, why) || why == Why::Closing)
+            && self.return_soon(driver, index, why)
         {
             return;
         }
         let connections = driver.parts().0;
         let entry = &mut self.entries[index as usize];
+        match connections.phase(index) {
+            // This duty cycle's budget of changes is spent.
+            Phase::Aborting => return connections.attend(index),
+            // The kernel cannot close it in order. The peer has acknowledged every byte, so an RST loses nothing.
+            Phase::Draining if queued == 0 && entry.return_at > self.now => {
+                return connections.abort(index, CloseReason::Local);
+            }
+            _ => {}
+        }
         let flow = entry.flow.as_mut().expect("it was not returned");
         let queue = &mut self.queues[entry.queue];
         let flushed = flow.sequences().next;

@@ -1,17 +1,20 @@
 //! Moves connections between the kernel and user space: lists them, takes them, returns them.
 
-use super::arrivals::Held;
+use super::arrivals::{Held, LIGHT_BYTES_MAX};
 use super::carrier::{Carriage, Carrier, Entry, Lender, REVIEWED, ROUND_TRIP_US_MAX, State};
-use super::flow::Flow;
+use super::flow::{Flow, Outgoing};
 use super::frame::{self, Header, Route, Segment, Tuple, Unusual, Why};
 use super::queue::Queue;
 use super::repair::{self, FallbackError, Info};
 use super::requests::{BypassOrder, BypassView};
+use crate::connections::Connections;
 use crate::seam::CloseReason;
 use crate::slot::Phase;
 
 /// If a connection cannot return to the kernel, the next attempt comes after this time.
 const RETURN_AGAIN_US: u64 = 100_000;
+/// The MSS for an MTU of 1,500. The kernel drops packets that do not fit into a frame of the receive ring.
+const MSS_MAX: u32 = 1_460;
 
 impl Carrier {
     /// Checks some members: which may be listed, which are gone, which have been silent for long.
@@ -113,12 +116,20 @@ impl Carrier {
         let info = repair::info(stream).map_err(|_| Why::Closing)?;
         let entry = &mut self.entries[index as usize];
         entry.check(&info)?;
+        // A backlogged client sends a whole window when it reopens. In our ring, others would wait behind that burst.
+        if repair::unread(stream).is_ok_and(|count| count as usize >= LIGHT_BYTES_MAX) {
+            return Err(Why::Heavy);
+        }
         if entry.addresses.is_none() {
             let both = stream
                 .local_addr()
                 .and_then(|own| Ok((own, stream.peer_addr()?)));
             let (own, peer) = both.map_err(|_| Why::Closing)?;
             entry.tuple = Tuple::of(peer, own).ok_or(Why::Ipv6)?;
+            let original = repair::original_destination(stream);
+            if original.is_some_and(|original| Tuple::of(peer, original) != Some(entry.tuple)) {
+                return Err(Why::Nat);
+            }
             entry.addresses = Some((own, peer));
         }
         let (peer, own) = entry.tuple.hosts();
@@ -180,6 +191,8 @@ impl Carrier {
 
     /// Notices that requests of a connection in user space reach the kernel instead: the card has more receive queues than
     /// at the start, or its driver was loaded again. The kernel's held socket drops them.
+    ///
+    /// Also notices that the held socket was closed from outside, as with `ss -K`.
     fn check_carried<D: Lender>(&mut self, driver: &mut D, index: u32) {
         const CHECK_US: u64 = 200_000;
         let entry = &mut self.entries[index as usize];
@@ -189,7 +202,10 @@ impl Carrier {
         entry.checked_at = self.now;
         let info = driver.socket(index).as_ref().map(repair::info);
         let Some(Ok(info)) = info else { return };
-        if info.data_segments != entry.data_segments {
+        if !info.is_established {
+            let reason = CloseReason::Error(libc::ECONNABORTED);
+            driver.parts().0.abort(index, reason);
+        } else if info.data_segments != entry.data_segments {
             self.return_soon(driver, index, Why::Ring);
         }
     }
@@ -268,7 +284,7 @@ impl Carrier {
             return Err(Why::Gap);
         }
         let saved = repair::hold(stream, &info)
-            .map_err(|_| Why::Unsupported)?
+            .map_err(|_| Why::Repair)?
             .ok_or(Why::Busy)?;
         match Flow::take(&saved, route, &segment, self.now) {
             Ok(mut flow) => {
@@ -315,6 +331,7 @@ impl Carrier {
     ///
     /// Returns false if the kernel cannot take it, for example because it has no route to the client for a moment. Then
     /// user space goes on, and the next attempt follows later. The kernel would not end such a connection either.
+    /// A connection that is being aborted, or whose driver ends, is reset instead.
     pub(super) fn give_back<D: Lender>(&mut self, driver: &mut D, index: u32, why: Why) -> bool {
         let is_last_chance = self.is_ending || driver.parts().0.phase(index) == Phase::Aborting;
         let entry = &mut self.entries[index as usize];
@@ -326,16 +343,24 @@ impl Carrier {
         }
         self.changes_left = self.changes_left.saturating_sub(1);
         let connections = driver.parts().0;
-        if let Some(last) = flow.poll_farewell(self.now) {
-            let payload = connections.out_bytes(index, last.offset, last.length);
+        let mut send = |segment: Outgoing, route: &Route, connections: &Connections| {
+            let payload = connections.out_bytes(index, segment.offset, segment.length);
             let queue = &mut self.queues[entry.queue];
             queue.send(|out| {
-                let length = frame::write(out, &flow.route, &last.header, payload);
+                let length = frame::write(out, route, &segment.header, payload);
                 self.capture.add(&out[..length], self.now);
                 length
             });
             queue.kick();
+        };
+        if let Some(last) = flow.poll_farewell(self.now) {
+            send(last, &flow.route, connections);
         }
+        // An operator's request must outlast the reasons that arise while the fallback fails.
+        let why = entry
+            .returning
+            .filter(|&it| it == Why::Asked)
+            .unwrap_or(why);
         let (saved, sent) = (flow.save(self.now), flow.in_flight());
         let held = driver.socket(index).take();
         let held = held.expect("a bypassed connection keeps its socket");
@@ -350,15 +375,23 @@ impl Carrier {
         let error = match outcome {
             Ok(stream) => {
                 *driver.socket(index) = Some(stream);
+                self.stats.returned += 1;
                 None
             }
             Err(error) => {
                 *driver.socket(index) = Some(held);
+                self.stats.fallbacks_failed += 1;
+                self.stats.last_failure = Some((entry.label, error));
                 if !is_last_chance {
                     entry.returning = Some(why);
                     entry.return_at = self.now + RETURN_AGAIN_US;
                     self.watch_time(index);
                     return false;
+                }
+                // The held socket closes silently, so user space must tell the client.
+                let connections = driver.parts().0;
+                if connections.slot(index).reason != Some(CloseReason::Reset) {
+                    send(flow.reset(self.now), &flow.route, connections);
                 }
                 Some(error)
             }
@@ -372,7 +405,6 @@ impl Carrier {
         }
         self.unlist(index);
         self.stays(index, why);
-        self.stats.returned += 1;
         self.stats.carried -= 1;
         driver.take_back(index, true);
         if let Some(error) = error {
@@ -448,6 +480,7 @@ impl Carrier {
             match (order, entry.state) {
                 (BypassOrder::LetLeave(_), _) => self.let_leave(Some(index)),
                 (_, State::Carried) => {
+                    self.entries[index as usize].returning = Some(Why::Asked);
                     let is_back = self.return_soon(driver, index, Why::Asked);
                     // If the kernel cannot take it now, the answer shows this.
                     is_done &= is_back || self.entries[index as usize].return_at > self.now;
@@ -488,8 +521,15 @@ impl Entry {
         if !info.is_established {
             return Err(Why::Closing);
         }
-        if info.uses_ecn || info.has_microsecond_timestamps {
-            return Err(Why::Unsupported);
+        if info.uses_ecn {
+            return Err(Why::Ecn);
+        }
+        if info.has_microsecond_timestamps {
+            return Err(Why::MicrosecondTimestamps);
+        }
+        // The MTU was checked at the start, but may have been raised since. The peer keeps to the MSS of the handshake.
+        if info.advertised_mss > MSS_MAX {
+            return Err(Why::Mtu);
         }
         // A new socket has measured nothing, and later perhaps only how long a quiet client delays its acknowledgements.
         self.round_trip_us = self.round_trip_us.min(info.round_trip_us);

@@ -2,6 +2,7 @@
 //!
 //! ```text
 //! handle_segment(segment, room)  what the peer sent: bytes to take, bytes that it has now
+//! handle_fin(segment, room)      the peer's FIN, if the kernel cannot take the connection
 //! poll_segment(queued)           what to send next, until there is nothing
 //! handle_time()                  after `next_deadline`
 //! save()                         for the kernel, at any moment
@@ -34,6 +35,9 @@ const SILENCE_US: u64 = 10_000_000;
 const STRANGER_PAUSE_US: u64 = 500_000;
 /// After a loss, a connection waits this long for a moment in which nothing is in flight.
 const LOSS_WAIT_US: u64 = 100_000;
+/// Highest payload of a retransmission: the default MSS of 536 (RFC 9293) less timestamps. User space does not see ICMP
+/// errors, so any loss may mean that the path MTU has shrunk (compare RFC 4821).
+const RETRANSMISSION_BYTES_MAX: usize = 524;
 const NEVER: u64 = u64::MAX;
 
 /// Highest amount that a quick session may transfer: a burst, and this much in each millisecond. With more data the
@@ -81,6 +85,10 @@ pub(crate) struct Flow {
     /// was sent.
     cursor: u32,
     peer_window: u32,
+    /// `MAX.SND.WND` of RFC 5961: the largest window that the peer has advertised to user space.
+    peer_window_max: u32,
+    /// True if [`Flow::handle_fin`] has consumed the peer's FIN.
+    has_fin: bool,
     own_window: u32,
     /// The peer's clock in its last segment.
     peer_clock: u32,
@@ -144,6 +152,8 @@ impl Flow {
             send_next: saved.send_next,
             cursor: 0,
             peer_window: saved.peer_window,
+            peer_window_max: saved.peer_window,
+            has_fin: false,
             own_window: saved.own_window,
             peer_clock: first.timestamps.map_or(0, |(peer, _)| peer),
             // The kernel shows its clock rounded down to two milliseconds, and our clock must never go back.
@@ -197,16 +207,19 @@ impl Flow {
     }
 
     /// Handles a segment of the peer. `room` is the number of bytes that the venue can take now.
+    ///
+    /// [`Why::Reset`] is returned only for a valid RST. After [`Why::Finish`], [`Flow::handle_fin`] may follow.
     pub(crate) fn handle_segment(
         &mut self,
         segment: &Segment<'_>,
         room: usize,
         now: u64,
     ) -> Result<Arrival, Why> {
-        if !self.is_near(segment.sequence) {
-            // The peer would not send this, but a stranger can (RFC 5961). A peer that has lost its state resets the
-            // connection when it gets an acknowledgement.
-            if segment.flags & frame::RESET == 0 && now >= self.answer_stranger_at {
+        if !self.is_acceptable(segment) {
+            // Send a challenge ACK, except for an RST outside the window. A peer that has really lost its state responds
+            // with a valid RST.
+            let is_challenged = segment.flags & frame::RESET == 0 || self.is_near(segment.sequence);
+            if is_challenged && now >= self.answer_stranger_at {
                 self.answer_stranger_at = now + STRANGER_PAUSE_US;
                 self.owe_acknowledgement(now);
             }
@@ -221,24 +234,22 @@ impl Flow {
         }
         let acknowledged = segment.acknowledgement.wrapping_sub(self.send_first);
         let is_old = is_after(self.send_first, segment.acknowledgement);
-        if !is_old && acknowledged as usize > self.in_flight() {
-            return Err(Why::OddAcknowledgement);
-        }
         let scale = self.agreed.window_scale.map_or(0, |scale| scale.peer);
         let window = u32::from(segment.window) << scale;
         if window == 0 {
             return Err(Why::ZeroWindow);
         }
+        if self.has_stale_timestamp(segment) {
+            return Err(Why::OddFrame);
+        }
         if let Some((clock, _)) = segment.timestamps {
-            if is_after(self.peer_clock, clock) {
-                return Err(Why::OddFrame);
-            }
             self.peer_clock = clock;
         }
         self.heard_at = now;
         let acknowledged = if is_old { 0 } else { acknowledged };
         if !is_old {
             self.peer_window = window;
+            self.peer_window_max = self.peer_window_max.max(window);
             self.handle_acknowledgement(segment, acknowledged, now);
         }
         let has_payload = !segment.payload.is_empty();
@@ -250,6 +261,48 @@ impl Flow {
             acknowledged,
             has_payload,
         })
+    }
+
+    /// Applies the checks of RFC 5961 against blind attacks: RST (section 3), SYN (section 4) and the range of the
+    /// acknowledgement number (section 5).
+    fn is_acceptable(&self, segment: &Segment<'_>) -> bool {
+        let has = |flag| segment.flags & flag != 0;
+        if has(frame::RESET) {
+            return segment.sequence == self.receive_next;
+        }
+        let oldest = self.send_first.wrapping_sub(self.peer_window_max);
+        let is_in_range =
+            segment.acknowledgement.wrapping_sub(oldest) <= self.send_next.wrapping_sub(oldest);
+        let is_after_fin = self.has_fin && (has(frame::FINISH) || !segment.payload.is_empty());
+        self.is_near(segment.sequence)
+            && segment.flags & (frame::SYNCHRONISE | frame::ACKNOWLEDGE) == frame::ACKNOWLEDGE
+            && is_in_range
+            && !is_after_fin
+    }
+
+    /// PAWS (RFC 7323, section 5).
+    fn has_stale_timestamp(&self, segment: &Segment<'_>) -> bool {
+        let timestamps = segment.timestamps;
+        timestamps.is_some_and(|(clock, _)| is_after(self.peer_clock, clock))
+    }
+
+    /// Consumes a segment for which [`Flow::handle_segment`] returned [`Why::Finish`], and returns its new bytes. `None`
+    /// if the FIN is out of order or stale, or its bytes exceed `room`; a real peer then retransmits it.
+    pub(crate) fn handle_fin<'a>(
+        &mut self,
+        segment: &Segment<'a>,
+        room: usize,
+        now: u64,
+    ) -> Option<&'a [u8]> {
+        let received = self.receive_next.wrapping_sub(segment.sequence);
+        let new = segment.payload.get(received as usize..)?;
+        if new.len() > room || self.has_stale_timestamp(segment) {
+            return None;
+        }
+        self.has_fin = true;
+        self.receive_next = self.receive_next.wrapping_add(new.len() as u32 + 1);
+        self.owe_acknowledgement(now);
+        Some(new)
     }
 
     /// Returns whether a segment of the peer can have this sequence number: it is in our window, or was sent again. Only
@@ -264,9 +317,6 @@ impl Flow {
         let has = |flag| segment.flags & flag != 0;
         if has(frame::RESET) {
             return Err(Why::Reset);
-        }
-        if has(frame::SYNCHRONISE) {
-            return Err(Why::Open);
         }
         if has(frame::FINISH) {
             return Err(Why::Finish);
@@ -379,7 +429,11 @@ impl Flow {
     pub(crate) fn poll_segment(&mut self, queued: usize, now: u64) -> Option<Outgoing> {
         let offset = self.cursor as usize;
         let waiting = queued - offset;
-        let whole = self.payload_bytes_max;
+        let whole = if offset < self.in_flight() {
+            self.retransmission_bytes_max()
+        } else {
+            self.payload_bytes_max
+        };
         let length = waiting
             .min((self.peer_window as usize).saturating_sub(offset))
             .min(whole);
@@ -421,13 +475,24 @@ impl Flow {
         if in_flight == 0 {
             return (self.unanswered > 0).then(|| self.acknowledgement(now));
         }
-        let length = in_flight.min(self.payload_bytes_max);
+        let length = in_flight.min(self.retransmission_bytes_max());
         let sequence = self.send_next.wrapping_sub(length as u32);
         Some(Outgoing {
             header: self.header(sequence, frame::PUSH, now),
             offset: in_flight - length,
             length,
         })
+    }
+
+    fn retransmission_bytes_max(&self) -> usize {
+        self.payload_bytes_max.min(RETRANSMISSION_BYTES_MAX)
+    }
+
+    /// The RST that aborts a connection which the kernel cannot take.
+    pub(crate) fn reset(&mut self, now: u64) -> Outgoing {
+        let mut segment = self.acknowledgement(now);
+        segment.header.flags |= frame::RESET;
+        segment
     }
 
     fn acknowledgement(&mut self, now: u64) -> Outgoing {

@@ -294,14 +294,12 @@ fn every_reason_to_give_back_leaves_the_state_as_it_was() {
         header: header(5_000, 1_000, 0),
         payload: vec![1; 50],
     };
-    let cases: [(Why, Change); 9] = [
+    let cases: [(Why, Change); 7] = [
         (Why::Finish, |it| it.flags |= FINISH),
         (Why::Reset, |it| it.flags |= RESET),
-        (Why::Open, |it| it.flags = super::frame::SYNCHRONISE),
         (Why::OddFlags, |it| it.flags |= 0x20),
         (Why::NextHop, |it| it.source_mac = [9; 6]),
         (Why::Gap, |it| it.sequence += 1),
-        (Why::OddAcknowledgement, |it| it.acknowledgement += 1),
         (Why::ZeroWindow, |it| it.window = 0),
         (Why::UnknownOption, |it| it.timestamps = None),
     ];
@@ -396,8 +394,8 @@ fn the_end_of_what_is_in_flight_is_sent_once_more_before_the_kernel_takes_over()
     let mut flow = carried();
     while flow.poll_segment(3_000, 0).is_some() {}
     let last = flow.poll_farewell(1).unwrap();
-    assert_eq!((last.offset, last.length), (3_000 - 1_448, 1_448));
-    assert_eq!(last.header.sequence, 1_000 + 3_000 - 1_448);
+    assert_eq!((last.offset, last.length), (3_000 - 524, 524));
+    assert_eq!(last.header.sequence, 1_000 + 3_000 - 524);
     assert_eq!(flow.save(1).send_next, 4_000);
 }
 
@@ -542,5 +540,74 @@ fn without_timestamps_one_repetition_proves_no_loss() {
         answer.header.acknowledgement = 1_100;
         flow.handle_segment(&segment(&answer), 100, 50_000).unwrap();
         assert_eq!(flow.wants_to_leave(0), why);
+    }
+}
+
+/// Story: a forged order whose acknowledgement number was 2^30 too low got into the book. The kernel drops such a
+/// segment (RFC 5961, section 5).
+#[test]
+fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
+    /// `SND.UNA - MAX.SND.WND` of [`carried`].
+    const OLDEST: u32 = 1_000u32.wrapping_sub(50_000);
+    let order = Sent {
+        header: header(5_000, 1_000, 0),
+        payload: vec![1; 50],
+    };
+    let cases: [Change; 6] = [
+        |it| it.acknowledgement = OLDEST - 1,
+        |it| it.acknowledgement = OLDEST - (1 << 30),
+        |it| it.acknowledgement += 1,
+        |it| (it.flags, it.acknowledgement) = (it.flags | FINISH, OLDEST - 1),
+        |it| (it.flags, it.sequence) = (RESET, it.sequence + 1),
+        |it| it.flags = super::frame::SYNCHRONISE,
+    ];
+    for (case, forge) in cases.into_iter().enumerate() {
+        let (mut flow, mut forged) = (carried(), segment(&order));
+        forge(&mut forged);
+        let arrival = flow.handle_segment(&forged, 2_000, 1);
+        assert_eq!(arrival, Ok(Arrival::default()), "case {case}");
+        let challenge = flow.poll_segment(0, 1).unwrap();
+        assert_eq!(challenge.header.acknowledgement, 5_000, "case {case}");
+    }
+    let mut late = segment(&order);
+    late.acknowledgement = OLDEST;
+    assert!(
+        carried()
+            .handle_segment(&late, 2_000, 1)
+            .unwrap()
+            .has_payload
+    );
+}
+
+#[test]
+fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
+    // Sequence number, the peer's clock, room, and the number of new bytes if the FIN is valid.
+    for (sequence, clock, room, new) in [
+        (5_000, 0, 50, Some(50)),
+        (4_980, 0, 30, Some(30)),
+        (4_950, 0, 0, Some(0)),
+        (4_949, 0, 50, None),
+        (5_001, 0, 50, None),
+        (5_000, 0, 49, None),
+        (5_000, u32::MAX, 50, None),
+    ] {
+        let mut sent = Sent {
+            header: header(sequence, 1_000, 0),
+            payload: (0..50).collect(),
+        };
+        sent.header.flags |= FINISH;
+        sent.header.timestamps = Some((clock, 0));
+        let (mut flow, fin) = (carried(), segment(&sent));
+        assert_eq!(flow.handle_segment(&fin, room, 1), Err(Why::Finish));
+        let expected = new.map(|new| &sent.payload[50 - new..]);
+        assert_eq!(flow.handle_fin(&fin, room, 1), expected, "{sequence}");
+        let consumed = new.map_or(0, |new| new as u32 + 1);
+        assert_eq!(flow.save(1).receive_next, 5_000 + consumed, "{sequence}");
+        let order = Sent {
+            header: header(5_000 + consumed, 1_000, 0),
+            payload: vec![1],
+        };
+        let arrival = flow.handle_segment(&segment(&order), 1, 1).unwrap();
+        assert_eq!(arrival.has_payload, new.is_none(), "no data follows a FIN");
     }
 }

@@ -19,14 +19,10 @@ pub enum Why {
     Finish,
     /// The peer resets the connection.
     Reset,
-    /// The peer opens a connection with the same addresses.
-    Open,
     /// Urgent data, or a router's congestion signal.
     OddFlags,
     /// A segment is missing. The kernel can keep those after it.
     Gap,
-    /// The peer acknowledges bytes that were never sent.
-    OddAcknowledgement,
     /// The peer accepts no more bytes for now.
     ZeroWindow,
     /// Frames arrive from another next hop than before.
@@ -51,8 +47,16 @@ pub enum Why {
     Busy,
     /// The round trip takes too long for the bypass to help.
     Far,
-    /// The two ends use features that only the kernel has: congestion signals, timestamps in microseconds.
-    Unsupported,
+    /// The two ends negotiated explicit congestion notification.
+    Ecn,
+    /// The connection has TCP timestamps in microseconds.
+    MicrosecondTimestamps,
+    /// The kernel did not let us read the connection's state with `TCP_REPAIR`.
+    Repair,
+    /// The peer may send longer packets than a frame of the receive ring holds.
+    Mtu,
+    /// This host rewrites the connection's destination, so its packets do not match the XDP program's map.
+    Nat,
     /// The connection uses another network card.
     Elsewhere,
     /// The connection uses IPv6.
@@ -73,10 +77,8 @@ impl Why {
             Self::UnknownOption => "an unknown TCP option",
             Self::Finish => "the client ends the connection",
             Self::Reset => "the client resets the connection",
-            Self::Open => "the client connects again",
             Self::OddFlags => "urgent data or a congestion signal",
             Self::Gap => "a segment is missing",
-            Self::OddAcknowledgement => "an odd acknowledgement",
             Self::ZeroWindow => "the client takes no more bytes",
             Self::NextHop => "the next hop changed",
             Self::Loss => "frames were lost",
@@ -89,7 +91,13 @@ impl Why {
             Self::Ring => "its packets no longer reach user space",
             Self::Busy => "the kernel had bytes on their way",
             Self::Far => "the client is far away",
-            Self::Unsupported => "it uses what only the kernel does",
+            Self::Ecn => "it negotiated ECN; set net.ipv4.tcp_ecn=0 on this host",
+            Self::MicrosecondTimestamps => {
+                "it has microsecond timestamps; remove the feature tcp_usec_ts from its route"
+            }
+            Self::Repair => "TCP_REPAIR failed; it needs CAP_NET_ADMIN",
+            Self::Mtu => "it connected while the MTU was above 1500; set the NIC's MTU to 1500",
+            Self::Nat => "this host redirects it (DNAT); connect to the listen address directly",
             Self::Elsewhere => "it uses another network card",
             Self::Ipv6 => "it uses IPv6",
             Self::Full => "as many sessions as allowed have kernel bypass",

@@ -58,7 +58,15 @@ impl Habit {
                 self.may_leave_at = NEVER;
                 return;
             }
-            Why::Asked | Why::Closing | Why::Unsupported | Why::Elsewhere | Why::Ipv6 => {
+            Why::Asked
+            | Why::Closing
+            | Why::Elsewhere
+            | Why::Ipv6
+            | Why::Ecn
+            | Why::MicrosecondTimestamps
+            | Why::Repair
+            | Why::Mtu
+            | Why::Nat => {
                 self.may_leave_at = NEVER;
                 return;
             }

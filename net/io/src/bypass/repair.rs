@@ -101,6 +101,8 @@ pub(crate) struct Info {
     pub(crate) data_segments: u32,
     /// Highest number of bytes in one of our segments, as the kernel knows the path.
     pub(crate) payload_bytes_max: u32,
+    /// The MSS that we advertised, less the timestamp option.
+    pub(crate) advertised_mss: u32,
     /// Number of segments that ever arrived out of order.
     pub(crate) out_of_order: u32,
     /// True if the kernel has bytes that were not sent or not acknowledged yet.
@@ -114,10 +116,14 @@ fn set<T>(stream: &TcpStream, name: c_int, value: &T) -> io::Result<()> {
 
 /// Reads an option into `value`. Returns how many bytes the kernel wrote.
 fn get(stream: &TcpStream, name: c_int, value: &mut [u32]) -> io::Result<usize> {
+    get_at(stream, libc::IPPROTO_TCP, name, value)
+}
+
+fn get_at(stream: &TcpStream, level: c_int, name: c_int, value: &mut [u32]) -> io::Result<usize> {
     let mut length = size_of_val(value) as libc::socklen_t;
     let (fd, address) = (stream.as_raw_fd(), value.as_mut_ptr().cast::<c_void>());
     // SAFETY: address and length describe `value`, for which any bytes are valid.
-    let result = unsafe { libc::getsockopt(fd, libc::IPPROTO_TCP, name, address, &raw mut length) };
+    let result = unsafe { libc::getsockopt(fd, level, name, address, &raw mut length) };
     if result < 0 {
         return Err(io::Error::last_os_error());
     }
@@ -151,6 +157,7 @@ pub(crate) fn info(stream: &TcpStream) -> io::Result<Info> {
         round_trip_us: words[37],
         data_segments: words[38],
         payload_bytes_max: words[4],
+        advertised_mss: words[21],
         out_of_order: words[56],
         is_sending: words[6] != 0 || words[36] != 0,
         agreed: Agreed {
@@ -166,8 +173,17 @@ pub(crate) fn info(stream: &TcpStream) -> io::Result<Info> {
     })
 }
 
+/// The IPv4 destination of the connection's first packet, before NAT on this host. `None` without connection tracking.
+pub(crate) fn original_destination(stream: &TcpStream) -> Option<SocketAddr> {
+    // A `sockaddr_in`: family, port, address, padding.
+    let mut words = [0; 4];
+    get_at(stream, libc::SOL_IP, libc::SO_ORIGINAL_DST, &mut words).ok()?;
+    let [_, _, high, low] = words[0].to_ne_bytes();
+    Some((words[1].to_ne_bytes(), u16::from_be_bytes([high, low])).into())
+}
+
 /// Number of bytes that the kernel has received and nobody has read.
-fn unread(stream: &TcpStream) -> io::Result<c_int> {
+pub(crate) fn unread(stream: &TcpStream) -> io::Result<c_int> {
     let mut count: c_int = 0;
     // SAFETY: FIONREAD writes one int.
     let result = unsafe { libc::ioctl(stream.as_raw_fd(), libc::FIONREAD, &raw mut count) };

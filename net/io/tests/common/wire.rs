@@ -315,6 +315,50 @@ fn ethtool(card: &str, words: &mut [u32]) {
 /// Sends a packet with the addresses of a connection that the sender does not know further. With `is_damaged`, its
 /// checksum is wrong.
 pub fn forge(from: SocketAddrV4, to: SocketAddrV4, flags: u8, is_damaged: bool) {
+    forge_at(from, to, (0, 0), flags, is_damaged);
+}
+
+/// The next sequence number that `stream` sends, and the next one that it expects.
+pub fn sequence_numbers(stream: &TcpStream) -> (u32, u32) {
+    const SEND_QUEUE: libc::c_int = 2;
+    const RECEIVE_QUEUE: libc::c_int = 1;
+    const REPAIR_OFF_SILENTLY: libc::c_int = -1;
+    let of = |queue| {
+        set(stream, libc::IPPROTO_TCP, libc::TCP_REPAIR_QUEUE, &[queue]);
+        let (mut number, mut length) = (0u32, 4);
+        let (fd, place) = (stream.as_raw_fd(), (&raw mut number).cast());
+        // SAFETY: place and length describe `number`.
+        let result = unsafe {
+            libc::getsockopt(
+                fd,
+                libc::IPPROTO_TCP,
+                libc::TCP_QUEUE_SEQ,
+                place,
+                &raw mut length,
+            )
+        };
+        assert_eq!(result, 0, "{}", std::io::Error::last_os_error());
+        number
+    };
+    set(stream, libc::IPPROTO_TCP, libc::TCP_REPAIR, &[1]);
+    let numbers = (of(SEND_QUEUE), of(RECEIVE_QUEUE));
+    set(
+        stream,
+        libc::IPPROTO_TCP,
+        libc::TCP_REPAIR,
+        &[REPAIR_OFF_SILENTLY],
+    );
+    numbers
+}
+
+/// Like [`forge`], with a sequence number and an acknowledgement number.
+pub fn forge_at(
+    from: SocketAddrV4,
+    to: SocketAddrV4,
+    (sequence, acknowledgement): (u32, u32),
+    flags: u8,
+    is_damaged: bool,
+) {
     // SAFETY: no memory is passed.
     let socket = unsafe { libc::socket(libc::AF_INET, libc::SOCK_RAW, libc::IPPROTO_RAW) };
     assert!(socket >= 0, "a raw socket");
@@ -323,6 +367,8 @@ pub fn forge(from: SocketAddrV4, to: SocketAddrV4, flags: u8, is_damaged: bool) 
     let mut packet = opening(to, 0);
     packet[12..16].copy_from_slice(&from.ip().octets());
     packet[20..22].copy_from_slice(&from.port().to_be_bytes());
+    packet[24..28].copy_from_slice(&sequence.to_be_bytes());
+    packet[28..32].copy_from_slice(&acknowledgement.to_be_bytes());
     packet[33] = flags;
     packet[36..38].fill(0);
     let words = packet[12..].chunks(2);

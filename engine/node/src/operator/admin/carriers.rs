@@ -60,6 +60,18 @@ impl CommandContext {
             return Err(views::not_found(format!("session {id} is not logged in")));
         }
         let (permitted, session) = (set.permitted, set.session);
+        let selected = |it: &&CarrierView| session.is_none_or(|id| id == it.session);
+        let mut bypassed = view.sessions.iter().filter(selected).filter(|it| it.bypass);
+        if !permitted && let Some(first) = bypassed.next() {
+            let what = format!(
+                "{} of the selected sessions cannot fall back to the kernel, first session {}: {}. They stay bypassed \
+                 and retry every 100 ms; remove the cause, then check `admin show carriers`",
+                1 + bypassed.count(),
+                first.session,
+                view.last_fallback_error.as_deref().unwrap_or_default(),
+            );
+            return Err(Problem::new(ProblemCode::Refused, what));
+        }
         tracing::info!(identity, permitted, session, "kernel bypass was changed");
         json(&view)
     }
@@ -93,6 +105,8 @@ impl CommandContext {
             carried: answer.stats.carried,
             taken: answer.stats.taken,
             returned: answer.stats.returned,
+            fallbacks_failed: answer.stats.fallbacks_failed,
+            last_fallback_error: (answer.stats.last_failure).map(|(_, error)| error.to_string()),
             packets_received: answer.stats.frames_received,
             packets_sent: answer.stats.frames_sent,
             packets_returned: answer.stats.frames_returned,

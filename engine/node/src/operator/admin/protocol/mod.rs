@@ -106,7 +106,7 @@ pub enum ProblemCode {
     Stopping,
     /// Another node of the group leads, or none does.
     NotLeader,
-    /// The group cannot do this now.
+    /// The node or the cluster cannot do this now.
     Refused,
 }
 

@@ -149,6 +149,11 @@ pub struct CarriersView {
     /// How often a connection left the kernel, and how often one returned.
     pub taken: u64,
     pub returned: u64,
+    /// Failed attempts to fall back to the kernel. `returned` does not include them.
+    pub fallbacks_failed: u64,
+    /// The failing step and the error of the last such attempt.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_fallback_error: Option<String>,
     pub packets_received: u64,
     pub packets_sent: u64,
     /// Packets that the venue passed to the kernel.

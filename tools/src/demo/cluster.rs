@@ -6,6 +6,7 @@ use super::{
     at_least, say,
 };
 use lockstep_journal::storage::Volatility;
+use lockstep_node::runtime::counters::CounterId;
 use lockstep_node::runtime::signals;
 use lockstep_tools::harness::flow::Flow;
 use lockstep_tools::harness::group::{Group, LAYOUT};
@@ -188,10 +189,11 @@ impl ClusterDemo {
             states.push((at, ended.state()));
         }
         states.sort_unstable();
-        let replayed = proof::replay(&self.group.nodes[leader].folder.journal())?;
-        let all = match states.len() {
-            2 => "both",
-            _ => "all three",
+        let journal = self.group.nodes[leader].folder.journal();
+        let replayed = proof::replay(&journal)?;
+        let mut all = match states.len() {
+            2 => "both are equal, and equal",
+            _ => "all three are equal, and equal",
         };
         for (at, state) in states {
             let hash = state.as_ref().map(|(hash, _)| hash.clone());
@@ -200,10 +202,21 @@ impl ClusterDemo {
                 at + 1,
                 hash.unwrap_or_default()
             ));
-            proof::compare_hashes(state, &replayed)?;
+            // An idle leader writes empty batches during a migration, also while the other nodes stop. The hash covers the
+            // batch index, so a node that has every record may still have another hash than the whole log.
+            let index = self.group.nodes[at].counter(CounterId::AppliedIndex);
+            let has_all_records = state
+                .as_ref()
+                .is_some_and(|(_, sequence)| *sequence == replayed.sequence());
+            if has_all_records && index < replayed.machine.last_index().0 {
+                proof::compare_hashes(state, &proof::replay_until(&journal, index)?)?;
+                all = "the nodes stopped at different empty batches; up to its last one, each hash is equal";
+            } else {
+                proof::compare_hashes(state, &replayed)?;
+            }
         }
         say(&format!(
-            "  {all} are equal, and equal to that of an independent replay of {} records",
+            "  {all} to that of an independent replay of {} records",
             replayed.records
         ));
         let compared = proof::compare_sessions(&self.flow, &replayed.machine)?;

@@ -75,6 +75,11 @@ impl EventSink for Unheard {
 
 /// Replays the journal folder of a stopped venue with a new state machine.
 pub fn replay(journal: &Path) -> Result<Replayed, ProofError> {
+    replay_until(journal, u64::MAX)
+}
+
+/// The same up to and including the batch with this index.
+pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, ProofError> {
     let failed = |error: &dyn std::fmt::Display| ProofError::Replay(error.to_string());
     let storage = DirectStorage::open(journal).map_err(|e| failed(&e))?;
     let meta = read_meta(&storage).map_err(|e| failed(&e))?;
@@ -82,7 +87,9 @@ pub fn replay(journal: &Path) -> Result<Replayed, ProofError> {
     let machine = StateMachine::new(Capacity::default());
     let mut replayer = Replayer::new(machine).without(left_out);
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
-    while let Some(batch) = reader.next_batch().map_err(|e| failed(&e))? {
+    while let Some(batch) = reader.next_batch().map_err(|e| failed(&e))?
+        && batch.header.index <= index
+    {
         replayer
             .apply(&batch, &mut Unheard)
             .map_err(|e| failed(&e))?;

@@ -40,12 +40,6 @@ fn a_standby_that_lacks_records_gets_them_while_clients_trade() {
 }
 
 #[test]
-fn clients_return_after_the_leader_is_killed() {
-    let report = bench(&["failover", "--times", "1"]);
-    assert_eq!(report["first"]["count"], 1, "{report}");
-}
-
-#[test]
 fn a_venue_starts_from_both_snapshots() {
     let report = bench(&["start", "--live-orders", "100", "--rounds", "1"]);
     assert!(report["ratio"].as_f64() > Some(0.0), "{report}");

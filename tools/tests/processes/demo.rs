@@ -134,7 +134,7 @@ fn the_upgrade_demo_changes_the_rules_and_proves_equal_states() {
         "migration: reduced_percent_min=1",
         "reduced_percent_min activated: 0 -> 1",
         "took the feature back",
-        "all three are equal",
+        "equal to that of an independent replay",
         "reverted by its guard: 1 -> 999999",
     ] {
         assert!(text.contains(part), "{part:?} is missing: {text}");

@@ -34,8 +34,9 @@ use lockstep_node::runtime::platform::ThisMachine;
 use member::{Member, config};
 use serde::Serialize;
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
@@ -394,9 +395,12 @@ impl Stored {
     }
 }
 
-/// Ports that the system finds free now, all different.
+/// Ports that the system finds free now, all different. They are on a random loopback address: on 127.0.0.1 any other process, or an
+/// outgoing connection, could take one before its node listens, or while the node is down.
 pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    let listeners = (0..count).map(|_| TcpListener::bind("127.0.0.1:0"));
+    let [a, b, c, ..] = RandomState::new().hash_one(()).to_le_bytes();
+    let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
+    let listeners = (0..count).map(|_| TcpListener::bind((host, 0)));
     let listeners: Vec<_> = listeners.collect::<io::Result<_>>()?;
     listeners.iter().map(TcpListener::local_addr).collect()
 }

@@ -1,7 +1,8 @@
 //! `lockstep doctor`: checks whether a machine is fit for a low-latency venue, and names the command that improves it. Of a group it
 //! also checks whether it would survive the loss of a node or of a site.
 //!
-//! It only reads, changes no setting, and never needs root. It reports *unknown* where it may not look.
+//! It changes no setting, and reports *unknown* where it may not look. Only the self-test of kernel bypass needs
+//! capabilities: those of the venue.
 
 mod bypass;
 mod cpu;

@@ -13,6 +13,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 pub fn driver(card: &str) -> Result<AnyDriver, NetError> {
     let setup = BypassSetup {
         card: card.to_owned(),
+        listen: None,
         carries_everyone: true,
         carried_max: u32::MAX,
         requests: BypassRequests::default(),

@@ -19,6 +19,7 @@ use crate::operator::admin::AdminServer;
 use crate::pipeline::journal;
 use crate::pipeline::status::{FinalState, Status};
 use crate::runtime::agent::Stop;
+use crate::runtime::capabilities::{self, Retain};
 use crate::runtime::clock::system_time_ns;
 use crate::runtime::counters::Counters;
 use crate::runtime::event_log;
@@ -34,6 +35,7 @@ use crate::storage::recovery::Finish;
 use crate::storage::snapshot::SnapshotRequest;
 use lockstep_journal::folder::{self, FormatOptions, JournalMeta};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
+use lockstep_net::BypassRequests;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -167,6 +169,7 @@ fn command_line(process: u32) -> Option<String> {
 
 impl Node {
     /// Recovers and starts every thread. Returns when they run. Clients are served when [`Node::listening`] says so.
+    /// The calling thread loses the capabilities of kernel bypass.
     #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
     pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
         let (platform, report) = (ThisMachine::shared(), options.report);
@@ -217,6 +220,7 @@ impl Node {
             keeper: KeeperParts::open(config)?,
             segments_nice: segments_nice(config, are_helpers_apart),
         };
+        let bypass = parts.network.bypass();
         let pipeline = Pipeline::new(config, recovered, parts, helper_parts, &counters)?;
         let wakers = vec![sleeper.waker(), pipeline.operator_waker];
         signals::wake(wakers.clone());
@@ -231,7 +235,12 @@ impl Node {
             let started = start_helper(helper, &platform, &agents_done);
             others.push(started.map_err(|e| thread_fatal(name, &e))?);
         }
-        let agents = start_threads(config, pipeline.agents, &pipeline.stop, &platform)?;
+        let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
+            AgentName::Gateway => (name, restricting_capabilities(make, bypass.clone())),
+            _ => (name, make),
+        });
+        let agents = start_threads(config, agents.collect(), &pipeline.stop, &platform)?;
+        capabilities::restrict(Retain::Nothing);
         Ok(Self {
             stop: pipeline.stop,
             sleeper,
@@ -327,6 +336,17 @@ fn thread_fatal(name: &str, error: &std::io::Error) -> Fatal {
 
 fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
     move |e| Fatal::new(ExitCode::Setup, format!("{what}: {e}"))
+}
+
+/// Drops capabilities as soon as the gateway has its driver. The gateway is the first agent of its thread, so the
+/// io_uring workers of the other agents do not inherit them.
+fn restricting_capabilities(gateway: MakeAgent, bypass: Option<BypassRequests>) -> MakeAgent {
+    Box::new(move || {
+        let gateway = gateway()?;
+        let attached = bypass.as_ref().and_then(BypassRequests::report);
+        capabilities::restrict(attached.map_or(Retain::Nothing, |_| Retain::Fallback));
+        Ok(gateway)
+    })
 }
 
 /// Starts one thread for each `[[thread]]`, each with its agents in the order of the data flow.

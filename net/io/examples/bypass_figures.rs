@@ -66,6 +66,7 @@ impl Handler for End {
 fn driver(card: &str, requests: &BypassRequests) -> AnyDriver {
     let setup = BypassSetup {
         card: card.to_owned(),
+        listen: None,
         carries_everyone: true,
         carried_max: u32::MAX,
         requests: requests.clone(),

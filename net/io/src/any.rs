@@ -69,6 +69,8 @@ impl FromStr for DriverKind {
 pub struct BypassSetup {
     /// The network card, as `ip link` shows it.
     pub card: String,
+    /// Where clients will connect, if it is known. The preflight check tests this address and port.
+    pub listen: Option<SocketAddr>,
     /// True for every connection. Otherwise only those that [`Connections::let_bypass`] names.
     pub carries_everyone: bool,
     /// Highest number of connections that user space carries at the same time.
@@ -118,7 +120,7 @@ impl AnyDriver {
     ) -> Result<Self, NetError> {
         // Limits are checked before the card is touched.
         limits.check()?;
-        require_bypass(&setup.card, None)?;
+        require_bypass(&setup.card, setup.listen)?;
         let carrier = Carrier::new(setup, limits.connections_max)?;
         let report = carrier.report();
         let driver = match Self::new(kind, limits)? {

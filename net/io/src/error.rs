@@ -50,10 +50,8 @@ pub enum NetError {
         /// Everything that is missing, with its remedies.
         lacks: String,
     },
-    /// Kernel bypass was requested, but does not work here.
-    #[error(
-        "kernel bypass: cannot {what} on {card} ({source}); `lockstep doctor` says what is missing"
-    )]
+    /// Kernel bypass passed the preflight check, but could not be attached.
+    #[error("kernel bypass: cannot {what} on {card}: {source}")]
     Bypass {
         /// What failed.
         what: &'static str,

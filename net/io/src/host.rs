@@ -43,11 +43,10 @@ pub(crate) fn capabilities() -> Option<u64> {
     u64::from_str_radix(held.trim(), 16).ok()
 }
 
-/// Returns whether connection tracking accepts only packets that it expects. `None` if there is none.
-pub(crate) fn is_tracking_strict() -> Option<bool> {
-    let path = "/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal";
-    let text = fs::read_to_string(path).ok()?;
-    Some(text.trim() == "0")
+/// The sysctl `net.netfilter.nf_conntrack_NAME` of this network namespace. `None` if conntrack is not loaded.
+pub(crate) fn conntrack_value(name: &str) -> Option<u64> {
+    let path = format!("/proc/sys/net/netfilter/nf_conntrack_{name}");
+    fs::read_to_string(path).ok()?.trim().parse().ok()
 }
 
 pub(crate) fn memory_lock_limit() -> ResourceLimit {

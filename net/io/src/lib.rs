@@ -95,8 +95,8 @@ pub use any::{AnyDriver, BypassSetup, DriverKind, UnknownDriver};
 pub use bypass::fuzz as bypass_fuzz;
 pub use bypass::{
     BareCard, BypassDriver, BypassFinding, BypassOrder, BypassReport, BypassRequests, BypassStats,
-    BypassView, Card, Carriage, FallbackError, Fitness, PacketLoss, VirtualWire, Why, XdpMode,
-    card_of, examine_bypass, pcap_header, require_bypass,
+    BypassView, Card, Carriage, FallbackError, Fitness, PacketLoss, Retain, VirtualWire, Why,
+    XdpMode, card_of, drop_bypass_capabilities, examine_bypass, pcap_header, require_bypass,
 };
 pub use connections::Connections;
 pub use epoll::EpollDriver;

@@ -218,6 +218,21 @@ pub(crate) fn set_reuse(stream: &TcpStream) {
     );
 }
 
+/// Returns whether conntrack has an entry for this IPv4 connection. Unlike netlink and `/proc/net/nf_conntrack`, this
+/// needs no further module and no root.
+pub(crate) fn has_conntrack_entry(stream: &TcpStream) -> io::Result<bool> {
+    let mut address = [0u8; size_of::<libc::sockaddr_in>()];
+    let mut length = address.len() as libc::socklen_t;
+    let (fd, name) = (stream.as_raw_fd(), libc::SO_ORIGINAL_DST);
+    let value = address.as_mut_ptr().cast();
+    // SAFETY: pointer and length describe `address`, for which any bytes are valid.
+    match check(unsafe { libc::getsockopt(fd, libc::SOL_IP, name, value, &raw mut length) }) {
+        Ok(_) => Ok(true),
+        Err(error) if error.raw_os_error() == Some(libc::ENOENT) => Ok(false),
+        Err(error) => Err(error),
+    }
+}
+
 /// Binds a socket to a local address.
 pub(crate) fn bind(stream: &TcpStream, address: &RawAddress) -> io::Result<()> {
     // SAFETY: pointer and length describe `address`, which the kernel only reads.

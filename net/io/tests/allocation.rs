@@ -164,6 +164,7 @@ fn changes_of_carrier(limits: &Limits, kind: DriverKind) {
     let wire = wire::Wire::new();
     let setup = BypassSetup {
         card: wire::CARD.into(),
+        listen: None,
         carries_everyone: true,
         carried_max: u32::MAX,
         requests: BypassRequests::default(),

@@ -1,16 +1,17 @@
-//! Checks whether kernel bypass can work on the clients' network card. It attaches nothing to the card.
+//! Checks whether kernel bypass can work on the clients' network card. It loads the XDP program and does one
+//! fallback, but attaches nothing to the card.
 
 use super::finding::Finding;
 use lockstep_net::{BypassFinding, Fitness, card_of, examine_bypass};
 use lockstep_node::config::{BypassChoice, NetworkConfig};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 
 /// What to check.
 #[derive(Debug, Default)]
 pub struct BypassPlan {
     cards: Vec<Result<String, String>>,
     /// Where clients connect.
-    address: Option<IpAddr>,
+    address: Option<SocketAddr>,
     /// True if the venue does not start without the bypass.
     is_required: bool,
 }
@@ -31,7 +32,7 @@ impl BypassPlan {
         };
         Self {
             cards: vec![card],
-            address: Some(config.listen.ip()),
+            address: Some(config.listen),
             is_required: config.bypass == BypassChoice::Required,
         }
     }
@@ -47,7 +48,7 @@ pub fn examine(plan: &BypassPlan, findings: &mut Vec<Finding>) {
             Err(error) => findings.push(Finding::warn(
                 "kernel bypass",
                 error.as_str(),
-                match plan.address.map(|address| address.to_canonical()) {
+                match plan.address.map(|address| address.ip().to_canonical()) {
                     Some(IpAddr::V6(ip)) if !ip.is_unspecified() => {
                         "network.listen = \"IPV4-ADDRESS:PORT\""
                     }

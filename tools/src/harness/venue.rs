@@ -319,11 +319,20 @@ impl VenueProcess {
         folder: &VenueFolder,
         arguments: &[&str],
     ) -> Result<Self, VenueError> {
+        Self::spawn_command(Command::new(binary), folder, arguments)
+    }
+
+    /// As [`Self::spawn`]. `command` is the binary, or a wrapper that executes it, such as `setpriv … lockstep`.
+    pub fn spawn_command(
+        mut command: Command,
+        folder: &VenueFolder,
+        arguments: &[&str],
+    ) -> Result<Self, VenueError> {
         let log = folder.log();
         let file = OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(file_error(&log, "open"))?;
         let log_from = file.metadata().map_err(file_error(&log, "look at"))?.len();
-        let mut child = Command::new(binary)
+        let mut child = command
             .args(["serve", "--end-with-parent", "--config"])
             .arg(folder.config())
             .args(arguments)

@@ -33,7 +33,7 @@ pub fn bypass_plan(bypass: &str) -> VenuePlan {
 
 /// Trades until `done` likes what the operator sees. Sessions leave the kernel only when they are quiet for a moment, and
 /// on a busy machine this takes a while.
-fn trade_until(
+pub fn trade_until(
     flow: &mut Flow,
     admin: &mut AdminClient,
     what: &str,

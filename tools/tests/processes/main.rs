@@ -6,6 +6,7 @@
 mod admin;
 mod benches;
 mod bypass;
+mod bypass_preflight;
 mod clock;
 mod command_line;
 mod common;

@@ -140,6 +140,7 @@ impl Sockets {
     fn with_bypass(&self, limits: &Limits) -> Result<AnyDriver, NetError> {
         let setup = BypassSetup {
             card: self.card()?,
+            listen: self.address,
             carries_everyone: false,
             carried_max: self.bypass_sessions_max,
             requests: self.requests.clone(),
@@ -180,7 +181,7 @@ impl Network for Sockets {
         self.reserved = Some(ReservedAddress::new(address)?);
         self.address = Some(address);
         if self.bypass == BypassChoice::Required {
-            require_bypass(&self.card()?, Some(address.ip()))?;
+            require_bypass(&self.card()?, Some(address))?;
         }
         Ok(())
     }

@@ -9,6 +9,7 @@ use crate::node::pipeline::MakeAgent;
 use crate::node::stage::Stage;
 use crate::runtime::affinity;
 use crate::runtime::agent::{Now, Stop};
+use crate::runtime::capabilities::{self, Retain};
 use crate::runtime::fatal::Fatal;
 use crate::runtime::helper::{Helper, Turn};
 use crate::runtime::platform::SharedPlatform;
@@ -34,6 +35,10 @@ pub fn run_thread(
         );
     }
     affinity::take_nice(config.nice);
+    // The gateway needs them to attach kernel bypass, and drops them afterwards.
+    if !config.agents.contains(&AgentName::Gateway) {
+        capabilities::restrict(Retain::Nothing);
+    }
     if let Err(fatal) = run_stages(config.idle, agents, stop, platform) {
         stop.fail(fatal);
     }
@@ -148,6 +153,7 @@ pub fn start_helper(
     std::thread::Builder::new()
         .name(helper.name().into())
         .spawn(move || {
+            capabilities::restrict(Retain::Nothing);
             helper.begin();
             while !done.load(Ordering::Acquire) {
                 let begun = now(&platform);

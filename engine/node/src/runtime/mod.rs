@@ -2,6 +2,7 @@
 
 pub(crate) mod affinity;
 pub mod agent;
+pub mod capabilities;
 pub mod clock;
 pub mod counters;
 pub mod event_log;

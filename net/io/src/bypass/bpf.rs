@@ -217,6 +217,33 @@ impl Program {
         ])
     }
 
+    /// Runs the program on `frame` without a NIC, and returns its action.
+    #[cfg(test)]
+    pub(crate) fn run(&self, frame: &[u8]) -> io::Result<i32> {
+        const PROGRAM_TEST_RUN: c_int = 10;
+        #[derive(Default)]
+        #[repr(C)]
+        struct Attributes {
+            program: u32,
+            action: i32,
+            input_bytes: u32,
+            output_bytes: u32,
+            input: u64,
+            output: u64,
+            repeat: u32,
+            duration: u32,
+        }
+        let mut attributes = Attributes {
+            program: self.descriptor.as_raw_fd() as u32,
+            input_bytes: frame.len() as u32,
+            input: frame.as_ptr() as u64,
+            ..Attributes::default()
+        };
+        // SAFETY: the kernel only reads `frame`, and writes its results to `attributes`.
+        unsafe { bpf(PROGRAM_TEST_RUN, &mut attributes)? };
+        Ok(attributes.action)
+    }
+
     fn link(&self, interface: u32, attach_type: u32, flags: u32) -> io::Result<OwnedFd> {
         #[repr(C)]
         struct Attributes {
@@ -269,30 +296,4 @@ pub(crate) fn program_name(id: u32) -> io::Result<String> {
     unsafe { bpf(INFORMATION, &mut information)? };
     let name = answer[NAME].split(|&byte| byte == 0).next();
     Ok(String::from_utf8_lossy(name.unwrap_or_default()).into_owned())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::super::program;
-    use super::*;
-
-    /// Lets the kernel's verifier check the program. Without the necessary rights this cannot be tested.
-    #[test]
-    fn the_kernel_accepts_the_program_and_the_maps() {
-        let carried = match Map::new(MapKind::Hash, program::KEY_BYTES, 8) {
-            Ok(map) => map,
-            Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
-                return eprintln!("SKIP: not root");
-            }
-            Err(error) => panic!("{error}"),
-        };
-        let sockets = Map::new(MapKind::Sockets, 4, 4).unwrap();
-        let instructions = program::choose_by_connection(carried.raw(), sockets.raw());
-        Program::load(ProgramKind::Xdp, &instructions).unwrap();
-        let key = [7; program::KEY_BYTES as usize];
-        carried.remove(&key).unwrap();
-        carried.insert(&key, 1).unwrap();
-        carried.insert(&key, 2).unwrap();
-        carried.remove(&key).unwrap();
-    }
 }

@@ -31,11 +31,21 @@ pub struct Card {
 /// # Errors
 /// [`NetError::NoCard`] if none has it.
 pub fn card_of(address: Option<IpAddr>) -> Result<String, NetError> {
-    let found = address.and_then(|address| find(address.to_canonical()).ok().flatten());
-    found.ok_or(NetError::NoCard { address })
+    let wanted = address.map(|address| address.to_canonical());
+    let found = find(|_, address| Some(IpAddr::V4(address)) == wanted);
+    let name = found.ok().flatten().map(|(name, _)| name);
+    name.ok_or(NetError::NoCard { address })
 }
 
-fn find(address: IpAddr) -> io::Result<Option<String>> {
+/// An IPv4 address at which clients can reach this host: one of the NIC `name`, or any if that NIC is unnumbered.
+pub(super) fn address_of(name: &str) -> Option<Ipv4Addr> {
+    let any = || find(|_, address| !address.is_loopback()).ok()?;
+    let (_, address) = find(|found, _| found == name).ok()?.or_else(any)?;
+    Some(address)
+}
+
+/// The first pair of a NIC's name and one of its addresses that `matches`.
+fn find(matches: impl Fn(&str, Ipv4Addr) -> bool) -> io::Result<Option<(String, Ipv4Addr)>> {
     let mut list = std::ptr::null_mut();
     // SAFETY: the kernel's answer is stored in `list`, which is freed below.
     if unsafe { libc::getifaddrs(&raw mut list) } != 0 {
@@ -46,11 +56,12 @@ fn find(address: IpAddr) -> io::Result<Option<String>> {
     while !next.is_null() && found.is_none() {
         // SAFETY: an entry of the list, which is freed only below.
         let entry = unsafe { &*next };
-        if ipv4_of(entry.ifa_addr).map(IpAddr::V4) == Some(address) {
+        if let Some(address) = ipv4_of(entry.ifa_addr) {
             // SAFETY: a string of the same list.
             let name = unsafe { CStr::from_ptr(entry.ifa_name) }.to_string_lossy();
             // A second address of a card may have a label, for example `eth0:1`.
-            found = name.split(':').next().map(str::to_owned);
+            let name = name.split(':').next().unwrap_or_default();
+            found = matches(name, address).then(|| (name.to_owned(), address));
         }
         next = entry.ifa_next;
     }

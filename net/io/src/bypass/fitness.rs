@@ -1,15 +1,19 @@
 //! Says whether the bypass can work on a network card of this host, and what would make it faster.
 //!
-//! It only reads. In particular, it never attaches a program, because some cards then reset their link.
+//! What can be tried without side effects is tried (`self_test`). The NIC's settings are only read: attaching a program
+//! makes some drivers reset their link.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 use super::bpf;
-use super::card::{Card, card_of};
+use super::capabilities::{CAP_BPF, CAP_IPC_LOCK, CAP_NET_ADMIN, CAP_NET_RAW, CAP_SYS_ADMIN};
+use super::card::{Card, address_of, card_of};
 use super::netlink::{self, Link, XdpSupport};
 use super::queue::Sizes;
+use super::repair::FallbackError;
+use super::self_test::{self, Conntrack};
 use crate::error::NetError;
 use crate::host;
 use crate::nic::NicSettings;
@@ -68,13 +72,11 @@ struct Facts {
     program: Option<String>,
     support: Option<XdpSupport>,
     settings: NicSettings,
-    /// Whether connection tracking accepts only packets that it expects. `None`: there is no connection tracking.
-    is_tracking_strict: Option<bool>,
 }
 
-/// Examines this host and the network card `name`. `address`: where clients connect, if it is known.
+/// Examines this host and the network card `name`. `listen`: where clients connect, if it is known.
 #[must_use]
-pub fn examine_bypass(name: &str, address: Option<IpAddr>) -> Vec<BypassFinding> {
+pub fn examine_bypass(name: &str, listen: Option<SocketAddr>) -> Vec<BypassFinding> {
     let card = match Card::named(name) {
         Ok(card) => card,
         Err(error) => {
@@ -85,46 +87,52 @@ pub fn examine_bypass(name: &str, address: Option<IpAddr>) -> Vec<BypassFinding>
     };
     let link = netlink::link(card.index).ok();
     let program = link.as_ref().and_then(|link| link.program);
-    let address = address
-        .map(|address| address.to_canonical())
+    let address = listen
+        .map(|listen| listen.ip().to_canonical())
         .filter(|address| !address.is_unspecified());
-    judge(&Facts {
+    let facts = Facts {
         address: address.map(|address| (address, card_of(Some(address)).ok())),
         capabilities: host::capabilities(),
         memory_lock_bytes: host::memory_lock_limit().soft,
         program: program.and_then(|id| bpf::program_name(id).ok()),
         support: netlink::xdp_support(card.index).ok().flatten(),
         settings: NicSettings::of(name).unwrap_or_default(),
-        is_tracking_strict: host::is_tracking_strict(),
         link,
         card,
-    })
+    };
+    let mut findings = judge(&facts);
+    findings.extend(run_self_test(&facts, listen.map_or(0, |it| it.port())));
+    findings
 }
 
 /// Returns an error which names everything that makes the bypass impossible on this card.
 ///
 /// # Errors
 /// [`NetError::BypassImpossible`].
-pub fn require_bypass(card: &str, address: Option<IpAddr>) -> Result<(), NetError> {
-    /// The kernel detaches the program of a killed venue a moment after its end.
+pub fn require_bypass(card: &str, listen: Option<SocketAddr>) -> Result<(), NetError> {
+    await_detach(card);
+    let findings = examine_bypass(card, listen).into_iter();
+    let lacks: Vec<_> = findings
+        .filter(|it| it.fitness == Fitness::Impossible)
+        .map(|it| format!("{}: {} ({})", it.name, it.what, it.remedy))
+        .collect();
+    if lacks.is_empty() {
+        return Ok(());
+    }
+    Err(NetError::BypassImpossible {
+        card: card.to_owned(),
+        lacks: lacks.join("; "),
+    })
+}
+
+/// The kernel detaches the program of a killed venue a moment after its end.
+fn await_detach(card: &str) {
     const TRIES: u32 = 50;
     const WAIT: Duration = Duration::from_millis(10);
-    let mut tries = 0;
-    loop {
-        let mut findings = examine_bypass(card, address);
-        findings.retain(|finding| finding.fitness == Fitness::Impossible);
-        let is_only_in_use = findings.iter().all(|it| it.name == OTHER_PROGRAM);
-        tries += 1;
-        if findings.is_empty() {
-            return Ok(());
-        }
-        if !is_only_in_use || tries == TRIES {
-            let lack = |it: &BypassFinding| format!("{}: {} ({})", it.name, it.what, it.remedy);
-            let lacks: Vec<_> = findings.iter().map(lack).collect();
-            return Err(NetError::BypassImpossible {
-                card: card.to_owned(),
-                lacks: lacks.join("; "),
-            });
+    for _ in 0..TRIES {
+        let link = Card::named(card).and_then(|card| netlink::link(card.index));
+        if !link.is_ok_and(|link| link.program.is_some()) {
+            return;
         }
         std::thread::sleep(WAIT);
     }
@@ -132,7 +140,6 @@ pub fn require_bypass(card: &str, address: Option<IpAddr>) -> Result<(), NetErro
 
 fn judge(facts: &Facts) -> Vec<BypassFinding> {
     vec![
-        rights(facts),
         locked_memory(facts),
         kind(facts),
         address(facts),
@@ -142,37 +149,69 @@ fn judge(facts: &Facts) -> Vec<BypassFinding> {
         zero_copy(facts),
         queues(&facts.card),
         offloads(facts),
-        connection_tracking(facts),
         attaching(&facts.card),
         unseen(),
     ]
 }
 
-const CAP_NET_ADMIN: u32 = 12;
-const CAP_NET_RAW: u32 = 13;
-const CAP_IPC_LOCK: u32 = 14;
-const CAP_SYS_ADMIN: u32 = 21;
-const CAP_BPF: u32 = 39;
-
-fn rights(facts: &Facts) -> BypassFinding {
-    const NAME: &str = "rights";
-    let Some(held) = facts.capabilities else {
-        return BypassFinding::new(NAME, Fitness::Unknown, "/proc does not show them");
-    };
-    let has = |capability: u32| held & (1 << capability) != 0;
-    let missing: Vec<&str> = [
-        ("CAP_BPF", has(CAP_BPF) || has(CAP_SYS_ADMIN)),
-        ("CAP_NET_ADMIN", has(CAP_NET_ADMIN)),
-        ("CAP_NET_RAW", has(CAP_NET_RAW)),
-    ]
-    .into_iter()
-    .filter_map(|(name, is_held)| (!is_held).then_some(name))
-    .collect();
-    if missing.is_empty() {
-        return BypassFinding::new(NAME, Fitness::Good, "CAP_BPF, CAP_NET_ADMIN, CAP_NET_RAW");
+/// Stops at the first failure, because the later steps would fail for the same reason.
+fn run_self_test(facts: &Facts, port: u16) -> Vec<BypassFinding> {
+    const PROGRAM: &str = "XDP program";
+    const FALLBACK: &str = "kernel fallback";
+    if let Err(error) = self_test::load_program() {
+        let remedy = "use Linux 6.1 or later with CONFIG_XDP_SOCKETS, and let seccomp and security modules allow bpf(2) and AF_XDP";
+        return vec![failed(PROGRAM, error, facts, remedy)];
     }
-    let what = format!("{} missing", missing.join(", "));
-    BypassFinding::new(NAME, Fitness::Impossible, what)
+    let mut findings = vec![BypassFinding::new(PROGRAM, Fitness::Good, "loaded")];
+    // These have their own findings.
+    if [kind(facts), address(facts)]
+        .map(|it| it.fitness)
+        .contains(&Fitness::Impossible)
+    {
+        return findings;
+    }
+    let Card { name, index, .. } = &facts.card;
+    let listen = facts.address.as_ref().map(|(address, _)| *address);
+    let Some(ip) = listen.or_else(|| address_of(name).map(IpAddr::V4)) else {
+        let what = "cannot be tested, because this host has no IPv4 address for clients";
+        let finding = BypassFinding::new(FALLBACK, Fitness::Impossible, what);
+        findings.push(finding.mend(format!("ip address add ADDRESS dev {name}")));
+        return findings;
+    };
+    let venue = SocketAddr::new(ip, port);
+    match self_test::fall_back(venue, *index).and_then(|()| self_test::conntrack(venue)) {
+        Ok(conntrack) => {
+            let what = format!("a test connection of {ip} fell back and continued");
+            findings.push(BypassFinding::new(FALLBACK, Fitness::Good, what));
+            findings.push(connection_tracking(conntrack, port));
+        }
+        Err(error) => {
+            let remedy = format!(
+                "{name} and lo must be up and {ip} local, and the firewall must accept packets on lo"
+            );
+            findings.push(failed(FALLBACK, error, facts, &remedy));
+        }
+    }
+    findings
+}
+
+/// A failed step of the self-test. If missing capabilities explain it, they replace `remedy`.
+fn failed(name: &'static str, error: FallbackError, facts: &Facts, remedy: &str) -> BypassFinding {
+    let needed = [
+        ("CAP_BPF", CAP_BPF | CAP_SYS_ADMIN),
+        ("CAP_NET_ADMIN", CAP_NET_ADMIN),
+        ("CAP_NET_RAW", CAP_NET_RAW),
+    ];
+    let is_missing = |any_of| facts.capabilities.is_some_and(|held| held & any_of == 0);
+    let missing: Vec<_> = needed
+        .into_iter()
+        .filter_map(|(name, any_of)| is_missing(any_of).then_some(name))
+        .collect();
+    if missing.is_empty() || ![libc::EPERM, libc::EACCES].contains(&error.errno) {
+        return BypassFinding::new(name, Fitness::Impossible, error.to_string()).mend(remedy);
+    }
+    let what = format!("{error}; this process lacks {}", missing.join(", "));
+    BypassFinding::new(name, Fitness::Impossible, what)
         .mend("systemd: AmbientCapabilities=CAP_BPF CAP_NET_ADMIN CAP_NET_RAW, or run as root")
 }
 
@@ -183,7 +222,7 @@ fn locked_memory(facts: &Facts) -> BypassFinding {
     let needed = Sizes::new(queues, card_ring).bytes() as u64 * u64::from(queues);
     let has_no_limit = facts
         .capabilities
-        .is_some_and(|held| held & (1 << CAP_IPC_LOCK) != 0);
+        .is_some_and(|held| held & CAP_IPC_LOCK != 0);
     if has_no_limit || facts.memory_lock_bytes >= needed {
         let what = format!("{needed} bytes for frames are allowed");
         return BypassFinding::new(NAME, Fitness::Good, what);
@@ -256,10 +295,8 @@ fn address(facts: &Facts) -> BypassFinding {
     }
 }
 
-const OTHER_PROGRAM: &str = "other XDP program";
-
 fn other_program(facts: &Facts) -> BypassFinding {
-    const NAME: &str = OTHER_PROGRAM;
+    const NAME: &str = "other XDP program";
     let Some(link) = &facts.link else {
         return BypassFinding::new(NAME, Fitness::Unknown, "the kernel does not say");
     };
@@ -382,18 +419,27 @@ pub(super) fn require_whole_packets(
     })
 }
 
-/// Connection tracking does not see packets in user space. Later ones of the same connection look wrong to it.
-fn connection_tracking(facts: &Facts) -> BypassFinding {
+/// Conntrack does not see bypassed packets. After a fallback, their successors are outside the window that it expects, so
+/// a stateful firewall drops them and the session hangs.
+fn connection_tracking(conntrack: Conntrack, port: u16) -> BypassFinding {
     const NAME: &str = "connection tracking";
-    match facts.is_tracking_strict {
-        None => BypassFinding::new(NAME, Fitness::Good, "none"),
-        Some(false) => {
-            BypassFinding::new(NAME, Fitness::Good, "accepts all packets of a connection")
+    const SYSCTL: &str = "sysctl -w net.netfilter.nf_conntrack_tcp_be_liberal=1";
+    const EFFECT: &str = "a stateful firewall would drop a session's packets after a fallback";
+    let good = |what| BypassFinding::new(NAME, Fitness::Good, what);
+    let impossible =
+        |cause| BypassFinding::new(NAME, Fitness::Impossible, format!("{cause}, so {EFFECT}"));
+    match conntrack {
+        Conntrack::Untracked => good("the venue's port is not tracked"),
+        Conntrack::Liberal => good("conntrack does not check sequence numbers"),
+        Conntrack::Strict if port == 0 => {
+            impossible("conntrack checks sequence numbers").mend(SYSCTL)
         }
-        Some(true) => {
-            let what = "the firewall may drop packets of a connection that returns to the kernel";
-            BypassFinding::new(NAME, Fitness::Slow, what)
-                .mend("sysctl -w net.netfilter.nf_conntrack_tcp_be_liberal=1")
+        Conntrack::Strict => impossible("conntrack checks sequence numbers").mend(format!(
+            "{SYSCTL}, or exempt port {port} with notrack rules as in docs/bypass.md"
+        )),
+        Conntrack::Untestable => {
+            impossible("conntrack is in use and strict, and ignores the test connection on lo")
+                .mend(SYSCTL)
         }
     }
 }
@@ -450,7 +496,6 @@ mod tests {
                 large_receive_offload: Some(false),
                 ..NicSettings::default()
             },
-            is_tracking_strict: Some(false),
         }
     }
 
@@ -462,12 +507,9 @@ mod tests {
         };
         assert!(judge(&good()).iter().all(is_good), "{:?}", judge(&good()));
         type Case = (&'static str, Fitness, &'static str, fn(&mut Facts));
-        let cases: [Case; 16] = [
-            ("rights", Fitness::Impossible, "CAP_BPF", |f| {
-                f.capabilities = Some(ALL & !(1 << CAP_BPF | 1 << CAP_SYS_ADMIN));
-            }),
+        let cases: [Case; 14] = [
             ("locked memory", Fitness::Impossible, "LimitMEMLOCK", |f| {
-                f.capabilities = Some(ALL & !(1 << CAP_IPC_LOCK));
+                f.capabilities = Some(ALL & !CAP_IPC_LOCK);
             }),
             ("kind of card", Fitness::Impossible, "address", |f| {
                 f.card.name = "lo".into();
@@ -507,9 +549,6 @@ mod tests {
             }),
             ("receive queues", Fitness::Slow, "combined", |f| {
                 f.card.queues = 64
-            }),
-            ("connection tracking", Fitness::Slow, "liberal", |f| {
-                f.is_tracking_strict = Some(true);
             }),
             ("merged packets", Fitness::Impossible, "lro off", |f| {
                 f.settings.large_receive_offload = Some(true);

@@ -13,11 +13,13 @@
 //! `table` finds a connection by the addresses in a frame. The other files each contain one part of the kernel's interface: `queue` (AF_XDP), `bpf` and `program` (which frames
 //! come to this process), `repair` (a connection's state in the kernel), `returned` (frames that are passed to the
 //! kernel), `card` and `netlink` (properties of a card). `fitness` says before the start whether all this can work,
+//! partly by running it once (`self_test`). `capabilities` drops what is not needed afterwards.
 //! `capture` copies frames for tcpdump, and `bare`, `loss` and `wire` are for measurements and tests.
 
 mod arrivals;
 mod bare;
 mod bpf;
+mod capabilities;
 mod capture;
 mod card;
 mod carrier;
@@ -37,12 +39,14 @@ mod queue;
 mod repair;
 mod requests;
 mod returned;
+mod self_test;
 mod table;
 mod watcher;
 mod wire;
 
 pub use bare::BareCard;
 pub use bpf::XdpMode;
+pub use capabilities::{Retain, drop_bypass_capabilities};
 pub use capture::pcap_header;
 pub use card::{Card, card_of};
 pub use carrier::{BypassReport, BypassStats, Carriage};

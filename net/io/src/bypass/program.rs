@@ -9,8 +9,9 @@
 //! Frames of a listed connection which user space will not accept (IP options, a first fragment) are also sent there.
 //! User space passes them to the kernel, in order, when the kernel serves the connection again.
 //!
-//! The program is written as about 40 instructions, so no compiler is needed. The kernel's verifier checks them when
-//! they are loaded.
+//! The program is written as about 100 instructions, so no compiler is needed. The kernel's verifier checks them when
+//! they are loaded. It must use only constant offsets into the frame: without `CAP_PERFMON`, the verifier of Linux 6.1
+//! and 6.12 rejects a variable added to a packet pointer, as a defence against Spectre.
 
 /// One instruction in the kernel's format.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
@@ -37,13 +38,12 @@ const LOAD_U8: u8 = 0x71;
 const STORE_U32: u8 = 0x63;
 const MOVE: u8 = 0xbf;
 const MOVE_VALUE: u8 = 0xb7;
-const ADD: u8 = 0x0f;
 const ADD_VALUE: u8 = 0x07;
 const AND_VALUE: u8 = 0x57;
-const SHIFT_LEFT: u8 = 0x67;
 const SHIFT_RIGHT: u8 = 0x77;
 const CALL: u8 = 0x85;
 const EXIT: u8 = 0x95;
+const JUMP: u8 = 0x05;
 const JUMP_GREATER: u8 = 0x2d;
 const JUMP_IF_VALUE: u8 = 0x15;
 const JUMP_BELOW_VALUE: u8 = 0xa5;
@@ -95,14 +95,9 @@ pub(crate) fn choose_by_connection(carried: i32, sockets: i32) -> Vec<Instructio
         // The ports follow the IPv4 header, whose length is in its first byte.
         op(LOAD_U8, 5, 2, ETHERNET, 0),
         op(AND_VALUE, 5, 0, 0, 0x0f),
-        op(SHIFT_LEFT, 5, 0, 0, 2),
-        op(ADD, 2, 5, 0, 0),
-        op(MOVE, 4, 2, 0, 0),
-        op(ADD_VALUE, 4, 0, 0, 18),
-        op(JUMP_GREATER, 4, 3, TO_KERNEL, 0),
-        op(LOAD_U32, 5, 2, ETHERNET, 0),
-        op(STORE_U32, 10, 5, -4, 0),
     ];
+    program.extend(load_ports());
+    program.push(op(STORE_U32, 10, 5, -4, 0));
     program.extend(load_map(1, carried));
     program.extend([
         op(MOVE, 2, 10, 0, 0),
@@ -119,6 +114,28 @@ pub(crate) fn choose_by_connection(carried: i32, sockets: i32) -> Vec<Instructio
         op(EXIT, 0, 0, 0, 0),
     ]);
     finish(program)
+}
+
+/// Replaces the length of the IPv4 header in r5, in words, by both ports. Each possible length has its own branch with
+/// constant offsets. The usual one, without IP options, comes first.
+fn load_ports() -> Vec<Instruction> {
+    const WORDS_MIN: i16 = 5;
+    const WORDS_MAX: i16 = 15;
+    const BRANCH_LENGTH: i16 = 6;
+    let branch = |words: i16| -> [Instruction; BRANCH_LENGTH as usize] {
+        let ports = ETHERNET + 4 * words;
+        [
+            op(JUMP_UNLESS_VALUE, 5, 0, BRANCH_LENGTH - 1, words.into()),
+            op(MOVE, 4, 2, 0, 0),
+            op(ADD_VALUE, 4, 0, 0, (ports + 4).into()),
+            op(JUMP_GREATER, 4, 3, TO_KERNEL, 0),
+            op(LOAD_U32, 5, 2, ports, 0),
+            // Over the other branches and the jump after them.
+            op(JUMP, 0, 0, (WORDS_MAX - words) * BRANCH_LENGTH + 1, 0),
+        ]
+    };
+    let branches = (WORDS_MIN..=WORDS_MAX).flat_map(branch);
+    branches.chain([op(JUMP, 0, 0, TO_KERNEL, 0)]).collect()
 }
 
 /// A program of kind `Scheduler` that drops packets at random: `lost` of 1,000,000.
@@ -164,17 +181,46 @@ fn finish(mut program: Vec<Instruction>) -> Vec<Instruction> {
 
 #[cfg(test)]
 mod tests {
+    use super::super::bpf::{Map, MapKind, Program, ProgramKind};
     use super::*;
 
+    /// Runs the program in the kernel, on frames with every length of the IPv4 header.
     #[test]
-    fn every_jump_to_the_kernel_lands_on_the_last_two_instructions() {
-        let program = choose_by_connection(3, 4);
-        let jumps: Vec<_> = program
-            .iter()
-            .enumerate()
-            .filter(|(_, it)| [JUMP_GREATER, JUMP_IF_VALUE, JUMP_UNLESS_VALUE].contains(&it.code))
-            .map(|(at, it)| at + 1 + it.offset as usize)
-            .collect();
-        assert_eq!(jumps, [program.len() - 2; 6]);
+    fn only_frames_of_a_listed_connection_bypass_the_kernel() {
+        const XDP_DROP: i32 = 1;
+        const KEY: [u8; 12] = [10, 0, 0, 2, 10, 0, 0, 1, 1, 2, 3, 4];
+        let listed = match Map::new(MapKind::Hash, KEY_BYTES, 8) {
+            Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
+                return eprintln!("SKIP: BPF programs need root");
+            }
+            map => map.unwrap(),
+        };
+        let sockets = Map::new(MapKind::Sockets, 4, 1).unwrap();
+        let mut instructions = choose_by_connection(listed.raw(), sockets.raw());
+        // The map has no socket, so the redirect returns its default action. Make that differ from `XDP_PASS`.
+        let default = op(MOVE_VALUE, 3, 0, 0, XDP_PASS);
+        let default = instructions.iter_mut().find(|it| **it == default);
+        default.unwrap().immediate = XDP_DROP;
+        let program = Program::load(ProgramKind::Xdp, &instructions).unwrap();
+        let is_redirected = |frame: &[u8]| program.run(frame).unwrap() == XDP_DROP;
+        for words in 0..=15 {
+            let mut frame = vec![0; 34];
+            (frame[12], frame[14], frame[23]) = (0x08, 0x40 | words, 6);
+            frame[26..].copy_from_slice(&KEY[..8]);
+            frame.resize(frame.len().max(14 + 4 * usize::from(words)), 0);
+            frame.extend(&KEY[8..]);
+            listed.remove(&KEY).unwrap();
+            assert!(!is_redirected(&frame), "{words} words, not listed");
+            listed.insert(&KEY, 0).unwrap();
+            assert_eq!(is_redirected(&frame), words >= 5, "{words} words");
+            let last = frame.len() - 1;
+            assert!(!is_redirected(&frame[..last]), "{words} words, truncated");
+            // EtherType, fragment offset, protocol, source, destination, port.
+            for at in [12, 21, 23, 26, 33, last] {
+                let mut other = frame.clone();
+                other[at] ^= 1;
+                assert!(!is_redirected(&other), "{words} words, byte {at}");
+            }
+        }
     }
 }

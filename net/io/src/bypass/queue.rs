@@ -245,6 +245,17 @@ unsafe fn get_option<T: Default>(socket: &OwnedFd, name: c_int) -> io::Result<T>
     Ok(value)
 }
 
+/// Opens an AF_XDP socket that is not bound to a queue yet.
+pub(super) fn xdp_socket() -> io::Result<OwnedFd> {
+    // SAFETY: no memory is passed.
+    let socket = unsafe { libc::socket(libc::AF_XDP, libc::SOCK_RAW | libc::SOCK_CLOEXEC, 0) };
+    if socket < 0 {
+        return Err(io::Error::last_os_error());
+    }
+    // SAFETY: a new descriptor that nobody else owns.
+    Ok(unsafe { OwnedFd::from_raw_fd(socket) })
+}
+
 fn ring_offsets(socket: &OwnedFd) -> io::Result<libc::xdp_mmap_offsets> {
     #[derive(Default)]
     #[repr(C)]
@@ -281,13 +292,7 @@ impl Queue {
         sizes: Sizes,
         node: Option<u32>,
     ) -> io::Result<Self> {
-        // SAFETY: no memory is passed.
-        let socket = unsafe { libc::socket(libc::AF_XDP, libc::SOCK_RAW | libc::SOCK_CLOEXEC, 0) };
-        if socket < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: a new descriptor that nobody else owns.
-        let socket = unsafe { OwnedFd::from_raw_fd(socket) };
+        let socket = xdp_socket()?;
         let (ring, received, bytes) = (sizes.ring, sizes.receive_frames, sizes.bytes());
         let fill = received.next_power_of_two();
         let memory = Mapping::new(bytes, libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1, 0)?;
@@ -490,7 +495,10 @@ impl Queue {
 
     /// Makes the kernel send waiting frames and take free ones, if it does not do so by itself.
     pub(crate) fn kick(&mut self) {
+        /// In copy mode, one call sends at most this many frames.
+        const BATCH: u32 = 32;
         let mut pending = self.transmit.pending();
+        let mut retries = pending / BATCH;
         self.is_stuck = false;
         while pending > 0 && self.transmit.needs_wakeup() {
             // SAFETY: no memory is passed.
@@ -504,8 +512,8 @@ impl Queue {
                     0,
                 )
             };
-            // In copy mode, one call sends about 32 frames, and EAGAIN means that there are more. If it took none, the card
-            // cannot send at the moment, and the next duty cycle tries again.
+            // EAGAIN means that there are more frames, or that the NIC is busy. Linux 6.1 advances the ring's consumer only
+            // after the last frame, so the ring does not say which. After enough calls, the next duty cycle tries again.
             let error = io::Error::last_os_error().raw_os_error();
             let is_cut = error == Some(libc::EAGAIN);
             self.is_stuck = result < 0 && matches!(error, Some(libc::ENETDOWN | libc::ENXIO));
@@ -514,9 +522,10 @@ impl Queue {
                 self.stop_polling_card();
                 continue;
             }
-            if result >= 0 || !is_cut || pending == before {
+            if result >= 0 || !is_cut || retries == 0 {
                 break;
             }
+            retries -= 1;
         }
         if self.fill.needs_wakeup() {
             // The card's driver waits for free frames, and there are some now. SAFETY: no memory is passed.

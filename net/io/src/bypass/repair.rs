@@ -193,10 +193,15 @@ pub(crate) fn unread(stream: &TcpStream) -> io::Result<c_int> {
     Ok(count)
 }
 
+/// Puts the socket into repair mode, until [`release`].
+pub(crate) fn enter(stream: &TcpStream) -> io::Result<()> {
+    set(stream, libc::TCP_REPAIR, &REPAIR_ON)
+}
+
 /// Makes the socket silent and reads its connection's state. `None` if it has unread bytes. Then, and after an error,
 /// the socket is in use as before.
 pub(crate) fn hold(stream: &TcpStream, info: &Info) -> io::Result<Option<Saved>> {
-    set(stream, libc::TCP_REPAIR, &REPAIR_ON)?;
+    enter(stream)?;
     let saved = read(stream, info, || ());
     if !matches!(saved, Ok(Some(_))) {
         release(stream);
@@ -304,7 +309,7 @@ pub(crate) fn fall_back(
 
 /// Sets what the kernel reads during `connect`. `waiting` bytes will be put back into the send queue.
 fn prepare(stream: &TcpStream, saved: &Saved, waiting: usize) -> io::Result<()> {
-    set(stream, libc::TCP_REPAIR, &REPAIR_ON)?;
+    enter(stream)?;
     for (queue, sequence) in [
         (SEND_QUEUE, saved.send_next.wrapping_sub(waiting as u32)),
         (RECEIVE_QUEUE, saved.receive_next),

@@ -167,6 +167,7 @@ pub fn bypass_driver(
 pub fn bypass_setup() -> BypassSetup {
     BypassSetup {
         card: wire::CARD.into(),
+        listen: None,
         carries_everyone: true,
         carried_max: u32::MAX,
         requests: BypassRequests::default(),

@@ -21,6 +21,7 @@ pub use happening::{Happening, LoginRefusal, Parting};
 pub use line::{Level, Line, Value};
 pub use warnings::Warnings;
 
+use crate::runtime::capabilities::{self, Retain};
 use crate::runtime::fatal::{ExitCode, Fatal};
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
@@ -97,7 +98,10 @@ pub fn start(config: &LogConfig) -> Result<(), Fatal> {
     })?;
     std::thread::Builder::new()
         .name("log".into())
-        .spawn(move || writer.run(&entries))
+        .spawn(move || {
+            capabilities::restrict(Retain::Nothing);
+            writer.run(&entries);
+        })
         .map_err(|error| Fatal::new(ExitCode::Setup, format!("thread log: {error}")))?;
     if QUEUE.set(Queue { sender, shared }).is_ok() {
         subscriber::install();

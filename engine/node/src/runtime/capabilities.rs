@@ -1,0 +1,16 @@
+//! Drops the capabilities that kernel bypass needs only during start-up, or only on the gateway's thread.
+//!
+//! A thread inherits them from the main thread, which must keep them until it has started the gateway's thread. So every
+//! thread of a node calls [`restrict`] itself (decision 0049).
+
+pub use lockstep_net::Retain;
+
+/// Drops the capabilities of kernel bypass on the calling thread. A failure is logged, because the node still works.
+pub fn restrict(retain: Retain) {
+    if let Err(error) = lockstep_net::drop_bypass_capabilities(retain) {
+        tracing::warn!(
+            %error,
+            "cannot drop CAP_BPF, CAP_NET_ADMIN and CAP_NET_RAW; allow the system calls capget and capset"
+        );
+    }
+}

@@ -1,0 +1,297 @@
+//! What start-up and `doctor` prove about kernel bypass, and which capabilities a venue needs and keeps. Needs root,
+//! `nft` and `setpriv`.
+
+use crate::bypass::{bypass_plan, trade_until, wire};
+use crate::common::{Fixture, PATIENCE, assert_end, binary, stop_in_order, succeed, wait_until};
+use crate::flow::Flow;
+use crate::venue::{VenuePlan, VenueProcess};
+use lockstep_net::VirtualWire;
+use lockstep_node::operator::admin::client::AdminClient;
+use lockstep_node::operator::admin::protocol::{CarriersView, Command as Admin, SetBypass};
+use std::fs;
+use std::net::{TcpListener, TcpStream};
+use std::process::Command;
+use std::time::Duration;
+
+/// The capabilities in docs/bypass.md, for `setpriv`.
+const DOCUMENTED: &str = "+bpf,+net_admin,+net_raw";
+/// `CAP_NET_ADMIN` and `CAP_NET_RAW`.
+const FOR_FALLBACK: u64 = 1 << 12 | 1 << 13;
+/// These, `CAP_PERFMON` and `CAP_BPF`.
+const FOR_BYPASS: u64 = FOR_FALLBACK | 1 << 38 | 1 << 39;
+const NOBODY: &str = "65534";
+const PORT: u16 = 9001;
+
+/// The gateway is on `agents-1`. It shares this thread with the journal, whose io_uring starts worker threads.
+const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n\
+    [[thread]]\nidle = \"park\"\nagents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\"]";
+
+/// An ordinary stateful firewall.
+const FIREWALL: &str = "table ip firewall { chain input { type filter hook input priority 0; policy drop; \
+    iif lo accept; ct state established,related accept; ct state invalid drop; tcp dport 9001 accept; }; }";
+
+fn plan(bypass: &str) -> VenuePlan {
+    VenuePlan {
+        listen: format!("{}:{PORT}", VirtualWire::VENUE),
+        more: format!("{LAYOUT}\n[admin]\noperate_uids = [0]"),
+        ..bypass_plan(bypass)
+    }
+}
+
+fn nft(rules: &str) {
+    succeed(Command::new("nft").arg(rules));
+}
+
+fn ip(arguments: &str) {
+    succeed(Command::new("ip").args(arguments.split(' ')));
+}
+
+fn as_root() -> Command {
+    Command::new(binary())
+}
+
+/// Runs the binary as an ordinary user with exactly these capabilities and the documented limit on locked memory.
+fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
+    let folder = &fixture.folder.path;
+    succeed(Command::new("chown").args(["-R", NOBODY]).arg(folder));
+    let limit = "--memlock=134217728";
+    let raised = Command::new("prlimit").args([limit, "true"]).output();
+    // Root in a container may not raise the limit. The documented alternative to it is one more capability.
+    let (limit, ipc_lock) = if raised.expect("prlimit").status.success() {
+        (Some(limit), "")
+    } else {
+        (None, ",+ipc_lock")
+    };
+    let mut command = Command::new("prlimit");
+    command.args(limit).args(["setpriv", "--clear-groups"]);
+    command.args(["--reuid", NOBODY, "--regid", NOBODY]);
+    for set in ["--inh-caps", "--ambient-caps", "--bounding-set"] {
+        command.arg(format!("{set}=-all,{capabilities}{ipc_lock}"));
+    }
+    command.arg(binary());
+    command
+}
+
+fn spawn(command: Command, fixture: &Fixture) -> VenueProcess {
+    VenueProcess::spawn_command(command, &fixture.folder, &[]).expect("a process")
+}
+
+fn start(command: Command, fixture: &Fixture) -> VenueProcess {
+    let mut venue = spawn(command, fixture);
+    venue.wait_listening().expect("the venue listens");
+    venue
+}
+
+/// Checks the status of one of doctor's findings. Returns the finding as text.
+#[track_caller]
+fn assert_doctor(mut command: Command, fixture: &Fixture, check: &str, status: &str) -> String {
+    command.args(["doctor", "--json", "--config"]);
+    let output = command
+        .arg(fixture.folder.config())
+        .output()
+        .expect("doctor");
+    let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+    let name = format!("bypass on {}: {check}", VirtualWire::CARD);
+    let mut findings = report["findings"].as_array().expect("findings").iter();
+    let finding = findings.find(|finding| finding["name"] == *name);
+    let finding = finding.unwrap_or_else(|| panic!("no finding {name:?} in {report}"));
+    assert_eq!(finding["status"], status, "{finding}");
+    finding.to_string()
+}
+
+/// `required` refuses, `auto` runs without bypass, and `doctor` fails `check`. All three give `reason`.
+#[track_caller]
+fn assert_refused(command: impl Fn(&Fixture) -> Command, check: &str, reason: &str) {
+    let required = Fixture::formatted(plan("required"));
+    let ended = spawn(command(&required), &required).ended(PATIENCE);
+    assert_end(&ended.expect("a refusal"), 21, &[check, reason]);
+    let finding = assert_doctor(command(&required), &required, check, "fail");
+    assert!(finding.contains(reason), "{finding}");
+
+    let auto = Fixture::formatted(plan("auto"));
+    let venue = start(command(&auto), &auto);
+    assert_capabilities(&venue, 0);
+    assert_end(&stop_in_order(venue), 0, &["no kernel bypass", reason]);
+}
+
+/// Sessions trade with bypass, fall back, and trade on.
+fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProcess) {
+    let socket = fixture.folder.admin_socket();
+    let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
+    let trade = || {
+        let mut flow = Flow::new(&fixture.folder, 11).expect("traders");
+        flow.connect(venue.address, PATIENCE).expect("logins");
+        trade_until(&mut flow, &mut admin, "bypassed orders", |view| {
+            view.carried > 0 && view.packets_sent > 20
+        });
+        let off = Admin::SetBypass(SetBypass {
+            permitted: false,
+            session: None,
+        });
+        let view: CarriersView = admin.ask(off, None).expect("a response");
+        assert_eq!(view.carried, 0, "{view:?}");
+        let traded = flow.trade(Duration::from_millis(200), 400, &mut |_| true);
+        traded.expect("the sessions trade on");
+        flow.settle(PATIENCE).expect("every request is answered");
+        flow.check_trades().expect("both sides");
+        flow.log_out(PATIENCE).expect("an end");
+    };
+    wire.as_client(trade).expect("the clients' side");
+}
+
+/// A thread's name, and its effective, permitted, inheritable and ambient set.
+fn capabilities(status: &str) -> (String, [u64; 4]) {
+    let field = |name| {
+        let value = status.lines().find_map(|line| line.strip_prefix(name));
+        value.expect(name).trim()
+    };
+    let set = |name| u64::from_str_radix(field(name), 16).expect(name);
+    let sets = ["CapEff:", "CapPrm:", "CapInh:", "CapAmb:"].map(set);
+    (field("Name:").to_owned(), sets)
+}
+
+/// The capabilities of all threads of a process and of its child processes.
+fn threads(process: &str) -> Vec<(String, [u64; 4])> {
+    let mut all = Vec::new();
+    let tasks = fs::read_dir(format!("/proc/{process}/task"));
+    // A thread may end meanwhile.
+    for task in tasks.into_iter().flatten().flatten() {
+        let read = |name| fs::read_to_string(task.path().join(name));
+        all.extend(read("status").map(|status| capabilities(&status)));
+        let children = read("children").unwrap_or_default();
+        all.extend(children.split_whitespace().flat_map(threads));
+    }
+    all
+}
+
+/// Of the capabilities of kernel bypass, the gateway's thread has `of_gateway`, and no other thread has any.
+#[track_caller]
+fn assert_capabilities(venue: &VenueProcess, of_gateway: u64) {
+    let mut last = Vec::new();
+    // A thread drops them when it first runs, which can be after the gateway has begun to listen.
+    wait_until("the threads drop their capabilities", || {
+        let now = threads(&venue.id().to_string());
+        if now != last {
+            println!("{now:x?}");
+            last = now;
+        }
+        let is_right = |(name, sets): &(String, [u64; 4])| {
+            let held = sets.iter().fold(0, |all, set| all | set) & FOR_BYPASS;
+            // The kernel's io_uring workers are copies of the thread that submits.
+            let may_keep = name == "agents-1" || name.starts_with("iou-wrk");
+            held == 0 && name != "agents-1" || may_keep && held == of_gateway
+        };
+        let has = |wanted| last.iter().any(|(name, _)| name == wanted);
+        ["log", "agents-0", "agents-1"].into_iter().all(has) && last.iter().all(is_right)
+    });
+}
+
+/// Story: on Linux 6.1 and 6.12 the verifier rejected the XDP program without `CAP_PERFMON`, while `doctor` passed. And
+/// every thread kept all capabilities for the life of the process.
+#[test]
+fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
+    let Some(wire) = wire() else { return };
+    let fixture = Fixture::formatted(plan("required"));
+    let user = || as_user(&fixture, DOCUMENTED);
+    let venue = start(user(), &fixture);
+    assert_capabilities(&venue, FOR_FALLBACK);
+    // The self-test shares its port with the running venue.
+    for check in ["XDP program", "kernel fallback", "connection tracking"] {
+        assert_doctor(user(), &fixture, check, "pass");
+    }
+    trade_and_fall_back(&wire, &fixture, &venue);
+    assert_capabilities(&venue, FOR_FALLBACK);
+    stop_in_order(venue);
+}
+
+/// Root may need its other capabilities for files of other users, for `thread.nice` and for `memory.lock`.
+#[test]
+fn root_loses_only_the_capabilities_of_kernel_bypass() {
+    let Some(_wire) = wire() else { return };
+    let (_fixture, venue) = Fixture::serving(plan("required"));
+    assert_capabilities(&venue, FOR_FALLBACK);
+    let own = fs::read_to_string("/proc/thread-self/status").expect("status");
+    let (_, [own, ..]) = capabilities(&own);
+    let threads = threads(&venue.id().to_string());
+    assert!(threads.iter().any(|(name, _)| name == "reset-watcher"));
+    for (name, [effective, ..]) in threads {
+        let expected = if name == "reset-watcher" { 0 } else { own };
+        assert_eq!(effective | FOR_BYPASS, expected | FOR_BYPASS, "{name}");
+    }
+    stop_in_order(venue);
+}
+
+#[test]
+fn a_missing_capability_is_named() {
+    let Some(_wire) = wire() else { return };
+    let user = |fixture: &Fixture| as_user(fixture, "+bpf,+net_admin");
+    assert_refused(user, "XDP program", "lacks CAP_NET_RAW");
+}
+
+/// Story: on Linux 7.3 no connection could fall back. Start-up and `doctor` passed, because they only read settings.
+#[test]
+fn a_host_on_which_the_fallback_fails_gets_no_bypass() {
+    let Some(_wire) = wire() else { return };
+    // The restored socket is bound to the NIC while it connects.
+    ip("link set venue0 down");
+    assert_refused(|_| as_root(), "kernel fallback", "connect in repair mode");
+    ip("link set venue0 up");
+    // All system calls succeed, but the segment that caused the fallback does not arrive.
+    nft(
+        "table ip lossy { chain input { type filter hook input priority 0; iif lo tcp flags fin drop; }; }",
+    );
+    assert_refused(|_| as_root(), "kernel fallback", "pass a segment");
+}
+
+/// Story: behind an ordinary stateful firewall, a session hung for 15 s after its first fallback and then ended. The
+/// preflight check rated this as "slow", so `required` started.
+#[test]
+fn a_stateful_firewall_prevents_bypass_until_conntrack_is_liberal() {
+    let Some(wire) = wire() else { return };
+    nft(FIREWALL);
+    let remedy = "nf_conntrack_tcp_be_liberal=1";
+    assert_refused(|_| as_root(), "connection tracking", remedy);
+    fs::write("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", "1").expect("the sysctl");
+    let (fixture, venue) = Fixture::serving(plan("required"));
+    trade_and_fall_back(&wire, &fixture, &venue);
+    stop_in_order(venue);
+}
+
+/// Makes conntrack create an entry, as an SSH session to the host would.
+fn tracked_connection(wire: &VirtualWire) -> impl Sized + use<> {
+    nft("add rule ip firewall input tcp dport 22 accept");
+    let address = (VirtualWire::VENUE, 22);
+    let listener = TcpListener::bind(address).expect("a listener");
+    let client = wire.as_client(|| TcpStream::connect(address).expect("a connection"));
+    (listener, client.expect("the clients' side"))
+}
+
+#[test]
+fn the_documented_notrack_rules_allow_bypass_behind_a_stateful_firewall() {
+    let Some(wire) = wire() else { return };
+    let manual = include_str!("../../../docs/bypass.md");
+    let (_, rules) = manual.split_once("```nft\n").expect("the rules");
+    nft(FIREWALL);
+    nft(rules.split_once("```").expect("their end").0);
+    let _ssh = tracked_connection(&wire);
+    let (fixture, venue) = Fixture::serving(plan("required"));
+    trade_and_fall_back(&wire, &fixture, &venue);
+    stop_in_order(venue);
+}
+
+/// The test connection is not tracked there, but those of clients are.
+#[test]
+fn a_firewall_that_exempts_only_loopback_does_not_pass_for_one_without_conntrack() {
+    let Some(wire) = wire() else { return };
+    nft(FIREWALL);
+    nft(
+        "table ip quick { chain output { type filter hook output priority raw; oif lo notrack; }; \
+         chain prerouting { type filter hook prerouting priority raw; iif lo notrack; }; }",
+    );
+    let _ssh = tracked_connection(&wire);
+    assert_refused(
+        |_| as_root(),
+        "connection tracking",
+        "ignores the test connection",
+    );
+}

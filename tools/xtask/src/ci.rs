@@ -182,19 +182,22 @@ pub fn expected_skips(sh: &Shell) -> Result<Vec<&'static str>> {
     let (Some(Ok(major)), Some(Ok(minor))) = (numbers.next(), numbers.next()) else {
         anyhow::bail!("cannot parse the kernel release `{release}`");
     };
+    let mut skips = skips_of_kernel((major, minor));
+    if sh.var_os("LOCKSTEP_TEST_DATA").is_none() {
+        skips.push("LOCKSTEP_TEST_DATA is not set");
+    }
+    Ok(skips)
+}
+
+/// The skips of tests that need a later kernel than `version`.
+pub fn skips_of_kernel(version: (u32, u32)) -> Vec<&'static str> {
     let skips = [
-        ((major, minor) < (6, 6), "from Linux 6.6 on"),
-        ((major, minor) < (6, 9), "from Linux 6.9 on"),
-        ((major, minor) < (6, 15), "older than 6.15"),
-        (
-            sh.var_os("LOCKSTEP_TEST_DATA").is_none(),
-            "LOCKSTEP_TEST_DATA is not set",
-        ),
+        ((6, 6), "from Linux 6.6 on"),
+        ((6, 9), "from Linux 6.9 on"),
+        ((6, 15), "older than 6.15"),
     ];
-    Ok(skips
-        .into_iter()
-        .filter_map(|(applies, reason)| applies.then_some(reason))
-        .collect())
+    let skips = skips.into_iter().filter(|(needed, _)| version < *needed);
+    skips.map(|(_, reason)| reason).collect()
 }
 
 fn release(sh: &Shell) -> Result<()> {

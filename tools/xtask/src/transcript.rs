@@ -31,6 +31,10 @@ impl Transcript {
         Ok(Self(text))
     }
 
+    pub fn contains(&self, text: &str) -> bool {
+        self.0.contains(text)
+    }
+
     /// Fails if the output has a skip whose reason contains none of `expected`.
     pub fn check_skips(&self, expected: &[&str]) -> Result<()> {
         let is_skip = |line: &&str| line.starts_with("SKIP") || line.contains("SKIP:");

@@ -194,9 +194,15 @@ impl Program {
             interface: 0,
             attach_type,
         };
-        // SAFETY: instructions and licence are read only, and the count is theirs.
-        let descriptor = unsafe { bpf_descriptor(PROGRAM_LOAD, &mut attributes)? };
-        Ok(Self { descriptor })
+        // The verifier gives up with EAGAIN if a signal or io_uring task work is pending. libbpf retries as often.
+        let mut retries = 0..5;
+        loop {
+            // SAFETY: instructions and licence are read only, and the count is theirs.
+            match unsafe { bpf_descriptor(PROGRAM_LOAD, &mut attributes) } {
+                Err(e) if e.kind() == io::ErrorKind::WouldBlock && retries.next().is_some() => {}
+                loaded => return loaded.map(|descriptor| Self { descriptor }),
+            }
+        }
     }
 
     /// Attaches an XDP program to a card, until the result is dropped or the process ends. If the card has another

@@ -9,9 +9,9 @@
 //! Frames of a listed connection which user space will not accept (IP options, a first fragment) are also sent there.
 //! User space passes them to the kernel, in order, when the kernel serves the connection again.
 //!
-//! The program is written as about 100 instructions, so no compiler is needed. The kernel's verifier checks them when
-//! they are loaded. It must use only constant offsets into the frame: without `CAP_PERFMON`, the verifier of Linux 6.1
-//! and 6.12 rejects a variable added to a packet pointer, as a defence against Spectre.
+//! The program is written as about 40 instructions, so no compiler is needed. The kernel's verifier checks them when
+//! they are loaded. It must not use packet pointers. Without `CAP_PERFMON`, Linux 6.12 rejects a variable added to one, and
+//! Linux 6.1 rejects even constant offsets. So it copies the headers to its stack with `bpf_xdp_load_bytes`.
 
 /// One instruction in the kernel's format.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
@@ -30,21 +30,20 @@ pub(crate) const KEY_BYTES: u32 = 12;
 const XDP_PASS: i32 = 2;
 const MAP_LOOKUP: i32 = 1;
 const REDIRECT_MAP: i32 = 51;
+const XDP_LOAD_BYTES: i32 = 189;
 
 const LOAD_MAP: u8 = 0x18;
 const LOAD_U32: u8 = 0x61;
 const LOAD_U16: u8 = 0x69;
 const LOAD_U8: u8 = 0x71;
-const STORE_U32: u8 = 0x63;
 const MOVE: u8 = 0xbf;
 const MOVE_VALUE: u8 = 0xb7;
 const ADD_VALUE: u8 = 0x07;
 const AND_VALUE: u8 = 0x57;
+const SHIFT_LEFT: u8 = 0x67;
 const SHIFT_RIGHT: u8 = 0x77;
 const CALL: u8 = 0x85;
 const EXIT: u8 = 0x95;
-const JUMP: u8 = 0x05;
-const JUMP_GREATER: u8 = 0x2d;
 const JUMP_IF_VALUE: u8 = 0x15;
 const JUMP_BELOW_VALUE: u8 = 0xa5;
 const JUMP_UNLESS_VALUE: u8 = 0x55;
@@ -54,8 +53,11 @@ const ETHERNET: i16 = 14;
 const TYPE: i16 = 12;
 const FRAGMENT: i16 = ETHERNET + 6;
 const PROTOCOL: i16 = ETHERNET + 9;
-const SOURCE: i16 = ETHERNET + 12;
-const DESTINATION: i16 = ETHERNET + 16;
+const IP_END: i16 = ETHERNET + 20;
+/// Offsets on the stack. The copy of the IPv4 header ends with both addresses, and the ports follow it: that is the key.
+const PORTS: i16 = -4;
+const FRAME: i16 = PORTS - IP_END;
+const KEY: i16 = -(KEY_BYTES as i16);
 
 const fn op(code: u8, to: u8, from: u8, offset: i16, immediate: i32) -> Instruction {
     Instruction {
@@ -71,37 +73,29 @@ const TO_KERNEL: i16 = i16::MAX;
 
 /// The program. `carried` and `sockets` are the descriptors of the two maps.
 pub(crate) fn choose_by_connection(carried: i32, sockets: i32) -> Vec<Instruction> {
-    // r6: context, r2: start of the frame, r3: its end.
-    let mut program = vec![
-        op(MOVE, 6, 1, 0, 0),
-        op(LOAD_U32, 2, 1, 0, 0),
-        op(LOAD_U32, 3, 1, 4, 0),
-        op(MOVE, 4, 2, 0, 0),
-        op(ADD_VALUE, 4, 0, 0, 34),
-        op(JUMP_GREATER, 4, 3, TO_KERNEL, 0),
-        op(LOAD_U16, 5, 2, TYPE, 0),
+    // r6: context.
+    let mut program = vec![op(MOVE, 6, 1, 0, 0), op(MOVE_VALUE, 2, 0, 0, TYPE.into())];
+    program.extend(load_bytes(FRAME + TYPE, IP_END - TYPE));
+    program.extend([
+        op(LOAD_U16, 5, 10, FRAME + TYPE, 0),
         op(JUMP_UNLESS_VALUE, 5, 0, TO_KERNEL, 0x0008),
-        op(LOAD_U8, 5, 2, PROTOCOL, 0),
+        op(LOAD_U8, 5, 10, FRAME + PROTOCOL, 0),
         op(JUMP_UNLESS_VALUE, 5, 0, TO_KERNEL, 6),
         // The offset of a fragment, big-endian, without its flags. Only the first fragment has ports.
-        op(LOAD_U16, 5, 2, FRAGMENT, 0),
+        op(LOAD_U16, 5, 10, FRAME + FRAGMENT, 0),
         op(AND_VALUE, 5, 0, 0, 0xff1f),
         op(JUMP_UNLESS_VALUE, 5, 0, TO_KERNEL, 0),
-        // The key, at r10 - 12.
-        op(LOAD_U32, 5, 2, SOURCE, 0),
-        op(STORE_U32, 10, 5, -12, 0),
-        op(LOAD_U32, 5, 2, DESTINATION, 0),
-        op(STORE_U32, 10, 5, -8, 0),
         // The ports follow the IPv4 header, whose length is in its first byte.
-        op(LOAD_U8, 5, 2, ETHERNET, 0),
-        op(AND_VALUE, 5, 0, 0, 0x0f),
-    ];
-    program.extend(load_ports());
-    program.push(op(STORE_U32, 10, 5, -4, 0));
+        op(LOAD_U8, 2, 10, FRAME + ETHERNET, 0),
+        op(AND_VALUE, 2, 0, 0, 0x0f),
+        op(SHIFT_LEFT, 2, 0, 0, 2),
+        op(ADD_VALUE, 2, 0, 0, ETHERNET.into()),
+    ]);
+    program.extend(load_bytes(PORTS, 4));
     program.extend(load_map(1, carried));
     program.extend([
         op(MOVE, 2, 10, 0, 0),
-        op(ADD_VALUE, 2, 0, 0, -12),
+        op(ADD_VALUE, 2, 0, 0, KEY.into()),
         op(CALL, 0, 0, 0, MAP_LOOKUP),
         op(JUMP_IF_VALUE, 0, 0, TO_KERNEL, 0),
     ]);
@@ -116,26 +110,16 @@ pub(crate) fn choose_by_connection(carried: i32, sockets: i32) -> Vec<Instructio
     finish(program)
 }
 
-/// Replaces the length of the IPv4 header in r5, in words, by both ports. Each possible length has its own branch with
-/// constant offsets. The usual one, without IP options, comes first.
-fn load_ports() -> Vec<Instruction> {
-    const WORDS_MIN: i16 = 5;
-    const WORDS_MAX: i16 = 15;
-    const BRANCH_LENGTH: i16 = 6;
-    let branch = |words: i16| -> [Instruction; BRANCH_LENGTH as usize] {
-        let ports = ETHERNET + 4 * words;
-        [
-            op(JUMP_UNLESS_VALUE, 5, 0, BRANCH_LENGTH - 1, words.into()),
-            op(MOVE, 4, 2, 0, 0),
-            op(ADD_VALUE, 4, 0, 0, (ports + 4).into()),
-            op(JUMP_GREATER, 4, 3, TO_KERNEL, 0),
-            op(LOAD_U32, 5, 2, ports, 0),
-            // Over the other branches and the jump after them.
-            op(JUMP, 0, 0, (WORDS_MAX - words) * BRANCH_LENGTH + 1, 0),
-        ]
-    };
-    let branches = (WORDS_MIN..=WORDS_MAX).flat_map(branch);
-    branches.chain([op(JUMP, 0, 0, TO_KERNEL, 0)]).collect()
+/// Copies `length` bytes from the frame offset in r2 to the stack offset `to`. A shorter frame goes to the kernel.
+fn load_bytes(to: i16, length: i16) -> [Instruction; 6] {
+    [
+        op(MOVE, 1, 6, 0, 0),
+        op(MOVE, 3, 10, 0, 0),
+        op(ADD_VALUE, 3, 0, 0, to.into()),
+        op(MOVE_VALUE, 4, 0, 0, length.into()),
+        op(CALL, 0, 0, 0, XDP_LOAD_BYTES),
+        op(JUMP_UNLESS_VALUE, 0, 0, TO_KERNEL, 0),
+    ]
 }
 
 /// A program of kind `Scheduler` that drops packets at random: `lost` of 1,000,000.
@@ -188,7 +172,7 @@ mod tests {
     #[test]
     fn only_frames_of_a_listed_connection_bypass_the_kernel() {
         const XDP_DROP: i32 = 1;
-        const KEY: [u8; 12] = [10, 0, 0, 2, 10, 0, 0, 1, 1, 2, 3, 4];
+        const TUPLE: [u8; 12] = [10, 0, 0, 2, 10, 0, 0, 1, 1, 2, 3, 4];
         let listed = match Map::new(MapKind::Hash, KEY_BYTES, 8) {
             Err(error) if error.raw_os_error() == Some(libc::EPERM) => {
                 return eprintln!("SKIP: BPF programs need root");
@@ -206,12 +190,12 @@ mod tests {
         for words in 0..=15 {
             let mut frame = vec![0; 34];
             (frame[12], frame[14], frame[23]) = (0x08, 0x40 | words, 6);
-            frame[26..].copy_from_slice(&KEY[..8]);
+            frame[26..].copy_from_slice(&TUPLE[..8]);
             frame.resize(frame.len().max(14 + 4 * usize::from(words)), 0);
-            frame.extend(&KEY[8..]);
-            listed.remove(&KEY).unwrap();
+            frame.extend(&TUPLE[8..]);
+            listed.remove(&TUPLE).unwrap();
             assert!(!is_redirected(&frame), "{words} words, not listed");
-            listed.insert(&KEY, 0).unwrap();
+            listed.insert(&TUPLE, 0).unwrap();
             assert_eq!(is_redirected(&frame), words >= 5, "{words} words");
             let last = frame.len() - 1;
             assert!(!is_redirected(&frame[..last]), "{words} words, truncated");

@@ -36,6 +36,7 @@ const LOAD_MAP: u8 = 0x18;
 const LOAD_U32: u8 = 0x61;
 const LOAD_U16: u8 = 0x69;
 const LOAD_U8: u8 = 0x71;
+const STORE_U64_VALUE: u8 = 0x7a;
 const MOVE: u8 = 0xbf;
 const MOVE_VALUE: u8 = 0xb7;
 const ADD_VALUE: u8 = 0x07;
@@ -75,6 +76,8 @@ const TO_KERNEL: i16 = i16::MAX;
 pub(crate) fn choose_by_connection(carried: i32, sockets: i32) -> Vec<Instruction> {
     // r6: context.
     let mut program = vec![op(MOVE, 6, 1, 0, 0), op(MOVE_VALUE, 2, 0, 0, TYPE.into())];
+    // Without `CAP_PERFMON`, a helper may get only initialised stack memory.
+    program.extend([-32, -24, -16, -8].map(|at| op(STORE_U64_VALUE, 10, 0, at, 0)));
     program.extend(load_bytes(FRAME + TYPE, IP_END - TYPE));
     program.extend([
         op(LOAD_U16, 5, 10, FRAME + TYPE, 0),

@@ -25,7 +25,7 @@ use std::io::ErrorKind;
 #[derive(Parser)]
 #[command(
     name = "lockstep",
-    version,
+    version = lockstep_bench::measure::setting::VERSION,
     about = "A low-latency exchange engine",
     max_term_width = 100
 )]

@@ -4,6 +4,16 @@ use super::clock::read_cost_ns;
 use serde::Serialize;
 use std::fmt;
 
+/// Version, commit and build profile of this binary, as `lockstep --version` prints them.
+pub const VERSION: &str = concat!(
+    env!("CARGO_PKG_VERSION"),
+    " (commit ",
+    env!("LOCKSTEP_COMMIT"),
+    ", profile ",
+    env!("LOCKSTEP_PROFILE"),
+    ")"
+);
+
 /// The machine, as the kernel describes it.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct Machine {
@@ -28,7 +38,7 @@ pub struct Setting {
     pub machine: Machine,
     /// The commit of this binary.
     pub commit: &'static str,
-    /// Build profile. Only `production` is fully optimised.
+    /// Build profile. Only figures of `release`, the shipped binary, are meaningful.
     pub build: &'static str,
     /// The processor for which the compiler has optimised.
     pub target_cpu: &'static str,

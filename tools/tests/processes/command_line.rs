@@ -166,3 +166,14 @@ fn a_load_that_the_venue_refuses_ends_and_says_why() {
     assert!(said.contains("answered"), "{said}");
     stop_in_order(venue);
 }
+
+/// Story: an unoptimised binary was measured as if it were the shipped one, and nothing in it said which build it was.
+#[test]
+fn the_version_names_the_commit_and_the_profile() {
+    let text = String::from_utf8(run(&["--version"]).stdout).expect("UTF-8");
+    let directory = std::path::Path::new(env!("CARGO_BIN_EXE_lockstep")).parent();
+    let profile = directory.and_then(|path| path.file_name()).expect("a name");
+    let start = concat!("lockstep ", env!("CARGO_PKG_VERSION"), " (commit ");
+    let end = format!(", profile {})\n", profile.display());
+    assert!(text.starts_with(start) && text.ends_with(&end), "{text}");
+}

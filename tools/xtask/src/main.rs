@@ -15,6 +15,7 @@ mod transcript;
 
 use anyhow::Result;
 use clap::Parser;
+use std::env;
 use std::path::Path;
 use step::Selection;
 use xshell::Shell;
@@ -40,6 +41,10 @@ fn main() -> Result<()> {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2);
     sh.change_dir(root.expect("this crate is in tools/xtask"));
     sh.set_var("RUST_BACKTRACE", "1");
+    // `.ci/install` puts cargo-deny and actionlint there.
+    let tools = sh.current_dir().join("target/tools/bin");
+    let path = sh.var_os("PATH").unwrap_or_default();
+    sh.set_var("PATH", env::join_paths(env::split_paths(&path).chain([tools]))?);
     match task {
         Task::Ci(selection) => ci::run(&sh, &selection),
         Task::Nightly(selection) => selection.run(&sh, &nightly::parts()),

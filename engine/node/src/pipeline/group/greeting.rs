@@ -141,7 +141,7 @@ fn reason(number: u8) -> &'static str {
     }
 }
 
-/// Version of a program, as `lockstep --version` prints it. Nodes of different versions may form a group for a while.
+/// Version of a binary, without a suffix such as `-dev`. Nodes of different versions may form a group for a while.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct BuildVersion(pub [u16; 3]);
 

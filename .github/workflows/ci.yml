@@ -1,0 +1,81 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+  schedule:
+    - cron: "17 2 * * *"
+  workflow_dispatch:
+
+permissions:
+  contents: read
+
+env:
+  CARGO_INCREMENTAL: "0"
+
+jobs:
+  ci:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v4
+      - name: Install the compiler with which the instruction counts were recorded
+        run: rustup default "$(awk '$1 == "compiler" { print $3 }' bench/ratchet.txt)"
+      - uses: mamba-org/setup-micromamba@v2
+        with:
+          environment-name: tools
+          create-args: cargo-deny actionlint
+          condarc: "channels: [conda-forge]"
+      # Root is needed for network namespaces, loop devices and kernel bypass.
+      - name: cargo xtask ci
+        shell: bash -el {0}
+        run: |
+          sudo --preserve-env env "PATH=$PATH" .ci/install
+          sudo --preserve-env env "PATH=$PATH" cargo xtask ci
+
+  advisories:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - uses: EmbarkStudios/cargo-deny-action@v2
+        with:
+          command: check advisories
+
+  minimum-rust:
+    runs-on: ubuntu-24.04
+    steps:
+      - uses: actions/checkout@v4
+      - run: rustup default "$(awk -F'"' '/^rust-version/ { print $2 }' Cargo.toml)"
+      - run: cargo build --workspace --all-targets --locked
+
+  nightly-parts:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    outputs:
+      names: ${{ steps.list.outputs.names }}
+    steps:
+      - uses: actions/checkout@v4
+      - id: list
+        shell: bash
+        run: |
+          names=$(cargo xtask nightly --list | jq --raw-input --null-input --compact-output '[inputs | split(" ")[0]]')
+          echo "names=$names" >>"$GITHUB_OUTPUT"
+
+  nightly:
+    needs: nightly-parts
+    runs-on: ubuntu-24.04
+    # Debian, because the bypass tests boot its kernels.
+    container:
+      image: rust:bookworm
+      options: --privileged --shm-size=4g
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part: ${{ fromJSON(needs.nightly-parts.outputs.names) }}
+    steps:
+      - uses: actions/checkout@v4
+      - run: git config --global --add safe.directory "$PWD"
+      - run: .ci/install nightly
+      - run: cargo xtask nightly ${{ matrix.part }}

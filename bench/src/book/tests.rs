@@ -46,19 +46,21 @@ fn files_of_the_published_generator_give_what_it_prints() {
     };
     let folder = tempfile::tempdir().expect("temporary folder");
     let binary = folder.path().join("generate");
-    let compiled = Command::new("g++")
-        .arg("-O1")
-        .arg("-o")
+    let compiled = Command::new("timeout")
+        .args(["10m", "g++", "-O1", "-o"])
         .arg(&binary)
         .arg(source)
-        .status();
-    let Ok(compiled) = compiled else {
+        .status()
+        .expect("timeout runs");
+    if compiled.code() == Some(127) {
         return println!("SKIP: g++ is not installed");
-    };
+    }
     assert!(compiled.success(), "g++ cannot compile the generator");
     for seed in ["11400714819323198485", "3", "99"] {
         let file = folder.path().join("stream");
-        let output = Command::new(&binary)
+        let output = Command::new("timeout")
+            .arg("10m")
+            .arg(&binary)
             .arg(&file)
             .args(["40000", seed])
             .output();

@@ -310,8 +310,8 @@ mod tests {
         let mut report = String::new();
         for _ in 0..TRIES {
             if !cable.is_empty() {
-                let mut ip = std::process::Command::new("ip");
-                ip.args("link add port0 type veth peer name port1".split(' '));
+                let mut ip = std::process::Command::new("timeout");
+                ip.args("10m ip link add port0 type veth peer name port1".split(' '));
                 assert!(ip.status().unwrap().success());
             }
             let args = BypassArgs {

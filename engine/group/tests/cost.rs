@@ -197,16 +197,17 @@ fn thousand_batches() {
 #[test]
 fn a_batch_for_two_followers_costs_the_leader_few_instructions() {
     let this = std::env::current_exe().unwrap();
-    let mut command = std::process::Command::new("valgrind");
+    let mut command = std::process::Command::new("timeout");
     command
+        .args(["10m", "valgrind"])
         .args(["--tool=callgrind", "--callgrind-out-file=/dev/null"])
         .args(["append", "confirm", "commit"].map(|name| format!("--toggle-collect=cost::{name}")))
         .arg(this)
         .args(["--exact", "thousand_batches", "--test-threads=1"]);
-    let Ok(output) = command.output() else {
-        println!("SKIP: valgrind is not installed");
-        return;
-    };
+    let output = command.output().expect("timeout runs");
+    if output.status.code() == Some(127) {
+        return println!("SKIP: valgrind is not installed");
+    }
     let text = String::from_utf8_lossy(&output.stderr);
     let collected = text
         .lines()

@@ -53,7 +53,10 @@ pub mod member_link {
             }
         }
         for length in 0..frame.len() {
-            assert_eq!(frame::decode(&frame[..length], 1, FRAME_LENGTH_MAX), Ok(None));
+            assert_eq!(
+                frame::decode(&frame[..length], 1, FRAME_LENGTH_MAX),
+                Ok(None)
+            );
         }
     }
 

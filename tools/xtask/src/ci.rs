@@ -149,7 +149,10 @@ fn clippy(sh: &Shell) -> Result<()> {
 }
 
 fn doc(sh: &Shell) -> Result<()> {
-    let command = cmd!(sh, "cargo doc --workspace --no-deps --locked");
+    let command = cmd!(
+        sh,
+        "cargo doc --workspace --no-deps --document-private-items --locked"
+    );
     Ok(command.env("RUSTDOCFLAGS", "-D warnings").run()?)
 }
 

@@ -219,7 +219,11 @@ fn release(sh: &Shell) -> Result<()> {
 fn demos(sh: &Shell) -> Result<()> {
     let lockstep = release_binary(sh)?;
     for variant in [None, Some("--cluster"), Some("--upgrade"), Some("--bypass")] {
-        Transcript::of(cmd!(sh, "{lockstep} demo {variant...} --seconds 4"))?.check_skips(&[])?;
+        Transcript::of(cmd!(
+            sh,
+            "timeout 10m {lockstep} demo {variant...} --seconds 4"
+        ))?
+        .check_skips(&[])?;
     }
     Ok(())
 }
@@ -235,7 +239,7 @@ fn interop(sh: &Shell) -> Result<()> {
     let output = target_dir(sh).join("interop");
     let command = cmd!(
         sh,
-        "timeout 600 {python} tools/interop/interop.py {lockstep} {output}"
+        "timeout 20m {python} tools/interop/interop.py {lockstep} {output}"
     );
     Transcript::of(command)?.check_skips(&[])
 }

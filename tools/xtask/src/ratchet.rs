@@ -13,6 +13,8 @@ use xshell::{Shell, cmd};
 const RECORD: &str = "bench/ratchet.txt";
 const RECORD_TOLERANCE_PERCENT: f64 = 3.0;
 const REVISION_TOLERANCE_PERCENT: f64 = 0.3;
+/// A larger gain must be recorded: it may also mean that a function which should be counted was renamed or inlined.
+const GAIN_PERCENT_MAX: f64 = 10.0;
 
 struct Bench {
     /// The subcommand of `lockstep bench`.
@@ -153,8 +155,10 @@ fn compare(baseline: &Counts, counts: &Counts, tolerance_percent: f64) -> Result
         );
         if change_percent > tolerance_percent {
             worse.push(name.as_str());
-        } else if change_percent < -RECORD_TOLERANCE_PERCENT {
-            println!("         keep this gain: `cargo xtask ratchet --write`");
+        } else if change_percent < -GAIN_PERCENT_MAX {
+            bail!(
+                "{name} fell by more than {GAIN_PERCENT_MAX} %; if callgrind still counts all of the bench, run `cargo xtask ratchet --write`"
+            );
         }
     }
     ensure!(
@@ -214,10 +218,11 @@ mod tests {
     }
 
     #[test]
-    fn a_higher_or_unrecorded_count_fails() {
+    fn a_higher_much_lower_or_unrecorded_count_fails() {
         let baseline = counts("book", 100.0);
         assert!(compare(&baseline, &counts("book", 102.9), 3.0).is_ok());
         assert!(compare(&baseline, &counts("book", 103.1), 3.0).is_err());
+        assert!(compare(&baseline, &counts("book", 50.0), 3.0).is_err());
         assert!(compare(&baseline, &counts("engine", 1.0), 3.0).is_err());
     }
 }

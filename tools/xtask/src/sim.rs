@@ -118,7 +118,9 @@ fn run_scenarios(
 /// Prints the report of the batch, or its failure. Returns whether it passed.
 fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result<bool> {
     let arguments = format!("--scenario {scenario} --seed {first} --seeds {seeds} --report");
-    let output = Command::new(simulator)
+    let output = Command::new("timeout")
+        .arg("45m")
+        .arg(simulator)
         .args(arguments.split(' '))
         .output()?;
     let text = [output.stdout, output.stderr].concat();

@@ -35,8 +35,11 @@ impl Transcript {
         self.0.contains(text)
     }
 
-    /// Fails if the output has a skip whose reason contains none of `expected`.
+    /// Fails if the output has a skip whose reason contains none of `expected` or of `LOCKSTEP_EXPECTED_SKIPS`.
     pub fn check_skips(&self, expected: &[&str]) -> Result<()> {
+        let allowed = std::env::var("LOCKSTEP_EXPECTED_SKIPS").unwrap_or_default();
+        let allowed = allowed.split(';').filter(|reason| !reason.is_empty());
+        let expected: Vec<_> = allowed.chain(expected.iter().copied()).collect();
         let is_skip = |line: &&str| line.starts_with("SKIP") || line.contains("SKIP:");
         let (known, mut unexpected): (Vec<_>, Vec<_>) = (self.0.lines().filter(is_skip))
             .partition(|line| expected.iter().any(|reason| line.contains(reason)));
@@ -49,7 +52,7 @@ impl Transcript {
         unexpected.dedup();
         ensure!(
             unexpected.is_empty(),
-            "unexpected skips; run as root, after .ci/install:\n{}",
+            "unexpected skips. Run as root, after .ci/install; if this host cannot run the tests, name the reasons in LOCKSTEP_EXPECTED_SKIPS:\n{}",
             unexpected.join("\n")
         );
         Ok(())

@@ -1,7 +1,7 @@
 //! Compares kernel bypass with the kernel's network stack, on two virtual network cards in namespaces of their own.
 //!
 //! `cargo run --release -p lockstep-net --example bypass_figures -- [SECONDS [TABLE…]]`, as root, on an idle machine
-//! with two cores. (The profile `release` does not inline across modules, which makes the bypass slower than it is.) `SECONDS` is the time for each table, by default 10; all tables take about nine times as long. Nothing of the
+//! with two cores. `SECONDS` is the time for each table, by default 10; all tables take about nine times as long. Nothing of the
 //! host changes. `TABLE` is `venues`, `turns`, `both`, `floor`, `many`, `flood` or `loss`. The last table compares the figures with the limits that they must keep. As for `lockstep bench`, the exit code is 3 if one is
 //! not kept, and 1 if other programs used the processor, so that the figures mean little.
 //!

@@ -141,15 +141,19 @@ impl Drop for Running {
 fn kill_tree(process: u32) {
     // A stopped process neither starts nor reaps children, so their ids stay valid.
     let _ = signals::freeze(process);
-    let child_of = |entry: fs::DirEntry| {
+    children_of(process).for_each(kill_tree);
+    let _ = signals::kill(process);
+}
+
+/// The ids of the child processes of `process`.
+pub fn children_of(process: u32) -> impl Iterator<Item = u32> {
+    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
+    all.filter_map(move |entry| {
         let id: u32 = entry.file_name().to_str()?.parse().ok()?;
         let stat = fs::read_to_string(entry.path().join("stat")).ok()?;
         let parent = stat.rsplit_once(") ")?.1.split(' ').nth(1)?;
         (parent.parse() == Ok(process)).then_some(id)
-    };
-    let all = fs::read_dir("/proc").into_iter().flatten().flatten();
-    all.filter_map(child_of).for_each(kill_tree);
-    let _ = signals::kill(process);
+    })
 }
 
 /// Reads a pipe in a thread, so that the child never blocks on it.

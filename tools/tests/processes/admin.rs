@@ -341,10 +341,7 @@ fn sighup_is_a_reload() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     std::fs::write(folder.config(), more_definitions(folder)).expect("write");
-    let hung_up = std::process::Command::new("kill")
-        .args(["-HUP", &venue.id().to_string()])
-        .output_in_time();
-    assert!(hung_up.expect("the kill command").status.success());
+    lockstep_node::runtime::signals::send(venue.id(), libc::SIGHUP).expect("SIGHUP");
     wait_until("the reload", || {
         json(folder, &["show", "instruments"])
             .as_array()
@@ -385,15 +382,21 @@ fn roles_are_the_kernel_s_word() {
         return;
     }
     let open = tempfile::tempdir().expect("folder");
-    let mode = std::os::unix::fs::PermissionsExt::from_mode(0o755);
-    std::fs::set_permissions(open.path(), mode).expect("permissions");
+    let mode: std::fs::Permissions = std::os::unix::fs::PermissionsExt::from_mode(0o755);
+    std::fs::set_permissions(open.path(), mode.clone()).expect("permissions");
+    // Another user may have no access to the build directory. A child process copies the binary, because a descriptor for
+    // writing would leak into the forks of other tests, and executing the copy would fail with ETXTBSY.
+    let copy = open.path().join("lockstep");
+    let mut cp = std::process::Command::new("cp");
+    crate::common::succeed(cp.arg(binary()).arg(&copy));
+    std::fs::set_permissions(&copy, mode).expect("permissions");
     let path = open.path().join("venue.sock");
     let path = path.to_str().expect("UTF-8");
     let admin_section = |more: &str| format!("{LAYOUT}\n[admin]\nsocket = \"{path}\"\n{more}\n");
     let stranger = |arguments: &[&str]| {
         let mut all = vec!["admin", "--socket", path];
         all.extend(arguments);
-        std::process::Command::new(binary())
+        std::process::Command::new(&copy)
             .args(all)
             .uid(65_534)
             .gid(65_534)
@@ -403,10 +406,7 @@ fn roles_are_the_kernel_s_word() {
         more: admin_section(""),
         ..plan()
     });
-    let Ok(refused) = stranger(&["show", "day"]) else {
-        println!("SKIP: another user may not run the binary where it stands");
-        return;
-    };
+    let refused = stranger(&["show", "day"]).expect("a process");
     assert_eq!(refused.status.code(), Some(25), "nobody but the owner");
     stop_in_order(venue);
     fixture.folder.plan.more = admin_section("view_gids = [65534]");

@@ -1,13 +1,14 @@
 //! What start-up and `doctor` prove about kernel bypass, and which capabilities a venue needs and keeps. Needs root,
 //! `nft` and `setpriv`.
 
-use crate::bypass::{bypass_plan, trade_until, wire};
+use crate::bypass::{bypass_plan, trade_until};
 use crate::common::{Fixture, PATIENCE, assert_end, binary, stop_in_order, succeed, wait_until};
 use crate::flow::Flow;
 use crate::venue::{VenuePlan, VenueProcess};
 use lockstep_net::VirtualWire;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command as Admin, SetBypass};
+use lockstep_tools::harness::child::{WithDeadline, children_of};
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
@@ -16,14 +17,14 @@ use std::time::Duration;
 /// The capabilities in docs/bypass.md, for `setpriv`.
 const DOCUMENTED: &str = "+bpf,+net_admin,+net_raw";
 /// `CAP_NET_ADMIN` and `CAP_NET_RAW`.
-const FOR_FALLBACK: u64 = 1 << 12 | 1 << 13;
+pub const FOR_FALLBACK: u64 = 1 << 12 | 1 << 13;
 /// These, `CAP_PERFMON` and `CAP_BPF`.
 const FOR_BYPASS: u64 = FOR_FALLBACK | 1 << 38 | 1 << 39;
 const NOBODY: &str = "65534";
 const PORT: u16 = 9001;
 
 /// The gateway is on `agents-1`. It shares this thread with the journal, whose io_uring starts worker threads.
-const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n\
+pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n\
     [[thread]]\nidle = \"park\"\nagents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\"]";
 
 /// An ordinary stateful firewall.
@@ -36,6 +37,22 @@ fn plan(bypass: &str) -> VenuePlan {
         more: format!("{LAYOUT}\n[admin]\noperate_uids = [0]"),
         ..bypass_plan(bypass)
     }
+}
+
+/// As [`crate::bypass::wire`], if the host also has the tools that these tests run.
+fn wire() -> Option<VirtualWire> {
+    let wire = crate::bypass::wire()?;
+    for probe in ["nft list ruleset", "prlimit true", "setpriv true"] {
+        let (tool, arguments) = probe.split_once(' ').expect("two words");
+        let output = Command::new(tool)
+            .args(arguments.split(' '))
+            .output_in_time();
+        if !output.is_ok_and(|output| output.status.success()) {
+            println!("SKIP: `{probe}` fails on this host");
+            return None;
+        }
+    }
+    Some(wire)
 }
 
 fn nft(rules: &str) {
@@ -55,7 +72,9 @@ fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
     let folder = &fixture.folder.path;
     succeed(Command::new("chown").args(["-R", NOBODY]).arg(folder));
     let limit = "--memlock=134217728";
-    let raised = Command::new("prlimit").args([limit, "true"]).output();
+    let raised = Command::new("prlimit")
+        .args([limit, "true"])
+        .output_in_time();
     // Root in a container may not raise the limit. The documented alternative to it is one more capability.
     let (limit, ipc_lock) = if raised.expect("prlimit").status.success() {
         (Some(limit), "")
@@ -88,7 +107,7 @@ fn assert_doctor(mut command: Command, fixture: &Fixture, check: &str, status: &
     command.args(["doctor", "--json", "--config"]);
     let output = command
         .arg(fixture.folder.config())
-        .output()
+        .output_in_time()
         .expect("doctor");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
     let name = format!("bypass on {}: {check}", VirtualWire::CARD);
@@ -151,26 +170,22 @@ fn capabilities(status: &str) -> (String, [u64; 4]) {
 }
 
 /// The capabilities of all threads of a process and of its child processes.
-fn threads(process: &str) -> Vec<(String, [u64; 4])> {
-    let mut all = Vec::new();
+fn threads(process: u32) -> Vec<(String, [u64; 4])> {
     let tasks = fs::read_dir(format!("/proc/{process}/task"));
+    let tasks = tasks.into_iter().flatten().flatten();
     // A thread may end meanwhile.
-    for task in tasks.into_iter().flatten().flatten() {
-        let read = |name| fs::read_to_string(task.path().join(name));
-        all.extend(read("status").map(|status| capabilities(&status)));
-        let children = read("children").unwrap_or_default();
-        all.extend(children.split_whitespace().flat_map(threads));
-    }
-    all
+    let statuses = tasks.filter_map(|task| fs::read_to_string(task.path().join("status")).ok());
+    let own = statuses.map(|status| capabilities(&status));
+    own.chain(children_of(process).flat_map(threads)).collect()
 }
 
 /// Of the capabilities of kernel bypass, the gateway's thread has `of_gateway`, and no other thread has any.
 #[track_caller]
-fn assert_capabilities(venue: &VenueProcess, of_gateway: u64) {
+pub fn assert_capabilities(venue: &VenueProcess, of_gateway: u64) {
     let mut last = Vec::new();
     // A thread drops them when it first runs, which can be after the gateway has begun to listen.
     wait_until("the threads drop their capabilities", || {
-        let now = threads(&venue.id().to_string());
+        let now = threads(venue.id());
         if now != last {
             println!("{now:x?}");
             last = now;
@@ -212,7 +227,7 @@ fn root_loses_only_the_capabilities_of_kernel_bypass() {
     assert_capabilities(&venue, FOR_FALLBACK);
     let own = fs::read_to_string("/proc/thread-self/status").expect("status");
     let (_, [own, ..]) = capabilities(&own);
-    let threads = threads(&venue.id().to_string());
+    let threads = threads(venue.id());
     assert!(threads.iter().any(|(name, _)| name == "reset-watcher"));
     for (name, [effective, ..]) in threads {
         let expected = if name == "reset-watcher" { 0 } else { own };

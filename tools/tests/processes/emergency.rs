@@ -4,11 +4,10 @@
 use crate::admin::{admin, bad, good, json, socket};
 use crate::common::{Fixture, plan, stop_in_order};
 use crate::raw::{Raw, bid, order};
-use crate::venue::{VenuePlan, VenueProcess};
+use crate::venue::VenuePlan;
 use lockstep_record::Side;
-use lockstep_tools::harness::child::WithDeadline;
 use std::os::unix::net::UnixStream;
-use std::process::{Command, Output};
+use std::process::Output;
 
 fn said(output: &Output) -> (String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -66,22 +65,15 @@ fn silent_connections_keep_no_operator_out() {
     stop_in_order(venue);
 }
 
-fn signal(venue: &VenueProcess, name: &str) -> bool {
-    let sent = Command::new("kill")
-        .args([name, &venue.id().to_string()])
-        .output_in_time();
-    sent.is_ok_and(|output| output.status.success())
-}
-
 /// Story: a node did not respond. The halt command waited without a message, so the operator interrupted it, halted
 /// trading by other means, and later resumed. Then the node responded again and executed the old halt.
 #[test]
 fn a_command_to_a_node_that_hangs_says_what_is_known_and_is_not_carried_out_later() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
-    assert!(signal(&venue, "-STOP"), "kill -STOP failed");
+    venue.freeze().expect("SIGSTOP");
     let halted = admin(folder, &["--timeout", "200ms", "halt", "--all"]);
-    assert!(signal(&venue, "-CONT"));
+    venue.thaw().expect("SIGCONT");
     let (_, log) = said(&halted);
     assert_eq!(halted.status.code(), Some(26), "{log}");
     for part in [

@@ -6,7 +6,6 @@ use crate::raw::{Raw, Said, bid, login_packet, typed};
 use crate::venue::{VenueFolder, VenuePlan, listening};
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_node::runtime::signals;
-use lockstep_tools::harness::child::WithDeadline;
 use serde_json::Value;
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
@@ -54,10 +53,8 @@ impl Serving {
         panic!("it does not end");
     }
 
-    fn signal(&self, name: &str) {
-        let id = self.0.id().to_string();
-        let sent = Command::new("kill").args([name, &id]).output_in_time();
-        assert!(sent.expect("kill").status.success());
+    fn signal(&self, signal: i32) {
+        signals::send(self.0.id(), signal).expect("a signal");
     }
 }
 
@@ -85,7 +82,7 @@ fn a_log_that_cannot_be_written_costs_its_lines_and_nothing_else() {
     };
     // From now on, nothing reads the standard output.
     drop(out);
-    serving.signal("-HUP");
+    serving.signal(libc::SIGHUP);
     let mut client = Raw::logged_in(address, &fixture.folder, 1, 1);
     wait_until("lines are lost", || {
         fixture.counter(CounterId::LogLinesLost) > 0
@@ -150,7 +147,7 @@ fn a_log_reader_that_stalls_does_not_delay_the_venue() {
     let serving = Serving::start(&fixture.folder, out, errors);
     let mut client = Raw::logged_in(address(&fixture.folder), &fixture.folder, 1, 1);
     for _ in 0..3 {
-        serving.signal("-HUP");
+        serving.signal(libc::SIGHUP);
         good(&fixture.folder, &["halt", "AAPL"]);
         good(&fixture.folder, &["resume", "AAPL"]);
     }
@@ -275,7 +272,7 @@ fn the_log_tells_what_clients_operators_and_the_market_did() {
     // Renames the file, as logrotate does.
     let renamed = folder.path.join("events.log.1");
     std::fs::rename(folder.path.join("events.log"), renamed).expect("rename");
-    serving.signal("-USR1");
+    serving.signal(libc::SIGUSR1);
     wait_until("a new file", || folder.path.join("events.log").exists());
     let before = entries(folder, "events.log.1").len();
     good(folder, &["resume", "AAPL"]);
@@ -309,7 +306,7 @@ fn a_venue_from_a_terminal_takes_no_hangup_for_a_reload() {
     let venue = Serving(child.expect("the binary runs"));
     let text = || std::fs::read_to_string(&path).expect("the log");
     wait_until("it listens", || text().contains("listening on"));
-    venue.signal("-HUP");
+    venue.signal(libc::SIGHUP);
     wait_until("it says so", || text().contains("SIGHUP is ignored"));
     assert!(!text().contains("reloaded"), "{}", text());
     assert_eq!(venue.stop(), Some(0));

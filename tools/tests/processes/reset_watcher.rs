@@ -1,13 +1,18 @@
 //! Bypassed clients of a killed venue. Needs root; elsewhere the tests say SKIP.
 
 use crate::bypass::{bypass_plan, wire};
-use crate::common::{Fixture, PATIENCE, stop_in_order, wait_until};
+use crate::bypass_preflight::{FOR_FALLBACK, LAYOUT, assert_capabilities};
+use crate::common::{Fixture, PATIENCE, binary, plan, stop_in_order, wait_until};
+use crate::flow::Flow;
+use crate::group::Group;
 use crate::raw::{Raw, bid};
-use crate::venue::VenueProcess;
+use crate::replace::{self, CLUSTER, NODES};
+use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
 use lockstep_net::VirtualWire;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command};
 use lockstep_node::runtime::signals;
+use lockstep_tools::harness::child::{WithDeadline, children_of};
 use std::fs;
 use std::time::Duration;
 
@@ -15,10 +20,10 @@ use std::time::Duration;
 const ACK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Returns a client whose last order and its acknowledgement were bypassed, and the reference of that order.
-fn bypassed_client(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProcess) -> (Raw, u32) {
-    let socket = fixture.folder.admin_socket();
+fn bypassed_client(wire: &VirtualWire, folder: &VenueFolder, venue: &VenueProcess) -> (Raw, u32) {
+    let socket = folder.admin_socket();
     let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
-    let log_in = || Raw::logged_in(venue.address, &fixture.folder, 1, 0);
+    let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
     let mut client = wire.as_client(log_in).expect("the clients' side");
     let mut user_ref = 0;
     wait_until("the session is bypassed", || {
@@ -41,12 +46,8 @@ fn status(process: u32, field: &str) -> Option<String> {
 fn watcher_of(venue: &VenueProcess) -> u32 {
     let mut found = None;
     wait_until("the reset watcher runs", || {
-        let entries = fs::read_dir("/proc").expect("/proc").flatten();
-        let mut processes = entries.filter_map(|it| it.file_name().to_str()?.parse().ok());
-        found = processes.find(|&process| {
-            status(process, "PPid:") == Some(venue.id().to_string())
-                && status(process, "Name:").as_deref() == Some("reset-watcher")
-        });
+        found = children_of(venue.id())
+            .find(|&child| status(child, "Name:").as_deref() == Some("reset-watcher"));
         found.is_some()
     });
     found.expect("it was found")
@@ -68,13 +69,58 @@ fn check_quiet_client_is_reset(driver: &str) {
     wait_until("a kill while the session is bypassed", || {
         let (fixture, venue) = Fixture::serving(plan.clone());
         assert_eq!(venue.driver, driver);
-        let (mut client, _) = bypassed_client(&wire, &fixture, &venue);
-        // If the client's kernel sent an ACK after the kill, the venue's kernel would answer it with an RST.
-        venue.freeze().expect("SIGSTOP");
-        std::thread::sleep(ACK_DELAY_MAX);
-        venue.kill().expect("an end");
-        client.said_to_the_end();
-        client.was_reset()
+        is_reset_by_kill(&wire, &fixture.folder, venue)
+    });
+}
+
+/// Kills the venue while it has a quiet, bypassed client. Returns whether that client's connection ends with an RST.
+fn is_reset_by_kill(wire: &VirtualWire, folder: &VenueFolder, venue: VenueProcess) -> bool {
+    let (mut client, _) = bypassed_client(wire, folder, &venue);
+    // If the client's kernel sent an ACK after the kill, the venue's kernel would answer it with an RST.
+    venue.freeze().expect("SIGSTOP");
+    std::thread::sleep(ACK_DELAY_MAX);
+    venue.kill().expect("an end");
+    client.said_to_the_end();
+    client.was_reset()
+}
+
+/// A node of a cluster has a second child process, which closes its sockets. It must neither pre-empt the watcher nor keep
+/// capabilities.
+#[test]
+fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
+    let Some(wire) = wire() else { return };
+    let plan = VenuePlan {
+        more: LAYOUT.to_owned(),
+        ..plan()
+    };
+    wait_until("a kill while the session is bypassed", || {
+        let temporary = tempfile::tempdir().expect("temporary folder");
+        let group = Group::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
+        let mut group = group.expect("three folders");
+        // Only one process can use the NIC.
+        let (folder, bypass) = (&mut group.nodes[0].folder, bypass_plan("required"));
+        (folder.plan.listen, folder.plan.network) = (bypass.listen, bypass.network);
+        folder.write_config().expect("write");
+        (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
+        wait_until("node 1 is the leader", || {
+            for node in &group.nodes[1..] {
+                // A follower refuses this.
+                let _ = replace::cluster(&node.folder, &["transfer", "1"]).output_in_time();
+            }
+            replace::status(&group.nodes[0].folder).leader == Some(1)
+        });
+        let leader = &mut group.nodes[0];
+        let venue = leader.process.take().expect("it runs");
+        // A new leader refuses logins until it has committed its first batch.
+        let await_service = || {
+            let mut flow = Flow::new(&leader.folder, 7).expect("clients");
+            let found = flow.find_leader(&[venue.address], PATIENCE);
+            found.expect("it serves");
+            flow.log_out(PATIENCE).expect("an end");
+        };
+        wire.as_client(await_service).expect("the clients' side");
+        assert_capabilities(&venue, FOR_FALLBACK);
+        is_reset_by_kill(&wire, &leader.folder, venue)
     });
 }
 
@@ -95,7 +141,7 @@ fn a_quiet_bypassed_client_of_a_killed_venue_is_reset_with_epoll() {
 fn the_watcher_holds_nothing_spares_a_living_venue_and_exits_with_it() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
-    let (mut client, user_ref) = bypassed_client(&wire, &fixture, &venue);
+    let (mut client, user_ref) = bypassed_client(&wire, &fixture.folder, &venue);
     let watcher = watcher_of(&venue);
     let descriptors = fs::read_dir(format!("/proc/{watcher}/fd")).expect("its descriptors");
     assert_eq!(descriptors.count(), 1, "only its AF_PACKET socket");

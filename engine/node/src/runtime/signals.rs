@@ -111,7 +111,8 @@ pub fn thaw(process_id: u32) -> std::io::Result<()> {
     send(process_id, libc::SIGCONT)
 }
 
-fn send(process_id: u32, signal: libc::c_int) -> std::io::Result<()> {
+/// Sends any signal to a child that has not been waited for.
+pub fn send(process_id: u32, signal: libc::c_int) -> std::io::Result<()> {
     let invalid = |_| std::io::Error::from(std::io::ErrorKind::InvalidInput);
     let process_id = libc::pid_t::try_from(process_id).map_err(invalid)?;
     if process_id <= 1 {

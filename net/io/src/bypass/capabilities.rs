@@ -57,6 +57,11 @@ pub fn drop_bypass_capabilities(retain: Retain) -> io::Result<()> {
     call(libc::SYS_capset, &mut after)
 }
 
+/// Drops every capability of the calling thread. Does not allocate.
+pub(super) fn drop_all() -> io::Result<()> {
+    call(libc::SYS_capset, &mut Sets::default())
+}
+
 /// `number` is `SYS_capget` or `SYS_capset`.
 fn call(number: libc::c_long, sets: &mut Sets) -> io::Result<()> {
     const VERSION_3: u32 = 0x2008_0522;

@@ -16,7 +16,7 @@ use super::capabilities::{Retain, drop_bypass_capabilities};
 use super::frame::{self, Header, Route, Tuple};
 use super::repair::{self, FallbackError as StepError, Saved};
 use super::returned::Returned;
-use super::{program, queue};
+use super::{program, queue, watcher};
 use crate::host;
 use crate::socket::{self, Mode, RawAddress};
 
@@ -34,6 +34,7 @@ pub(super) fn load_program() -> Result<(), StepError> {
     let instructions = program::choose_by_connection(connections.raw(), sockets.raw());
     Program::load(ProgramKind::Xdp, &instructions).map_err(at("load the XDP program"))?;
     queue::xdp_socket().map_err(at("open an AF_XDP socket"))?;
+    watcher::packet_socket().map_err(at("open an AF_PACKET socket for the reset watcher"))?;
     with_runtime_capabilities(|| {
         let inserted = connections.insert(&[0; program::KEY_BYTES as usize], 0);
         inserted.map_err(at("update a BPF map without CAP_BPF"))

@@ -20,6 +20,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
 use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::{ptr, slice};
 
+use super::capabilities;
 use super::frame::{self, Header, Route, Tuple};
 
 /// The name in `ps` and `top`. It is not the binary's, so that `killall -9 lockstep` spares the watcher.
@@ -59,6 +60,11 @@ pub(super) struct ResetWatcher {
 impl ResetWatcher {
     /// Forks the watcher. See [`super::BypassRequests::start_reset_watcher`].
     pub(super) fn start(connections_max: u32) -> io::Result<Self> {
+        if std::process::id() == 1 {
+            return Err(io::Error::other(
+                "the venue is process 1 of its container, so the watcher would die with it; use an init process, such as `docker run --init`",
+            ));
+        }
         // SAFETY: no memory is passed.
         let thread = unsafe { libc::gettid() };
         // Any other thread can end while the venue lives.
@@ -158,7 +164,6 @@ fn watch(alive: *mut libc::pthread_mutex_t, records: &[Record], socket: RawFd) -
 
 /// Gives up all that the child has inherited and does not need. It works without any of these steps, so errors are ignored.
 fn isolate(socket: RawFd) {
-    const CAPABILITY_VERSION_3: u32 = 0x2008_0522;
     // A supervisor signals the whole cgroup or process group, and the venue may die after that.
     let mut all = MaybeUninit::uninit();
     // SAFETY: writes one set.
@@ -173,9 +178,7 @@ fn isolate(socket: RawFd) {
         // SAFETY: the owners of these descriptors never run again in this process.
         unsafe { libc::syscall(libc::SYS_close_range, first, last, 0) };
     }
-    let (mut header, none) = ([CAPABILITY_VERSION_3, 0], [0u32; 6]);
-    // SAFETY: a header, and the two triples of capability sets that its version requires.
-    unsafe { libc::syscall(libc::SYS_capset, header.as_mut_ptr(), none.as_ptr()) };
+    let _ = capabilities::drop_all();
     // SAFETY: a string that ends with zero.
     unsafe { libc::prctl(libc::PR_SET_NAME, NAME.as_ptr()) };
 }
@@ -212,7 +215,7 @@ fn send_reset(socket: RawFd, record: &Record, sequence: &AtomicU32) {
 
 /// A socket that sends whole frames and receives nothing. Like the bypassed frames, they do not pass netfilter, whose connection
 /// tracking would not know their sequence numbers.
-fn packet_socket() -> io::Result<OwnedFd> {
+pub(super) fn packet_socket() -> io::Result<OwnedFd> {
     // SAFETY: no memory is passed.
     let socket = unsafe { libc::socket(libc::AF_PACKET, libc::SOCK_RAW | libc::SOCK_CLOEXEC, 0) };
     if socket < 0 {

@@ -108,7 +108,7 @@ impl Plan {
             open_files: Need::of(&config),
             interfaces,
             bypass: match wants_bypass {
-                true => BypassPlan::of_venue(&config.network),
+                true => BypassPlan::of_venue(&config),
                 false => BypassPlan::default(),
             },
         })

@@ -3,8 +3,9 @@
 
 use super::finding::Finding;
 use lockstep_net::{BypassFinding, Fitness, card_of, examine_bypass};
-use lockstep_node::config::{BypassChoice, NetworkConfig};
+use lockstep_node::config::{BypassChoice, Config};
 use std::net::{IpAddr, SocketAddr};
+use std::os::unix::net::UnixStream;
 
 /// What to check.
 #[derive(Debug, Default)]
@@ -14,18 +15,21 @@ pub struct BypassPlan {
     address: Option<SocketAddr>,
     /// True if the venue does not start without the bypass.
     is_required: bool,
+    /// True if the venue is running, so that an attached XDP program may be its own.
+    is_running: bool,
 }
 
 impl BypassPlan {
     pub fn of_interfaces(interfaces: &[String]) -> Self {
         Self {
             cards: interfaces.iter().cloned().map(Ok).collect(),
-            address: None,
-            is_required: false,
+            ..Self::default()
         }
     }
 
-    pub fn of_venue(config: &NetworkConfig) -> Self {
+    pub fn of_venue(config: &Config) -> Self {
+        let admin_socket = config.admin.socket_path(&config.data.directory);
+        let config = &config.network;
         let card = match &config.interface {
             Some(name) => Ok(name.clone()),
             None => card_of(Some(config.listen.ip())).map_err(|error| error.to_string()),
@@ -34,6 +38,7 @@ impl BypassPlan {
             cards: vec![card],
             address: Some(config.listen),
             is_required: config.bypass == BypassChoice::Required,
+            is_running: UnixStream::connect(admin_socket).is_ok(),
         }
     }
 }
@@ -43,7 +48,7 @@ pub fn examine(plan: &BypassPlan, findings: &mut Vec<Finding>) {
         match card {
             Ok(name) => {
                 let all = examine_bypass(name, plan.address).into_iter();
-                findings.extend(all.map(|finding| translate(name, finding, plan.is_required)));
+                findings.extend(all.map(|finding| translate(name, finding, plan)));
             }
             Err(error) => findings.push(Finding::warn(
                 "kernel bypass",
@@ -59,15 +64,21 @@ pub fn examine(plan: &BypassPlan, findings: &mut Vec<Finding>) {
     }
 }
 
-fn translate(card: &str, finding: BypassFinding, is_required: bool) -> Finding {
+fn translate(card: &str, finding: BypassFinding, plan: &BypassPlan) -> Finding {
     let name = format!("bypass on {card}: {}", finding.name);
     match finding.fitness {
         Fitness::Good => Finding::pass(name, finding.what),
         Fitness::Unknown => Finding::unknown(name, finding.what),
         Fitness::Slow => Finding::warn(name, finding.what, finding.remedy),
+        Fitness::Impossible if plan.is_running && finding.name == BypassFinding::OTHER_PROGRAM => {
+            Finding::unknown(
+                name,
+                "one is attached, and this venue is running; `lockstep admin show carriers` shows whether it is the venue's",
+            )
+        }
         Fitness::Impossible => {
             let what = format!("impossible: {}", finding.what);
-            match is_required {
+            match plan.is_required {
                 true => Finding::fail(name, what, finding.remedy),
                 false => Finding::warn(name, what, finding.remedy),
             }
@@ -88,7 +99,7 @@ mod tests {
         let text = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"[2001:db8::1]:9001\"\nbypass = \"auto\"";
         let config = Config::parse(text).unwrap();
         let mut findings = Vec::new();
-        examine(&BypassPlan::of_venue(&config.network), &mut findings);
+        examine(&BypassPlan::of_venue(&config), &mut findings);
         assert!(findings[0].what.contains("IPv6"), "{findings:?}");
         assert!(findings[0].remedy.as_ref().unwrap().contains("IPV4"));
     }
@@ -100,6 +111,7 @@ mod tests {
                 cards: vec![Ok("lockstep-none".into())],
                 address: None,
                 is_required,
+                is_running: false,
             };
             let mut findings = Vec::new();
             examine(&plan, &mut findings);

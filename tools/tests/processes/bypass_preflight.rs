@@ -214,6 +214,8 @@ fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
     for check in ["XDP program", "kernel fallback", "connection tracking"] {
         assert_doctor(user(), &fixture, check, "pass");
     }
+    // Doctor took the venue's own program for a reason to fail, and advised detaching it.
+    assert_doctor(user(), &fixture, "other XDP program", "unknown");
     trade_and_fall_back(&wire, &fixture, &venue);
     assert_capabilities(&venue, FOR_FALLBACK);
     stop_in_order(venue);

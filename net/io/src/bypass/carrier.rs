@@ -335,7 +335,12 @@ impl Carrier {
         let mut queues = Vec::with_capacity(card.queues as usize);
         for index in 0..card.queues {
             let queue = Queue::open(card.index, index, sizes, card.node)
-                .map_err(failed("open an AF_XDP socket"))?;
+                .map_err(|error| {
+                    failed(match error.raw_os_error() {
+                        Some(libc::ENOBUFS) => "lock the frames of an AF_XDP socket (raise `ulimit -l`: all processes of a user share it)",
+                        _ => "open an AF_XDP socket",
+                    })(error)
+                })?;
             sockets
                 .insert(&index.to_ne_bytes(), queue.raw() as u32)
                 .map_err(failed("register an AF_XDP socket"))?;

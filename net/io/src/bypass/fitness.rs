@@ -43,6 +43,9 @@ pub struct BypassFinding {
 }
 
 impl BypassFinding {
+    /// The name of the finding that no XDP program is attached to the NIC.
+    pub const OTHER_PROGRAM: &str = "other XDP program";
+
     fn new(name: &'static str, fitness: Fitness, what: impl Into<String>) -> Self {
         Self {
             name,
@@ -296,7 +299,7 @@ fn address(facts: &Facts) -> BypassFinding {
 }
 
 fn other_program(facts: &Facts) -> BypassFinding {
-    const NAME: &str = "other XDP program";
+    const NAME: &str = BypassFinding::OTHER_PROGRAM;
     let Some(link) = &facts.link else {
         return BypassFinding::new(NAME, Fitness::Unknown, "the kernel does not say");
     };

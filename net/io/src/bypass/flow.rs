@@ -236,12 +236,6 @@ impl Flow {
         let is_old = is_after(self.send_first, segment.acknowledgement);
         let scale = self.agreed.window_scale.map_or(0, |scale| scale.peer);
         let window = u32::from(segment.window) << scale;
-        if window == 0 {
-            return Err(Why::ZeroWindow);
-        }
-        if self.has_stale_timestamp(segment) {
-            return Err(Why::OddFrame);
-        }
         if let Some((clock, _)) = segment.timestamps {
             self.peer_clock = clock;
         }
@@ -251,6 +245,11 @@ impl Flow {
             self.peer_window = window;
             self.peer_window_max = self.peer_window_max.max(window);
             self.handle_acknowledgement(segment, acknowledged, now);
+            // Only the kernel sends window probes. The segment is still processed, because the fallback may fail.
+            if window == 0 {
+                self.leaving.get_or_insert(Why::ZeroWindow);
+                self.leave_by = now;
+            }
         }
         let has_payload = !segment.payload.is_empty();
         if has_payload {
@@ -264,7 +263,7 @@ impl Flow {
     }
 
     /// Applies the checks of RFC 5961 against blind attacks: RST (section 3), SYN (section 4) and the range of the
-    /// acknowledgement number (section 5).
+    /// acknowledgement number (section 5). Also rejects an old FIN and an old timestamp.
     fn is_acceptable(&self, segment: &Segment<'_>) -> bool {
         let has = |flag| segment.flags & flag != 0;
         if has(frame::RESET) {
@@ -274,20 +273,24 @@ impl Flow {
         let is_in_range =
             segment.acknowledgement.wrapping_sub(oldest) <= self.send_next.wrapping_sub(oldest);
         let is_after_fin = self.has_fin && (has(frame::FINISH) || !segment.payload.is_empty());
+        let end = segment.sequence.wrapping_add(segment.payload.len() as u32);
+        let is_old_fin = has(frame::FINISH) && is_after(self.receive_next, end);
         self.is_near(segment.sequence)
             && segment.flags & (frame::SYNCHRONISE | frame::ACKNOWLEDGE) == frame::ACKNOWLEDGE
             && is_in_range
             && !is_after_fin
+            && !is_old_fin
+            && !self.has_stale_timestamp(segment)
     }
 
     /// PAWS (RFC 7323, section 5).
     fn has_stale_timestamp(&self, segment: &Segment<'_>) -> bool {
-        let timestamps = segment.timestamps;
+        let timestamps = segment.timestamps.filter(|_| self.agreed.has_timestamps);
         timestamps.is_some_and(|(clock, _)| is_after(self.peer_clock, clock))
     }
 
     /// Consumes a segment for which [`Flow::handle_segment`] returned [`Why::Finish`], and returns its new bytes. `None`
-    /// if the FIN is out of order or stale, or its bytes exceed `room`; a real peer then retransmits it.
+    /// if the FIN is out of order, or its bytes exceed `room`; a real peer then retransmits it.
     pub(crate) fn handle_fin<'a>(
         &mut self,
         segment: &Segment<'a>,
@@ -296,7 +299,7 @@ impl Flow {
     ) -> Option<&'a [u8]> {
         let received = self.receive_next.wrapping_sub(segment.sequence);
         let new = segment.payload.get(received as usize..)?;
-        if new.len() > room || self.has_stale_timestamp(segment) {
+        if new.len() > room {
             return None;
         }
         self.has_fin = true;

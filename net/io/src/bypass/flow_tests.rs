@@ -294,13 +294,12 @@ fn every_reason_to_give_back_leaves_the_state_as_it_was() {
         header: header(5_000, 1_000, 0),
         payload: vec![1; 50],
     };
-    let cases: [(Why, Change); 7] = [
+    let cases: [(Why, Change); 6] = [
         (Why::Finish, |it| it.flags |= FINISH),
         (Why::Reset, |it| it.flags |= RESET),
         (Why::OddFlags, |it| it.flags |= 0x20),
         (Why::NextHop, |it| it.source_mac = [9; 6]),
         (Why::Gap, |it| it.sequence += 1),
-        (Why::ZeroWindow, |it| it.window = 0),
         (Why::UnknownOption, |it| it.timestamps = None),
     ];
     for (why, spoil) in cases {
@@ -581,22 +580,19 @@ fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
 
 #[test]
 fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
-    // Sequence number, the peer's clock, room, and the number of new bytes if the FIN is valid.
-    for (sequence, clock, room, new) in [
-        (5_000, 0, 50, Some(50)),
-        (4_980, 0, 30, Some(30)),
-        (4_950, 0, 0, Some(0)),
-        (4_949, 0, 50, None),
-        (5_001, 0, 50, None),
-        (5_000, 0, 49, None),
-        (5_000, u32::MAX, 50, None),
+    // Sequence number, room, and the number of new bytes if the FIN is valid.
+    for (sequence, room, new) in [
+        (5_000, 50, Some(50)),
+        (4_980, 30, Some(30)),
+        (4_950, 0, Some(0)),
+        (5_001, 50, None),
+        (5_000, 49, None),
     ] {
         let mut sent = Sent {
             header: header(sequence, 1_000, 0),
             payload: (0..50).collect(),
         };
         sent.header.flags |= FINISH;
-        sent.header.timestamps = Some((clock, 0));
         let (mut flow, fin) = (carried(), segment(&sent));
         assert_eq!(flow.handle_segment(&fin, room, 1), Err(Why::Finish));
         let expected = new.map(|new| &sent.payload[50 - new..]);
@@ -609,5 +605,70 @@ fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
         };
         let arrival = flow.handle_segment(&segment(&order), 1, 1).unwrap();
         assert_eq!(arrival.has_payload, new.is_none(), "no data follows a FIN");
+    }
+}
+
+/// Story: a client stopped reading while the fallback failed. Its segments advertised a zero window and were dropped, so
+/// its FIN never came in order, and cancel-on-disconnect waited for the heartbeat timeout.
+#[test]
+fn a_segment_with_a_zero_window_is_processed_before_the_fallback() {
+    let mut flow = carried();
+    assert!(flow.poll_segment(100, 0).is_some());
+    let mut order = Sent {
+        header: header(5_000, 1_060, 0),
+        payload: vec![1; 50],
+    };
+    order.header.window = 0;
+    let arrival = flow.handle_segment(&segment(&order), 50, 1).unwrap();
+    assert_eq!((arrival.acknowledged, arrival.has_payload), (60, true));
+    assert_eq!(flow.wants_to_leave(1), Some(Why::ZeroWindow));
+    assert_eq!(flow.save(1).peer_window, 0);
+    let ack = flow.poll_segment(500, 2_000).unwrap();
+    assert_eq!((ack.length, ack.header.acknowledgement), (0, 5_050));
+    (order.header.sequence, order.header.window) = (5_050, 500);
+    flow.handle_segment(&segment(&order), 50, 2_000).unwrap();
+    assert_eq!(flow.poll_segment(500, 2_000).unwrap().length, 460);
+}
+
+/// Asserts that [`carried`] responds with an ACK, and otherwise ignores the segment.
+fn assert_only_acknowledged(sent: &Sent) {
+    let mut flow = carried();
+    let arrival = flow.handle_segment(&segment(sent), 2_000, 1);
+    assert_eq!(arrival, Ok(Arrival::default()), "{sent:?}");
+    let ack = flow.poll_segment(0, 1).unwrap().header;
+    assert_eq!(
+        (ack.acknowledgement, ack.timestamps),
+        (5_000, Some((79, 0)))
+    );
+    assert_eq!(flow.wants_to_leave(1), None);
+}
+
+/// Story: a segment with an old timestamp caused a fallback. The restored socket knew no timestamp yet, and accepted it.
+#[test]
+fn a_segment_that_paws_rejects_changes_nothing() {
+    let stale = |flags| Sent {
+        header: Header {
+            flags,
+            timestamps: Some((u32::MAX, 0)),
+            ..header(5_000, 1_000, 0)
+        },
+        payload: vec![1; 50],
+    };
+    assert_only_acknowledged(&stale(ACKNOWLEDGE));
+    assert_only_acknowledged(&stale(ACKNOWLEDGE | FINISH));
+    let reset = carried().handle_segment(&segment(&stale(RESET)), 0, 1);
+    assert_eq!(reset, Err(Why::Reset), "PAWS does not apply to an RST");
+}
+
+/// Story: a FIN below the next sequence number caused a fallback, with the reason that the client ends the connection.
+#[test]
+fn an_old_fin_changes_nothing() {
+    for (sequence, length) in [(4_999, 0), (4_800, 0), (4_949, 50)] {
+        let mut fin = Sent {
+            header: header(sequence, 1_000, 0),
+            payload: vec![1; length],
+        };
+        fin.header.flags |= FINISH;
+        assert_only_acknowledged(&fin);
     }
 }

@@ -13,7 +13,7 @@ pub enum Why {
     OddFrame,
     /// The frame is a part of an IP packet.
     Fragment,
-    /// A TCP option other than timestamps and selective acknowledgements.
+    /// A segment lacks timestamps although they were negotiated, or the reverse.
     UnknownOption,
     /// The peer ends its side.
     Finish,
@@ -74,7 +74,7 @@ impl Why {
         match self {
             Self::OddFrame => "an odd frame",
             Self::Fragment => "a fragment",
-            Self::UnknownOption => "an unknown TCP option",
+            Self::UnknownOption => "TCP timestamps differ from the handshake",
             Self::Finish => "the client ends the connection",
             Self::Reset => "the client resets the connection",
             Self::OddFlags => "urgent data or a congestion signal",
@@ -214,13 +214,14 @@ pub(crate) fn read(frame: &[u8], is_unfinished_allowed: bool) -> Result<Segment<
     if ip.len() < IP_BYTES + TCP_BYTES {
         return Err(Unusual::Damaged);
     }
-    if u16_at(frame, 12) != 0x0800 || ip[0] != 0x45 || ip[9] != 6 {
+    if u16_at(frame, 12) != 0x0800 || !(0x45..=0x4f).contains(&ip[0]) || ip[9] != 6 {
         return Err(Unusual::ForKernel(Why::OddFrame));
     }
+    let ip_bytes = usize::from(ip[0] & 0x0f) * 4;
     let packet = ip.get(..usize::from(u16_at(ip, 2)));
-    let tcp = packet.and_then(|packet| packet.get(IP_BYTES..));
+    let tcp = packet.and_then(|packet| packet.get(ip_bytes..));
     let tcp = tcp.filter(|tcp| tcp.len() >= TCP_BYTES);
-    let (Some(tcp), 0xffff) = (tcp, fold(sum(0, &ip[..IP_BYTES]))) else {
+    let Some(tcp) = tcp.filter(|_| fold(sum(0, &ip[..ip_bytes])) == 0xffff) else {
         return Err(Unusual::Damaged);
     };
     if u16_at(ip, 6) & 0x3fff != 0 {
@@ -235,6 +236,10 @@ pub(crate) fn read(frame: &[u8], is_unfinished_allowed: bool) -> Result<Segment<
     };
     if ip[1] & 3 == 3 {
         return Err(Unusual::ForKernel(Why::OddFlags));
+    }
+    // IP options are for the kernel, but the end of a connection must not depend on the fallback.
+    if ip_bytes > IP_BYTES && tcp[13] & (FINISH | RESET | SYNCHRONISE) == 0 {
+        return Err(Unusual::ForKernel(Why::OddFrame));
     }
     let options = read_options(options).map_err(Unusual::ForKernel)?;
     Ok(Segment {
@@ -277,14 +282,14 @@ fn read_options(mut rest: &[u8]) -> Result<Options, Why> {
             1 => 1,
             _ => usize::from(*rest.get(1).ok_or(Why::OddFrame)?),
         };
-        if length == 0 || length > rest.len() {
+        if (kind != 1 && length < 2) || length > rest.len() {
             return Err(Why::OddFrame);
         }
         match (kind, length) {
-            (1, _) => {}
             (8, 10) => found.timestamps = Some((u32_at(rest, 2), u32_at(rest, 6))),
             (5, 10 | 18 | 26 | 34) => found.selective = Some((u32_at(rest, 2), u32_at(rest, 6))),
-            _ => return Err(Why::UnknownOption),
+            // Padding, options of a SYN, and unknown options, which RFC 9293 (section 3.1) says to ignore.
+            _ => {}
         }
         rest = &rest[length..];
     }
@@ -519,11 +524,10 @@ pub(crate) mod tests {
     fn frames_that_are_not_plain_are_for_the_kernel_and_damaged_ones_for_nobody() {
         let order = written(&HEADER, [b"order", b""]);
         type Case = (usize, u8, Why);
-        let cases: [Case; 4] = [
-            (14, 0x46, Why::OddFrame),
+        let cases: [Case; 3] = [
+            (14, 0x44, Why::OddFrame),
             (20, 0x20, Why::Fragment),
             (15, 3, Why::OddFlags),
-            (56, 30, Why::UnknownOption),
         ];
         for (at, value, why) in cases {
             let mut frame = order.clone();
@@ -544,6 +548,61 @@ pub(crate) mod tests {
             frame[at] ^= 1;
             assert_eq!(read(&frame, true), Err(Unusual::Damaged), "{at}");
         }
+    }
+
+    /// A frame with these options and a payload of five bytes.
+    fn with_options(flags: u8, ip: &[u8], tcp: &[u8]) -> Vec<u8> {
+        let mut frame = written(&Header { flags, ..HEADER }, [tcp, b"order"]);
+        frame[54..66 + tcp.len()].rotate_right(tcp.len());
+        frame[46] += (tcp.len() as u8 / 4) << 4;
+        sign(&mut frame);
+        frame.splice(34..34, ip.iter().copied());
+        frame[14] += ip.len() as u8 / 4;
+        frame[17] += ip.len() as u8;
+        frame[24..26].fill(0);
+        let checksum = !fold(sum(0, &frame[14..34 + ip.len()]));
+        frame[24..26].copy_from_slice(&checksum.to_be_bytes());
+        frame
+    }
+
+    /// Stories: while the fallback failed, a FIN or RST with an unknown option was ignored. A SYN with the usual options
+    /// got no challenge ACK, so a client needed seconds to reconnect from the same port.
+    #[test]
+    fn other_tcp_options_are_ignored() {
+        let of_syn = [2, 4, 5, 180, 4, 2, 1, 3, 3, 7, 1, 1];
+        for (flags, options) in [
+            (SYNCHRONISE, &of_syn[..]),
+            (FINISH | ACKNOWLEDGE, &[0xfd, 4, 0, 0]),
+            (RESET, &[0xfd, 4, 0, 0]),
+            (ACKNOWLEDGE, &[0xfd, 4, 0, 0]),
+        ] {
+            let plain = with_options(flags, &[], &[]);
+            let frame = with_options(flags, &[], options);
+            assert_eq!(read(&frame, false), Ok(read(&plain, false).unwrap()));
+        }
+        for length in [0, 1, 17] {
+            let malformed = with_options(RESET, &[], &[0xfd, length, 1, 1]);
+            let odd = Err(Unusual::ForKernel(Why::OddFrame));
+            assert_eq!(read(&malformed, false), odd, "{length}");
+        }
+    }
+
+    /// Story: while the fallback failed, a FIN or RST with IP options was ignored.
+    #[test]
+    fn ip_options_do_not_hide_the_end_of_a_connection() {
+        const OPTIONS: [u8; 4] = [1, 1, 1, 0];
+        for flags in [FINISH | ACKNOWLEDGE, RESET, SYNCHRONISE] {
+            let plain = with_options(flags, &[], &[]);
+            let mut frame = with_options(flags, &OPTIONS, &[]);
+            assert_eq!(read(&frame, false), Ok(read(&plain, false).unwrap()));
+            for length in 0..frame.len() {
+                assert_eq!(read(&frame[..length], false), Err(Unusual::Damaged));
+            }
+            frame[35] = 0;
+            assert_eq!(read(&frame, false), Err(Unusual::Damaged));
+        }
+        let order = with_options(ACKNOWLEDGE, &OPTIONS, &[]);
+        assert_eq!(read(&order, false), Err(Unusual::ForKernel(Why::OddFrame)));
     }
 
     /// Story: virtual cards pass on frames whose checksum covers only the addresses. TCP failed while ping worked.

@@ -6,12 +6,14 @@ use std::net::SocketAddr;
 use lockstep_net::{Close, CloseReason, ConnectionId, Driver, Why};
 
 use super::common::{Kind, Peer, Place, Told, World, pattern, wire};
+use super::stories::bytes_of;
 use super::{driver, echoing, echoing_at, exchange, is_carried, until, until_carried};
 
 crate::on_bypass!(
     a_fallback_succeeds_and_keeps_the_mss,
     a_fin_ends_the_connection_although_the_fallback_fails,
     a_fallback_that_succeeds_after_the_fin_closes_in_order,
+    a_client_with_a_zero_window_is_heard_while_the_fallback_fails,
     a_reset_ends_the_connection_although_the_fallback_fails,
     forged_segments_end_nothing_while_the_fallback_fails,
     a_client_notices_a_close_or_a_stop_although_the_fallback_fails,
@@ -100,6 +102,34 @@ fn a_fallback_that_succeeds_after_the_fin_closes_in_order(kind: Kind) {
     world.driver.close(id, Close::AfterFlush);
     assert_eq!(world.read_to_end(&mut peer).unwrap(), b"news");
     assert_eq!(world.until_closed(id), CloseReason::PeerClosed);
+}
+
+/// Story: segments that advertised a zero window were left to the kernel, so the FIN behind them was never in order.
+fn a_client_with_a_zero_window_is_heard_while_the_fallback_fails(kind: Kind) {
+    let (mut world, mut peer, id) = without_fallback(kind);
+    world.recorder.on_peer_finished = |_, _| {};
+    let mut sent = 0;
+    until(&mut world, "a zero window", |world, _| {
+        sent += world.driver.send(id, &[7; 1_000]);
+        let closed = || wire::counter("TcpExt", "TCPToZeroWindowAdv");
+        world.place.as_client(closed) > 0
+    });
+    world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
+    // The data comes alone, because a retransmission could merge it with the FIN.
+    let before = bytes_of(&world, id);
+    peer.write_all(b"last").unwrap();
+    world.until("the data", |world| bytes_of(world, id) == before + 4);
+    peer.finish_sending();
+    world.until("the FIN", |world| world.was_told(Told::PeerFinished(id)));
+    assert_fallback_failed(&mut world);
+    // The kernel continues with the zero window.
+    let own = format!("dev {} src {}", wire::CARD, wire::VENUE);
+    wire::run(&format!("ip route add 10.77.0.0/24 {own}"));
+    until(&mut world, "the fallback", |world, _| {
+        !is_carried(world, id)
+    });
+    world.driver.close(id, Close::AfterFlush);
+    assert!(world.read_to_end(&mut peer).unwrap() == vec![7; sent]);
 }
 
 /// Story: as for the FIN. The connection also counted as a successful fallback when it was aborted in the end.

@@ -33,7 +33,7 @@ crate::on_bypass!(
     a_card_that_refuses_native_xdp_is_named,
 );
 
-fn bytes_of(world: &World, id: ConnectionId) -> usize {
+pub(super) fn bytes_of(world: &World, id: ConnectionId) -> usize {
     world.recorder.bytes_of(id).len()
 }
 

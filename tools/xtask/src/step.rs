@@ -74,19 +74,19 @@ mod tests {
 
     const STEPS: [Step; 3] = [
         Step {
-            name: "first",
+            name: "dummy-1",
             about: "",
-            run: |_| anyhow::bail!("broken"),
+            run: |_| anyhow::bail!("on purpose, in a unit test"),
         },
         Step {
-            name: "second",
+            name: "dummy-2",
             about: "",
             run: |_| Ok(()),
         },
         Step {
-            name: "third",
+            name: "dummy-3",
             about: "",
-            run: |_| anyhow::bail!("broken"),
+            run: |_| anyhow::bail!("on purpose, in a unit test"),
         },
     ];
 
@@ -98,8 +98,12 @@ mod tests {
 
     #[test]
     fn every_failed_step_and_an_unknown_name_fail_the_task() {
-        assert_eq!(run(&[]).unwrap_err(), "failed: first third");
-        assert_eq!(run(&["second"]), Ok(()));
-        assert!(run(&["second", "fourth"]).unwrap_err().contains("`fourth`"));
+        assert_eq!(run(&[]).unwrap_err(), "failed: dummy-1 dummy-3");
+        assert_eq!(run(&["dummy-2"]), Ok(()));
+        assert!(
+            run(&["dummy-2", "fourth"])
+                .unwrap_err()
+                .contains("`fourth`")
+        );
     }
 }

@@ -405,15 +405,21 @@ fn every_receive_queue_is_covered(kind: Kind) {
     let mut world = echoing_at(place);
     assert_eq!(driver(&mut world).bypass_report().unwrap().card.queues, 4);
     let stop = Arc::default();
-    let (mut clients, mut ids) = (Vec::new(), Vec::new());
-    for seed in 1..=12 {
-        let (peer, id) = world.peer();
-        clients.push(talk(peer, seed, &stop));
-        ids.push(id);
+    // Short requests first: a client that saturates its connection may stay with the kernel for a minute, by design.
+    let mut peers = Vec::new();
+    for _ in 0..12 {
+        let (mut peer, id) = world.peer();
+        until_carried(&mut world, &mut peer, id);
+        peers.push(peer);
     }
-    until(&mut world, "all are carried at least once", |world, _| {
-        ids.retain(|&id| !driver(world).carriage(id).unwrap().is_carried);
-        ids.is_empty()
+    let clients = peers.into_iter().zip(1..);
+    let clients: Vec<_> = clients
+        .map(|(peer, seed)| talk(peer, seed, &stop))
+        .collect();
+    let mut total = 0;
+    until(&mut world, "traffic on all queues at once", |_, work| {
+        total += work;
+        total > 2_000
     });
     stop.store(true, Ordering::Relaxed);
     until(&mut world, "the last answers", |_, _| {

@@ -374,10 +374,12 @@ fn without_a_node_the_client_says_what_is_missing() {
 
 #[test]
 fn roles_are_the_kernel_s_word() {
-    let probe = std::process::Command::new("true")
-        .uid(65_534)
-        .output_in_time();
-    if !probe.is_ok_and(|output| output.status.success()) {
+    let can_run_as = |uid| {
+        let probe = std::process::Command::new("true").uid(uid).output_in_time();
+        probe.is_ok_and(|output| output.status.success())
+    };
+    // Both, because the tests themselves may run as 65534.
+    if !(can_run_as(0) && can_run_as(65_534)) {
         println!("SKIP: only root may run a process as another user");
         return;
     }

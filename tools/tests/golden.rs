@@ -1,16 +1,16 @@
 //! Opens, verifies and replays a small journal and a snapshot which an earlier build wrote, and compares the state
 //! hash.
 //!
-//! These files guarantee that later builds can read the format, and give the same results. **They never change.** If a test here
-//! fails, the change that broke it must become a feature (docs/testing.md, "A change to matching"). Only a new version of the
-//! format gets new files, in a folder of its own:
+//! These files guarantee that later builds can read the format, and give the same results. **Once released, they never change.** If
+//! a test here fails, the change that broke it must become a feature (docs/testing.md, "A change to matching"). Only a new version of
+//! the format gets new files, in a directory of its own:
 //!
 //! ```sh
 //! cargo test --workspace --test journal_tools -- --ignored make_the_files_of_a_new_version
 //! ```
 
 use crate::busy::Busy;
-use crate::fixture::{Made, begin_with, run_tool};
+use crate::fixture::{Made, begin_with, fingerprint, run_tool};
 use lockstep_journal::FORMAT_VERSION;
 use lockstep_record::event::NullSink;
 use serde_json::{Value, json};
@@ -21,10 +21,10 @@ use tempfile::TempDir;
 const REMEDY: &str =
     "logs of releases would give other results now; make the change a feature (docs/testing.md)";
 
-fn golden() -> PathBuf {
+fn golden(version: u16) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
         .join("tests/golden")
-        .join(format!("version-{FORMAT_VERSION}"))
+        .join(format!("version-{version}"))
 }
 
 fn tool(directory: &Path, arguments: &[&str]) -> Value {
@@ -38,11 +38,11 @@ fn tool(directory: &Path, arguments: &[&str]) -> Value {
 }
 
 /// Copies the golden files. No test may write to the folder in the repository, not even a lock file.
-fn copy_of_golden() -> TempDir {
+fn copy_of_golden(version: u16) -> TempDir {
     let directory = TempDir::new().unwrap();
     let journal = directory.path().join("journal");
     fs::create_dir(&journal).unwrap();
-    for entry in fs::read_dir(golden().join("journal")).unwrap() {
+    for entry in fs::read_dir(golden(version).join("journal")).unwrap() {
         let entry = entry.unwrap();
         fs::copy(entry.path(), journal.join(entry.file_name())).unwrap();
     }
@@ -72,8 +72,8 @@ fn facts(directory: &Path) -> Value {
 
 #[test]
 fn the_golden_journal_gives_the_same_state_as_ever() {
-    let directory = copy_of_golden();
-    let text = fs::read_to_string(golden().join("expected.json")).unwrap();
+    let directory = copy_of_golden(FORMAT_VERSION);
+    let text = fs::read_to_string(golden(FORMAT_VERSION).join("expected.json")).unwrap();
     let expected: Value = serde_json::from_str(&text).unwrap();
     let found = facts(directory.path());
     assert!(expected["records"].as_u64().unwrap() > 300);
@@ -104,7 +104,7 @@ fn the_golden_journal_gives_the_same_state_as_ever() {
 /// A replay from the snapshot gives the same final state as a replay from the start.
 #[test]
 fn the_golden_snapshot_continues_where_the_journal_does() {
-    let directory = copy_of_golden();
+    let directory = copy_of_golden(FORMAT_VERSION);
     let whole = tool(directory.path(), &["journal", "replay", "{dir}", "--json"]);
     let snapshots = tool(directory.path(), &["snapshot", "list", "{dir}", "--json"]);
     let index = snapshots["snapshots"][0]["index"].to_string();
@@ -122,8 +122,22 @@ fn the_golden_snapshot_continues_where_the_journal_does() {
     assert_eq!(behind["digest"], whole["digest"]);
 }
 
-/// A build must not change files of another format version, and must say which version it needs. Version 0 was before the first
-/// release.
+/// Version 1 had wrong matching rules, so a replay would give other trades than its clients were sent.
+#[test]
+fn a_journal_of_version_1_is_refused_by_name_and_left_unchanged() {
+    let directory = copy_of_golden(1);
+    let journal = directory.path().join("journal");
+    let before = fingerprint(&journal);
+    for command in ["verify", "replay", "inspect"] {
+        let ran = run_tool(directory.path(), &["journal", command, "{dir}"]);
+        assert_eq!(ran.code, 17, "{command}: {}", ran.err);
+        let message = "format version 1 is from before the first release";
+        assert!(ran.err.contains(message), "{command}: {}", ran.err);
+    }
+    assert!(fingerprint(&journal) == before);
+}
+
+/// A build must not change files of another format version, and must say which version it needs.
 #[test]
 fn another_format_is_refused_by_name() {
     use lockstep_journal::Checksum;
@@ -140,7 +154,7 @@ fn another_format_is_refused_by_name() {
             "newer",
         ),
     ] {
-        let directory = copy_of_golden();
+        let directory = copy_of_golden(FORMAT_VERSION);
         crate::fixture::patch(&directory.path().join("journal").join(name), |bytes| {
             bytes[8..10].copy_from_slice(&version.to_le_bytes());
             let checksum = Checksum::of_without_field(&bytes[..4096], CHECKSUM);
@@ -168,7 +182,7 @@ fn another_format_is_refused_by_name() {
 #[ignore = "creates files that are checked in"]
 fn make_the_files_of_a_new_version() {
     let made = make();
-    let target = golden();
+    let target = golden(FORMAT_VERSION);
     assert!(!target.exists(), "the files of a version never change");
     let journal = target.join("journal");
     fs::create_dir_all(&journal).unwrap();

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 /// The version of the simulator. Raise it with every change after which an old seed gives another run.
-pub const VERSION: u32 = 10;
+pub const VERSION: u32 = 11;
 
 /// Everything on which a run depends.
 #[derive(Clone, Debug)]

@@ -11,14 +11,13 @@ use thiserror::Error;
 
 const CHECKSUM: usize = 112;
 
-/// Version of the journal's format, in the header of each file and each batch. What was written with version 1 is read for ever.
-/// Version 0 is that of builds before the first release.
-pub const FORMAT_VERSION: u16 = 1;
+/// Version of the journal's format, in the header of each file and each batch. No release wrote versions 0 and 1.
+pub const FORMAT_VERSION: u16 = 2;
 
 /// What to do about data of a version that this build does not read.
 pub(crate) fn remedy(version: u16) -> &'static str {
     match version {
-        0 => {
+        0 | 1 => {
             "is from before the first release, and no release reads it: begin with a new data directory, or use the build that wrote it"
         }
         _ => "is newer than this build's; use the newer build",
@@ -126,7 +125,7 @@ mod tests {
 
     #[test]
     fn another_format_says_which_build_reads_it() {
-        for (version, remedy) in [(3, "use the newer build"), (0, "no release reads it")] {
+        for (version, remedy) in [(3, "use the newer build"), (1, "no release reads it")] {
             let mut bytes = block(version);
             // The checksum of another version may be longer.
             bytes[CHECKSUM + 4..CHECKSUM + 16].fill(version as u8);

@@ -48,9 +48,9 @@ use thiserror::Error;
 pub(crate) use walk::Walk;
 use walk::{Writer, walk_flags};
 
-/// Version of the image's layout, its first field. It stays the same for ever, because logs of releases must keep their state
-/// hashes: a new field is written only while its feature is active.
-pub const IMAGE_VERSION: u32 = 8;
+/// Version of the image's layout, its first field. From the first release on it stays the same, because logs of releases must
+/// keep their state hashes: a new field is then written only while its feature is active.
+pub const IMAGE_VERSION: u32 = 9;
 
 /// A part of the image, and a section of a snapshot. An image has each section once, in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]

@@ -97,10 +97,10 @@ fn a_damaged_or_newer_meta_file_is_refused() {
         );
     }
     let mut newer = meta.encode();
-    newer[8] = 2;
+    newer[8] = 7;
     header_block_finish(&mut newer);
     storage.put(META_NAME, &newer);
-    let source = HeaderBlockError::OtherFormat { version: 2 };
+    let source = HeaderBlockError::OtherFormat { version: 7 };
     let error = read_meta(&storage).unwrap_err();
     assert_eq!(
         error,

@@ -4,12 +4,13 @@
 //! reason of the earlier one.
 
 use crate::common::*;
+use lockstep_record::command::EnterOrder;
 use lockstep_record::event::RejectReason;
 use lockstep_record::{PartTag, Policy};
 
 type Break = fn(&mut Command);
 
-fn body(command: &mut Command) -> &mut lockstep_record::command::EnterOrder {
+fn body(command: &mut Command) -> &mut EnterOrder {
     match &mut command.request {
         Request::EnterOrder(body) => body,
         other => panic!("not an order: {other:?}"),
@@ -381,4 +382,59 @@ fn a_full_ladder_takes_orders_at_the_prices_it_has() {
         said[0].to_string(),
         "1: replaced #3 by #5 B 10 BBBB @10005 tif 0 ref 3"
     );
+}
+
+/// Story: every price from 200,000 up meant "market". A sell at 250,000 filled at 95,000, and a buy at -5 at 3,000.
+#[test]
+fn o21_only_two_prices_mean_market() {
+    let minus_five = (-50_000i64).cast_unsigned();
+    let invalid = [
+        2_000_000_100,
+        0x7FFF_FFFE,
+        0x8000_0000,
+        2_500_000_000,
+        0xFFFF_FFFF,
+        (1 << 32) + 2_000_000_000,
+        (1 << 32) + 10_000,
+        i64::MAX.cast_unsigned(),
+        minus_five,
+        u64::MAX,
+    ];
+    for price in invalid {
+        let mut driver = venue();
+        driver.tell(&[
+            command(2, 1, enter(1, b'B', 10, 9_000)),
+            command(2, 1, enter(2, b'S', 10, 11_000)),
+        ]);
+        let order = |number, side| command(1, 1, enter(number, side, 1, price));
+        let hidden = EnterOrder {
+            display: b'N',
+            ..enter(4, b'S', 1, price)
+        };
+        let on_close = EnterOrder {
+            cross_type: b'C',
+            ..enter(5, b'S', 1, price)
+        };
+        let orders = [
+            order(1, b'B'),
+            order(2, b'S'),
+            order(3, b'S').option(PartTag::STOP_PRICE, 9_000u64.to_le_bytes()),
+            command(1, 1, hidden).option(PartTag::PRICE_TYPE, "M"),
+            command(1, 1, on_close),
+            command(1, 1, enter(6, b'S', 1, 9_000))
+                .option(PartTag::STOP_PRICE, price.to_le_bytes()),
+        ];
+        for (number, order) in (1..).zip(orders) {
+            let said = lines(&driver.tell(&[order]));
+            assert_eq!(said, [format!("1: rejected #{number} 0x1D")], "{price}");
+        }
+        // An invalid replacement cancels its original (row R3).
+        driver.tell(&[command(1, 1, enter(7, b'S', 1, 12_000))]);
+        let said = driver.tell(&[command(1, 1, replace(7, 8, 1, price))]);
+        assert_eq!(lines(&said), ["1: canceled #7 1 U"], "{price}");
+        for (number, market) in [(9, 2_000_000_000), (10, 0x7FFF_FFFF)] {
+            let said = lines(&driver.tell(&[command(1, 1, enter(number, b'S', 1, market))]));
+            assert!(said[2].starts_with(&format!("1: executed #{number} 1 @9000")));
+        }
+    }
 }

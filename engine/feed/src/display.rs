@@ -4,7 +4,7 @@
 //! state tells at the end of the batch, and that a call begins, which [`Displays::state`] must be told.
 
 use crate::ledger::{Ledger, LiveOrder, OrderKey, Touched};
-use lockstep_core::{Features, StateMachine};
+use lockstep_core::StateMachine;
 use lockstep_record::SessionId;
 use lockstep_record::event::{Event, UserRef};
 use std::collections::{HashMap, HashSet};
@@ -19,7 +19,6 @@ pub struct Displays {
     undecided: Vec<OrderKey>,
     /// Instruments in a call phase or in pre-open.
     called: HashSet<u32>,
-    market_price_min: u64,
 }
 
 /// States in which orders rest without trading. A reserve order then takes part with its whole quantity, but still
@@ -30,10 +29,7 @@ fn accumulates(state: u8) -> bool {
 
 impl Displays {
     pub fn new() -> Self {
-        Self {
-            market_price_min: Features::default().market_price_min,
-            ..Self::default()
-        }
+        Self::default()
     }
 
     /// Begins with the live orders of a state, which `ledger` also has.
@@ -58,7 +54,7 @@ impl Displays {
     pub fn of(&self, order: &LiveOrder) -> u32 {
         let secret = order.display == b'N'
             || order.cross_type != b'N'
-            || order.price.0 >= self.market_price_min
+            || order.price.is_market()
             || self.waiting.contains(&order.key);
         let most = match order.max_floor {
             _ if secret => 0,

@@ -49,6 +49,18 @@ impl SessionId {
     pub const NONE: Self = Self(0);
 }
 
+impl Price {
+    /// 200,000.0000: the price that the venue reports for a market order which waits for an auction.
+    pub const MARKET: Self = Self(2_000_000_000);
+
+    /// Returns whether this price means "market". Only two values do. Any other price above the highest limit price is
+    /// invalid: treating it as "market" would let a mistyped limit order trade through its limit.
+    #[inline(always)]
+    pub const fn is_market(self) -> bool {
+        self.0 == Self::MARKET.0 || self.0 == 0x7FFF_FFFF
+    }
+}
+
 /// The two sides of the book. `T` and `E` on the wire (short, short exempt) are sells.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]

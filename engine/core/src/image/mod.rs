@@ -465,7 +465,6 @@ fn walk_features(walk: &mut impl Walk, features: &mut Features) {
     let Features {
         set_version,
         price_max,
-        market_price_min,
         quantity_max,
         displays_max,
         looks_max,
@@ -487,7 +486,6 @@ fn walk_features(walk: &mut impl Walk, features: &mut Features) {
     } = features;
     walk.u64(set_version);
     walk.u64(price_max);
-    walk.u64(market_price_min);
     walk.u32(quantity_max);
     walk.u32(displays_max);
     walk.u32(looks_max);

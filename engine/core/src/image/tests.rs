@@ -303,7 +303,6 @@ fn every_field_moves_the_hash() {
         |m| m.bounds.price_levels_max += 1,
         |m| m.features.set_version += 1,
         |m| m.features.price_max += 1,
-        |m| m.features.market_price_min += 1,
         |m| m.features.quantity_max += 1,
         |m| m.features.displays_max += 1,
         |m| m.features.looks_max += 1,

@@ -15,7 +15,7 @@ use crate::state::registry::{DISPLAYS_MAX, PRICE_MAX, QUANTITY_MAX};
 use crate::state::trading_state::TradingState;
 use core::hint::select_unpredictable;
 use lockstep_record::event::RejectReason;
-use lockstep_record::{InstrumentId, PartTag, Side, Timestamp};
+use lockstep_record::{InstrumentId, PartTag, Price, Side, Timestamp};
 
 /// Seconds of a day. ExpireTime must be lower.
 const SECONDS_PER_DAY: u32 = 86_400;
@@ -191,7 +191,7 @@ impl StateMachine {
         let lot = instrument.lot_size;
         let id = InstrumentId(instrument.book.id);
         let floor = options.max_floor;
-        let market = wanted.price >= self.features.market_price_min;
+        let market = Price(wanted.price).is_market();
         let auction = wanted.cross_type != b'N';
         let plain = wanted.time_in_force == b'3' || wanted.display == b'N' || market || auction;
         let random = options.random_reserves;
@@ -252,13 +252,15 @@ impl StateMachine {
         wanted: &Wanted,
         options: &Options,
     ) -> Result<(Limit, Option<u32>), RejectReason> {
-        if wanted.price >= self.features.market_price_min && options.post_only != b'P' {
-            return Ok((Limit::Market, None));
+        if wanted.price > self.features.price_passes {
+            if Price(wanted.price).is_market() && options.post_only != b'P' {
+                return Ok((Limit::Market, None));
+            }
+            if self.is_too_high(instrument, wanted.price) {
+                return Err(RejectReason::InvalidPrice);
+            }
         }
-        let on_tick = self.on_tick(instrument, wanted.price);
-        let is_high =
-            wanted.price > self.features.price_passes && self.is_too_high(instrument, wanted.price);
-        if wanted.price == 0 || is_high || !on_tick {
+        if wanted.price == 0 || !self.on_tick(instrument, wanted.price) {
             return Err(RejectReason::InvalidPrice);
         }
         // PRICE_CEILING is within a tick's range.

@@ -187,7 +187,7 @@ impl StateMachine {
         extension: &Extension,
         price: u64,
     ) -> Admitted {
-        let market = price >= self.features.market_price_min;
+        let market = Price(price).is_market();
         let tick_size = self.instruments.get(instrument).tick_size;
         // The checks ensure that a limit price is on a tick and at most PRICE_CEILING.
         let tick = (price / u64::from(tick_size)) as u32;

@@ -14,8 +14,6 @@ pub struct Features {
     pub set_version: u64,
     /// Highest limit price of a new order, in 1/10,000.
     pub price_max: u64,
-    /// Prices from this one on mean a market order, in 1/10,000.
-    pub market_price_min: u64,
     /// Most shares of a new order.
     pub quantity_max: u32,
     /// Highest number of displays that a reserve order may need. This bounds how many trades one aggressor can cause.
@@ -58,9 +56,8 @@ impl Default for Features {
     fn default() -> Self {
         Self {
             set_version: 0,
-            // OUCH 5.0: 199,999.9900, and 200,000.0000.
+            // OUCH 5.0: 199,999.9900.
             price_max: PRICE_CEILING,
-            market_price_min: 2_000_000_000,
             quantity_max: QUANTITY_CEILING,
             displays_max: 100,
             looks_max: 1_000,

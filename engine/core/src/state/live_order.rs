@@ -28,7 +28,7 @@ impl StateMachine {
             return self.limit_of(slot);
         }
         if order.mark() != BookMark::Own && self.pool.is_at_market(order) {
-            return self.features.market_price_min;
+            return Price::MARKET.0;
         }
         let tick_size = self.instruments.get(order.instrument()).tick_size;
         u64::from(self.pool.tick(order)) * u64::from(tick_size)
@@ -116,6 +116,6 @@ impl StateMachine {
     pub(crate) fn peg_limit(&self, id: InstrumentId, peg: &Peg) -> Option<u32> {
         let tick_size = u64::from(self.instruments.get(id).tick_size);
         // The checks at entry ensure that a limit is at most PRICE_CEILING, which is within a tick's range.
-        (peg.price < self.features.market_price_min).then(|| (peg.price / tick_size) as u32)
+        (!Price(peg.price).is_market()).then(|| (peg.price / tick_size) as u32)
     }
 }

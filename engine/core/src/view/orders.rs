@@ -35,7 +35,7 @@ pub struct OrderView {
     pub reference: OrderReference,
     /// The letter in OUCH: `B`, `S`, `T` or `E`.
     pub side: u8,
-    /// From 200,000 on: a market order that waits for an auction.
+    /// 200,000: a market order that waits for an auction.
     pub price: Price,
     /// Open shares, including those that are not displayed.
     pub open: u32,

@@ -22,7 +22,7 @@ use std::sync::Arc;
 /// Number of rows in a group.
 const GROUP_ROWS: usize = 1 << 16;
 
-/// Highest value of a price column, with 18 digits. Only market orders have more.
+/// Highest value of a price column, with 18 digits. Only rejected orders have more.
 const DECIMAL_MAX: u64 = 999_999_999_999_999_999;
 
 /// The cells of one column that wait for their row group. They share their memory: with a few million separate texts,

@@ -5,7 +5,7 @@ use crate::state::machine::StateMachine;
 use crate::state::registry::PRICE_CEILING;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
-use lockstep_record::{InstrumentId, Side, Timestamp};
+use lockstep_record::{InstrumentId, Price, Side, Timestamp};
 
 impl StateMachine {
     /// Checks a pegged order.
@@ -17,7 +17,7 @@ impl StateMachine {
             return Err("a pegged order is not live, or displayed, or in the book");
         }
         let peg = self.pegs.get(index);
-        let limit = peg.price < self.features.market_price_min;
+        let limit = !Price(peg.price).is_market();
         if peg.price == 0 || (limit && peg.price > PRICE_CEILING) {
             return Err("a pegged order has no legal limit");
         }
@@ -66,7 +66,7 @@ impl StateMachine {
             return Err(wrong("a waiting order and its trigger disagree"));
         }
         let place = self.instruments.get(InstrumentId(order.book()));
-        let limit = waiting.price < self.features.market_price_min;
+        let limit = !Price(waiting.price).is_market();
         let on_tick = waiting.price.is_multiple_of(u64::from(place.tick_size));
         let legal = on_tick && (1..=PRICE_CEILING).contains(&waiting.price);
         if limit && !legal {

@@ -233,11 +233,12 @@ impl Oracle {
             !b"YAN".contains(&terms.display),
             RejectReason::InvalidDisplay,
         )?;
+        let is_market = [MARKET, 0x7FFF_FFFF].contains(&terms.price);
         let (floor, random) = (options.integer(5), options.integer(13));
         let bad = terms.time_in_force == b'3'
             || hidden(terms)
             || cross
-            || terms.price >= MARKET
+            || is_market
             || !floor.is_multiple_of(u64::from(lot))
             || floor.saturating_sub(random)
                 * (self.feature_for("displays_max", terms.instrument)
@@ -265,10 +266,7 @@ impl Oracle {
             || price + slack(Fault::PriceMaxOffByOne)
                 > self.feature_for("price_max", terms.instrument)
             || !self.on_tick(instrument, price);
-        fail(
-            (price < MARKET || post_only) && bad,
-            RejectReason::InvalidPrice,
-        )?;
+        fail((!is_market || post_only) && bad, RejectReason::InvalidPrice)?;
         fail(
             !self.stop_is_right(terms, options),
             RejectReason::InvalidPrice,

@@ -18,6 +18,7 @@ mod lifecycle;
 mod log;
 mod members;
 mod migration;
+mod notional;
 mod operator_answers;
 mod rejects;
 mod released;

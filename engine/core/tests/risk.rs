@@ -130,12 +130,12 @@ fn a_limit_is_reached_exactly() {
         Some("0x1F")
     );
     assert_eq!(reason(&mut driver, 1, enter(3, b'B', 5, 10_000)), None);
-    // What may not rest is no open order.
+    // What may not rest is no open order, but its notional must fit.
     let ioc = EnterOrder {
         time_in_force: b'3',
         ..enter(4, b'B', 1, 10_000)
     };
-    assert_eq!(reason(&mut driver, 1, ioc), None);
+    assert_eq!(reason(&mut driver, 1, ioc).as_deref(), Some("0x1F"));
     assert_eq!(
         reason(&mut driver, 1, enter(5, b'B', 1, 100)).as_deref(),
         Some("0x20")
@@ -149,26 +149,11 @@ fn a_limit_is_reached_exactly() {
     // A cancel makes room.
     say(&mut driver, 1, cancel(3, 0));
     assert_eq!(reason(&mut driver, 1, enter(6, b'B', 4, 10_000)), None);
-}
-
-/// A market order has no price of its own to be worth.
-#[test]
-fn a_market_order_counts_at_the_highest_limit_price() {
-    let mut driver = guarded();
-    let order_notional_max = 1_999_999_900 * 3;
-    driver.tell(&[of_session(
-        1,
-        SetLimits {
-            order_notional_max,
-            ..NO_LIMITS
-        },
-    )]);
-    let market = |number, quantity| enter(number, b'B', quantity, 2_000_000_000);
-    assert_eq!(
-        reason(&mut driver, 1, market(1, 4)).as_deref(),
-        Some("0x30")
-    );
-    assert_eq!(reason(&mut driver, 1, market(2, 3)), None);
+    let ioc = EnterOrder {
+        user_ref_num: 7,
+        ..ioc
+    };
+    assert_eq!(reason(&mut driver, 1, ioc), None);
 }
 
 #[test]

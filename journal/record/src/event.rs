@@ -80,6 +80,8 @@ pub enum CancelReason {
     Halted = b'H',
     ImmediateOrCancel = b'I',
     MarketCollar = b'K',
+    /// *Ours*: executing the order would exceed a notional limit of its session or firm.
+    NotionalLimit = b'N',
     SelfMatch = b'Q',
     Supervisory = b'S',
     Timeout = b'T',

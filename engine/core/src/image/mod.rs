@@ -840,6 +840,7 @@ fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
         random,
         refreshed,
         reserve,
+        valuation,
         at: _, // the heap is rebuilt by (deadline, reference)
         slot: _,
         instrument: _, // the list is rebuilt by instrument and reference
@@ -852,6 +853,7 @@ fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
     walk.u32(random);
     walk.u32(refreshed);
     walk.u32(reserve);
+    walk.u32(valuation);
 }
 
 #[cfg(test)]

@@ -480,6 +480,7 @@ fn every_field_moves_the_hash() {
         |m| extension(m).max_floor += 1,
         |m| extension(m).random += 1,
         |m| extension(m).refreshed += 1,
+        |m| extension(m).valuation += 1,
         |m| m.random_seed += 1,
         |m| extension(m).reserve += 1,
         |m| m.stops.get_mut(waiting(m, 5).0).0.price += 1,

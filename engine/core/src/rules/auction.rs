@@ -79,6 +79,9 @@ impl StateMachine {
         state: TradingState,
         out: &mut Outbox<'_, S>,
     ) {
+        if self.risk.tracking {
+            self.enforce_notional_in_auction(id, state, out);
+        }
         let Some(equilibrium) = self.equilibrium(id, state) else {
             return;
         };

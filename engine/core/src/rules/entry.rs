@@ -109,7 +109,13 @@ impl StateMachine {
             return Err(RejectReason::Halted);
         }
         let admitted = self.check_wanted(instrument, wanted, options)?;
-        self.check_limits((session, firm, instrument), wanted, &admitted, None)?;
+        self.check_limits(
+            (session, firm, instrument),
+            wanted,
+            &admitted,
+            options,
+            None,
+        )?;
         let book = self.instruments.book(instrument, admitted.book);
         let full = if admitted.stop || admitted.peg {
             self.pool.is_full() || self.extensions.is_full()

@@ -4,24 +4,27 @@
 //! resting order. If both orders belong to one party, shares are cancelled instead and no match number is used.
 
 use crate::book::Limit;
+use crate::book::pool::OrderPool;
 use crate::book::share::{Allocation, Sharing};
 use crate::book::take::{Fill, FillSink, Meeting};
 use crate::rules::admission::Admitted;
 use crate::rules::attribution::deliver_execution;
+use crate::rules::notional::live_cap;
 use crate::rules::outbox::Outbox;
 use crate::state::extension::{Draw, Extensions};
 use crate::state::firm::Firms;
 use crate::state::guard::Guarded;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::peg::Pegs;
-use crate::state::registry::PRICE_CEILING;
+use crate::state::peg::{Pegs, Turn};
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::risk::{Counted, Risk};
 use crate::state::session::{Sessions, owner_ref, owner_session};
 use crate::table::NONE;
 use lockstep_prefetch::prefetch;
-use lockstep_record::event::{Event, EventSink, Executed, Restated, SelfMatchCanceled};
+use lockstep_record::event::{
+    CancelReason, Canceled, Event, EventSink, Executed, Restated, SelfMatchCanceled,
+};
 use lockstep_record::{InstrumentId, MatchNumber, Price, Side};
 
 impl StateMachine {
@@ -171,10 +174,9 @@ impl<S: EventSink> Executions<'_, '_, S> {
     /// How the resting order counts against limits.
     fn resting(&self, fill: &Fill) -> Counted {
         let detail = &self.details[fill.slot as usize];
-        // A pegged order counts at its limit, whatever its present price is.
+        // A pegged order counts at its valuation, whatever its present price is.
         let price = if detail.extension != NONE && self.pegs.holds(detail.extension) {
-            // A market order counts at the highest possible price.
-            self.pegs.get(detail.extension).price.min(PRICE_CEILING)
+            u64::from(self.extensions.get(detail.extension).valuation)
         } else {
             self.price(fill).0
         };
@@ -185,6 +187,39 @@ impl<S: EventSink> Executions<'_, '_, S> {
             side: self.side.opposite(),
             price,
         }
+    }
+
+    /// Cancels a resting pegged order if its present price would exceed a notional limit. Returns whether it did.
+    #[cold]
+    fn cancel_over_notional(&mut self, pool: &mut OrderPool, turn: &Turn) -> bool {
+        let (order, detail) = (*pool.order(turn.slot), self.details[turn.slot as usize]);
+        let counted = Counted {
+            session: owner_session(order.owner),
+            firm: detail.firm(),
+            instrument: self.instrument,
+            side: order.side(),
+            price: u64::from(self.extensions.get(detail.extension).valuation),
+        };
+        let limit = self.pegs.get(detail.extension).price;
+        let price = u64::from(turn.tick) * u64::from(self.tick_size);
+        if price <= live_cap(self.risk, &counted, &order, limit) {
+            return false;
+        }
+        pool.remove_held(turn.slot);
+        self.sessions
+            .unlink(self.details, counted.session, self.instrument, turn.slot);
+        self.pegs.remove(detail.extension);
+        self.extensions.remove(detail.extension);
+        self.details[turn.slot as usize].extension = NONE;
+        self.risk.closed(&counted, order.open);
+        let canceled = Canceled {
+            user_ref: owner_ref(order.owner, order.number),
+            quantity: order.open,
+            reason: CancelReason::NotionalLimit,
+        };
+        self.out
+            .deliver(self.sessions, counted.session, Event::Canceled(&canceled));
+        true
     }
 
     /// Updates positions, the stored trades and the market-maker protections.
@@ -337,6 +372,12 @@ impl StateMachine {
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) -> Outcome {
+        if self.risk.tracking
+            && self.would_take(order)
+            && let Some(cap) = self.binding_cap(order, detail)
+        {
+            return self.execute_capped(order, cap, detail, out);
+        }
         if order.min_quantity != 0 && !self.can_take_minimum(order) {
             return Outcome {
                 left: order.open,
@@ -397,6 +438,9 @@ impl StateMachine {
             };
             match peg {
                 Some(turn) if open != 0 => {
+                    if executions.risk.tracking && executions.cancel_over_notional(pool, &turn) {
+                        continue;
+                    }
                     open = pool.take_held(turn.slot, turn.tick, open, &mut executions);
                 }
                 _ => break open,

@@ -1,13 +1,12 @@
 //! Limits of sessions and firms: the operator sets them, and each new order is checked against them.
 //!
-//! The check assumes the worst result that the order can have. A lower limit does not cancel orders that are already
-//! live.
+//! The check assumes that the whole order executes. A lower limit does not cancel orders that are already live.
+//! `notional.rs` has the price at which an order is valued, and checks the notional limits again when it executes.
 
-use crate::book::Limit;
 use crate::rules::admission::{Admitted, Wanted};
+use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
-use crate::state::registry::PRICE_CEILING;
 use crate::state::risk::limits::Limits;
 use crate::state::risk::position::FREE_POSITION;
 use crate::state::risk::throttle::Throttle;
@@ -85,7 +84,7 @@ pub(crate) struct Entering {
     pub firm: FirmId,
     pub instrument: InstrumentId,
     pub side: Side,
-    /// In 1/10,000. For a market order, the highest limit price.
+    /// In 1/10,000. See [`StateMachine::valuation`].
     pub price: u64,
     /// Shares of the whole chain of replacements.
     pub total: u32,
@@ -118,7 +117,7 @@ impl Account {
         let quantity = (limits.order_quantity_max != 0) & (wants.total > limits.order_quantity_max);
         let notional = exceeds(limits.order_notional_max, wants.worth);
         let orders = wants.may_rest & (most != 0) & (open_orders > i64::from(most));
-        let open = wants.may_rest & exceeds(limits.open_notional_max, open_notional);
+        let open = exceeds(limits.open_notional_max, open_notional);
         u32::from(quantity)
             | u32::from(notional) << 1
             | u32::from(orders) << 2
@@ -144,6 +143,7 @@ impl StateMachine {
         (session, firm, instrument): (SessionId, FirmId, InstrumentId),
         wanted: &Wanted,
         admitted: &Admitted,
+        options: &Options,
         replaced: Option<u32>,
     ) -> Result<(), RejectReason> {
         if !self.risk.tracking {
@@ -155,10 +155,12 @@ impl StateMachine {
             firm,
             instrument,
             side: admitted.side,
-            price: match admitted.limit {
-                Limit::Market => PRICE_CEILING,
-                Limit::Tick(_) => wanted.price.min(PRICE_CEILING),
-            },
+            price: u64::from(self.valuation(
+                instrument,
+                admitted,
+                wanted.price,
+                options.stop_price,
+            )),
             total: wanted.quantity,
             open: wanted.quantity - executed,
             may_rest: admitted.rests_at.is_some() || admitted.stop || admitted.peg,

@@ -124,6 +124,7 @@ impl StateMachine {
         for next in Prospect::new(self, order).take(looks) {
             found += match next {
                 Next::Level(level, _) => self.pool.level(level).quantity,
+                Next::Pegged(turn) if self.exceeds_notional(&turn) => 0,
                 Next::Pegged(turn) => u64::from(self.pool.order(turn.slot).open),
             };
             if found >= u64::from(order.min_quantity) {
@@ -149,7 +150,11 @@ impl StateMachine {
                 Next::Level(level, _) => look.pass_level(level),
                 Next::Pegged(turn) => {
                     let pegged = self.pool.order(turn.slot);
-                    look.meet(pegged.owner, pegged.open);
+                    // Over a notional limit it is cancelled instead of trading. It may fit again by the time that it is
+                    // reached, so the search must still allow for self-trade prevention.
+                    let is_lost = look.meeting(pegged.owner) == Meeting::Trade
+                        && self.exceeds_notional(&turn);
+                    look.meet(pegged.owner, if is_lost { 0 } else { pegged.open });
                 }
             }
             if look.found >= u64::from(order.min_quantity) {

@@ -27,6 +27,7 @@ pub(crate) mod mass_cancel;
 pub(crate) mod member;
 pub(crate) mod minimum;
 pub(crate) mod modify;
+pub(crate) mod notional;
 pub(crate) mod operator_cancel;
 pub(crate) mod options;
 pub(crate) mod outbox;

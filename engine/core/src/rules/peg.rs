@@ -104,6 +104,8 @@ impl StateMachine {
             price,
         };
         let side = order.admitted.side;
+        // Before the order trades, so that it counts at the price at which it was checked.
+        let valuation = self.valuation(id, &order.admitted, price, 0);
         let (mut left, mut executed) = (order.open, order.executed);
         if let Some(tick) = self.peg_tick(id, side, &peg) {
             let mut order = *order;
@@ -130,6 +132,7 @@ impl StateMachine {
         let extension = Extension {
             deadline: order.admitted.deadline,
             expire_time: order.expire_time,
+            valuation,
             ..Extension::NONE
         };
         let index = self.extensions.add(extension, detail.reference, slot);

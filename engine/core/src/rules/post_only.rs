@@ -22,7 +22,10 @@ impl StateMachine {
     ) {
         let reason = CancelReason::PostOnlyContra;
         let reprices = self.value_for(POST_ONLY_REPRICE, order.instrument) == 1;
-        let Some(tick) = reprices.then(|| self.nearest_quiet_tick(order)).flatten() else {
+        let tick = reprices.then(|| self.nearest_quiet_tick(order)).flatten();
+        // Repricing raises the notional of a sell.
+        let fits = |tick: &u32| !self.risk.tracking || *tick <= self.cap_tick(order, detail);
+        let Some(tick) = tick.filter(fits) else {
             return self.cancel_entering(order, order.open, reason, out);
         };
         let tick_size = self.instruments.get(order.instrument).tick_size;

@@ -57,7 +57,7 @@ impl StateMachine {
         };
         self.sessions.consume(owner, number);
         let whose = (session, original.firm(), instrument);
-        let within = self.check_limits(whose, &wanted, &admitted, Some(slot));
+        let within = self.check_limits(whose, &wanted, &admitted, &options, Some(slot));
         let fits = if self.lacks_room(&order, &original, &admitted) {
             Err(RejectReason::Other)
         } else {

@@ -106,6 +106,7 @@ impl StateMachine {
             expire_time: order.expire_time,
             max_floor,
             random: random_reserves,
+            valuation: self.valuation(order.instrument, &order.admitted, price, options.stop_price),
             ..Extension::NONE
         };
         let reference = detail.reference;

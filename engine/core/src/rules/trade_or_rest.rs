@@ -9,7 +9,6 @@ use crate::state::extension::Extension;
 use crate::state::guard::Guarded;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::registry::PRICE_CEILING;
 use crate::state::risk::Counted;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::FirmId;
@@ -136,7 +135,7 @@ impl StateMachine {
             firm,
             instrument: order.instrument,
             side: order.admitted.side,
-            price: price.min(PRICE_CEILING),
+            price,
         }
     }
 

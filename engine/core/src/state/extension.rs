@@ -24,6 +24,8 @@ pub(crate) struct Extension {
     pub refreshed: u32,
     /// Open shares that are not displayed.
     pub reserve: u32,
+    /// The price at which a waiting stop or a pegged order counts against limits, in 1/10,000; 0 for other orders.
+    pub valuation: u32,
     /// Position in the heap. In a free extension, the next free one. Private to this module.
     pub at: u32,
     /// Slot of its order.
@@ -35,7 +37,7 @@ pub(crate) struct Extension {
     pub prev: u32,
 }
 
-const _: () = assert!(size_of::<Extension>() == 48);
+const _: () = assert!(size_of::<Extension>() == 56);
 
 impl Extension {
     pub const NONE: Self = Self {
@@ -45,6 +47,7 @@ impl Extension {
         random: 0,
         refreshed: 0,
         reserve: 0,
+        valuation: 0,
         at: NONE,
         slot: NONE,
         instrument: 0,

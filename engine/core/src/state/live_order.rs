@@ -64,15 +64,19 @@ impl StateMachine {
         let price = if detail.extension == NONE && order.mark() == BookMark::Own {
             let tick_size = self.instruments.get(instrument).tick_size;
             u64::from(self.pool.tick(order)) * u64::from(tick_size)
+        } else if order.is_held() {
+            u64::from(self.extensions.get(detail.extension).valuation)
+        } else if order.mark() != BookMark::Own && self.pool.is_at_market(order) {
+            0
         } else {
-            self.limit_of(slot)
+            self.price_of(slot)
         };
         Counted {
             session: owner_session(order.owner),
             firm: detail.firm(),
             instrument,
             side: order.side(),
-            price: price.min(PRICE_CEILING),
+            price,
         }
     }
 

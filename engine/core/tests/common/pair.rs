@@ -90,6 +90,8 @@ pub struct Pair {
     pub driver: Driver,
     pub oracle: Oracle,
     pub done: Done,
+    /// The machine's events that the test has not taken yet, if it wants them.
+    pub events: Option<Vec<Said>>,
     /// The open batch, and the naive venue's events at its start and for each of its records.
     batch: Vec<Command>,
     wanted: Vec<Vec<Said>>,
@@ -107,6 +109,7 @@ impl Pair {
             driver,
             oracle: Oracle::new(fault),
             done: Done::default(),
+            events: None,
             batch: Vec::new(),
             wanted: Vec::new(),
         }
@@ -173,6 +176,9 @@ impl Pair {
         wanted.last_mut().unwrap().extend(self.oracle.end_batch());
         let said = self.driver.tell_each(&commands)?;
         assert_eq!(said.len(), wanted.len());
+        if let Some(events) = &mut self.events {
+            events.extend(said.iter().flatten().cloned());
+        }
         for (at, (said, wanted)) in said.iter().zip(&wanted).enumerate() {
             if said != wanted {
                 let whose = match at.checked_sub(1) {
@@ -259,6 +265,9 @@ impl Pair {
             true => self.driver.term_start_after_outage(),
             false => self.driver.term_start(),
         };
+        if let Some(events) = &mut self.events {
+            events.extend(said.iter().cloned());
+        }
         let now = self.driver.timestamp;
         let wanted = self.oracle.term_start(now, after_outage);
         if said != wanted {

@@ -114,7 +114,8 @@ pub(crate) struct Counted {
     pub firm: FirmId,
     pub instrument: InstrumentId,
     pub side: Side,
-    /// In 1/10,000. A market order counts at the highest limit price.
+    /// In 1/10,000: its limit, or the valuation of a waiting stop or a pegged order. A market order that waits for an
+    /// auction counts at 0 until the uncrossing.
     pub price: u64,
 }
 
@@ -283,6 +284,24 @@ impl Risk {
             &mut self.sessions[order.session.0 as usize].account.exposure,
             &mut self.firms[order.firm.0 as usize].account.exposure,
         ]
+    }
+
+    /// The highest price at which an order's `open` quantity fits the notional limits of its session and its firm.
+    /// `order.price` is the price at which the totals include it now; 0 if they do not.
+    pub fn price_cap(&self, order: &Counted, open: u32, executed: u32) -> u64 {
+        let cap = |Account { exposure, limits }: &Account| {
+            let by_order = match limits.order_notional_max {
+                0 => u64::MAX,
+                limit => limit / u64::from(open + executed),
+            };
+            let others = exposure.open_notional - notional(order.price, open);
+            let by_open = match limits.open_notional_max {
+                0 => u64::MAX,
+                limit => u128::from(limit).saturating_sub(others) as u64 / u64::from(open),
+            };
+            by_order.min(by_open)
+        };
+        cap(self.session(order.session)).min(cap(&self.firm(order.firm).account))
     }
 
     /// Records a trade in the positions and in the list of trades that can be broken.

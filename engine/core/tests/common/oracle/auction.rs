@@ -146,6 +146,7 @@ impl Oracle {
     }
 
     pub(super) fn uncross(&mut self, id: u32, state: u8) {
+        self.cancel_above_cap(id, state);
         let Some((price, quantity, ..)) = self.outcome(id, state) else {
             return;
         };

@@ -35,6 +35,7 @@ impl Oracle {
                 let stop = self.stop_of(&terms, options);
                 let peg = pegs::peg_of(options);
                 let mut order = Order {
+                    valuation: self.valuation(&terms, options),
                     terms,
                     session,
                     firm,
@@ -107,7 +108,7 @@ impl Oracle {
         }
         self.check_values(terms, options, None, false)?;
         let waits = self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some();
-        self.check_limits(session, firm, terms, waits, None)?;
+        self.check_limits(session, firm, terms, options, None)?;
         let slack = usize::from(self.fault == Fault::BoundOffByOne);
         if waits {
             let full = self.orders.len() >= self.bounds[0] as usize + slack;
@@ -404,7 +405,7 @@ impl Oracle {
             self.reject(session, user_ref, RejectReason::Other, body.client_order_id);
             return;
         }
-        let limits = self.check_limits(session, original.firm, &terms, waits, Some(at));
+        let limits = self.check_limits(session, original.firm, &terms, &merged, Some(at));
         if let Err(reason) = limits {
             self.reject(session, user_ref, reason, body.client_order_id);
             return;
@@ -428,6 +429,7 @@ impl Oracle {
         );
         let deadline = self.deadline(&terms, &merged, inherited).unwrap();
         let order = Order {
+            valuation: self.valuation(&terms, &merged),
             terms,
             session,
             firm: original.firm,

@@ -39,11 +39,16 @@ impl Oracle {
         copy.price_pegs(id);
         let (mut places, mut last) = (Vec::<Place>::new(), None);
         while let Some(at) = copy.best_against(order) {
-            let met = copy.orders.remove(at);
+            let mut met = copy.orders.remove(at);
             let price = met.price();
             let buy = is_buy(order.terms.side);
             if collar.is_some_and(|collar| if buy { price > collar } else { price < collar }) {
                 break;
+            }
+            let is_own =
+                self.self_trade_mode(order) != 0 && self.same_party(order.session, met.session);
+            if met.peg.is_some() && !is_own && price > self.cap(&met, &[]) {
+                met.open = 0;
             }
             let pegged = met.peg.map(|_| met.terms.order_reference);
             let place = Some((price, hidden(&met.terms), pegged));

@@ -151,6 +151,10 @@ impl Oracle {
             if collar.is_some_and(|collar| if buy { price > collar } else { price < collar }) {
                 break;
             }
+            if self.orders[at].peg.is_some() && price > self.cap(&self.orders[at], &[]) {
+                self.cancel_at(at, CancelReason::NotionalLimit);
+                continue;
+            }
             self.pegged += usize::from(self.orders[at].peg.is_some());
             let mode = self.self_trade_mode(order);
             let prevented = mode != 0 && self.fault != Fault::SelfTradeIgnored;
@@ -178,16 +182,15 @@ impl Oracle {
         let collar = collar.filter(|_| self.fault != Fault::CollarIgnored);
         let post_only = order.terms.options.contains(&(12, b"P".to_vec()));
         if post_only && self.would_take(&order) && self.fault != Fault::PostOnlyTakes {
-            return match self.quiet_price(&order) {
+            return match self
+                .quiet_price(&order)
+                .filter(|price| *price <= self.cap(&order, &[]))
+            {
                 Some(price) => self.reprice(order, price),
                 None => self.cancel_entering(&order, CancelReason::PostOnlyContra),
             };
         }
-        let enough = minimum == 0
-            || (self.available(&order, collar) >= minimum && self.finds(&order, collar, minimum));
-        if enough || self.fault == Fault::MinimumIgnored {
-            self.take(&mut order, collar);
-        }
+        let enough = self.take_within_cap(&mut order, collar, minimum);
         if order.open == 0 {
             return;
         }

@@ -10,6 +10,7 @@ pub mod fault;
 mod features;
 mod looks;
 mod matching;
+mod notional;
 mod operator;
 mod options;
 mod pegs;
@@ -108,6 +109,8 @@ struct Order {
     /// If set, the order is not in the book until a trade triggers it.
     stop: Option<stops::Stop>,
     peg: Option<pegs::Peg>,
+    /// The price at which it was checked against notional limits.
+    valuation: u64,
 }
 
 impl Order {

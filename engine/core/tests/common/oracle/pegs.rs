@@ -63,7 +63,7 @@ impl Oracle {
     }
 
     /// Returns the best displayed price of a side.
-    fn quote(&self, instrument: u32, buy: bool) -> Option<i64> {
+    pub(super) fn quote(&self, instrument: u32, buy: bool) -> Option<i64> {
         let at = self.first_displayed(instrument, buy)?;
         Some(self.orders[at].terms.price as i64)
     }
@@ -183,7 +183,7 @@ impl Oracle {
             let of = |order: &Order| order.terms.order_reference == *reference;
             let at = self.orders.iter().position(of).unwrap();
             let mut order = self.orders[at].clone();
-            self.take(&mut order, None);
+            self.take_within_cap(&mut order, None, 0);
             let at = self.orders.iter().position(of).unwrap();
             if order.open == 0 {
                 self.orders.remove(at);
@@ -198,7 +198,7 @@ impl Oracle {
     pub(super) fn place_peg(&mut self, mut order: Order) {
         if let Some((_, price)) = self.peg_price(&order) {
             order.peg.as_mut().unwrap().at = Some(price);
-            self.take(&mut order, None);
+            self.take_within_cap(&mut order, None, 0);
             order.peg.as_mut().unwrap().at = None;
         }
         if order.open != 0 {

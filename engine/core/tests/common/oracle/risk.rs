@@ -55,8 +55,8 @@ pub(in super::super) struct Risk {
     positions_max: u32,
     trades_max: u32,
     protections_max: u32,
-    sessions: BTreeMap<u32, SetLimits>,
-    firms: BTreeMap<u32, SetLimits>,
+    pub(super) sessions: BTreeMap<u32, SetLimits>,
+    pub(super) firms: BTreeMap<u32, SetLimits>,
     positions: BTreeMap<(u32, u32), Position>,
     trades: Vec<Trade>,
     /// By session and then 0 for all orders, or group + 1.
@@ -179,10 +179,11 @@ impl Oracle {
         session: u32,
         firm: u32,
         terms: &Terms,
-        waits: bool,
+        options: &Read,
         without: Option<usize>,
     ) -> Result<(), RejectReason> {
         let state = self.instruments[&terms.instrument].state;
+        let waits = self.stop_of(terms, options).is_some() || pegs::peg_of(options).is_some();
         let may_rest = waits || rests(terms, state);
         let risk = &self.protection.risk;
         let limits: Vec<(bool, &SetLimits)> = risk
@@ -198,7 +199,7 @@ impl Oracle {
                 .iter()
                 .any(|(session, limits)| exceeded(*session, limits))
         };
-        let price = i128::from(terms.price.min(1_999_999_900));
+        let price = i128::from(self.valuation(terms, options));
         let total = i128::from(terms.quantity);
         let executed = without.map_or(0, |at| i128::from(self.orders[at].executed));
         if any(&|_, l| over(l.order_quantity_max.into(), total)) {
@@ -225,13 +226,11 @@ impl Oracle {
             return Err(RejectReason::RiskAggregateExposure);
         }
         let open_notional = |of_session| {
-            let worth = |order: &Order| {
-                i128::from(order.terms.price.min(1_999_999_900)) * i128::from(order.open)
-            };
+            let worth = |order: &Order| i128::from(order.counted_price()) * i128::from(order.open);
             let sum: i128 = others(of_session).map(|(_, order)| worth(order)).sum();
             sum + (total - executed) * price
         };
-        if may_rest && any(&|s, l| over(l.open_notional_max, open_notional(s))) {
+        if any(&|s, l| over(l.open_notional_max, open_notional(s))) {
             return Err(RejectReason::ExceedsMaxNotional);
         }
         self.check_position(firm, terms, total - executed, without)

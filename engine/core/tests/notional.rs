@@ -1,0 +1,335 @@
+//! Notional limits bound what executes.
+//!
+//! Story: a sell was valued at its limit price, so 1,000 at 0.01 traded 95,000,000 under a limit of 100,000. A market
+//! order was valued at the highest price, so a buy worth 3,000 was rejected.
+
+use crate::common::flow::{Mix, Step, step};
+use crate::common::oracle::fault::Fault;
+use crate::common::pair::{BOUNDS, Pair};
+use crate::common::*;
+use lockstep_record::command::*;
+use lockstep_record::event::{CancelReason, Control};
+use lockstep_record::*;
+use proptest::strategy::{Strategy, ValueTree};
+use proptest::test_runner::TestRunner;
+use std::collections::BTreeMap;
+
+const MARKET: u64 = 0x7FFF_FFFF;
+
+fn limits(scope: u8, id: u32, (order_notional_max, open_notional_max): (u64, u64)) -> Command {
+    operator(SetLimits {
+        order_notional_max,
+        open_notional_max,
+        long_max: 0,
+        short_max: 0,
+        gross_max: 0,
+        order_quantity_max: 0,
+        open_orders_max: 0,
+        id,
+        scope,
+        _reserved: [0; 3],
+    })
+}
+
+/// Runs a scenario under each kind of notional limit. Session 1 may trade 100,000: 10 at 10,000. The scenario gets the
+/// reason of a reject.
+fn under_each_limit(scenario: impl Fn(&mut Driver, &str)) {
+    for scope in [b'S', b'F'] {
+        for (values, reason) in [((100_000, 0), "0x30"), ((0, 100_000), "0x1F")] {
+            let mut driver = venue();
+            driver.tell(&[limits(scope, 1, values)]);
+            scenario(&mut driver, reason);
+        }
+    }
+}
+
+fn order(session: u32, number: u32, side: u8, quantity: u32, price: u64) -> Command {
+    command(session, 1, enter(number, side, quantity, price))
+}
+
+fn hidden(session: u32, number: u32, side: u8, quantity: u32, price: u64) -> Command {
+    let body = EnterOrder {
+        display: b'N',
+        ..enter(number, side, quantity, price)
+    };
+    command(session, 1, body)
+}
+
+/// What session 1 is sent, without Accepted, Priority Update and the numbers of matches.
+fn outcome(driver: &mut Driver, commands: &[Command]) -> Vec<String> {
+    let said = lines(&driver.tell(commands));
+    let own = said.iter().filter_map(|line| line.strip_prefix("1: "));
+    own.filter(|line| !line.starts_with("accepted") && !line.starts_with("active"))
+        .map(|line| line.split(" match").next().unwrap().to_owned())
+        .collect()
+}
+
+#[test]
+fn o25_a_sell_is_valued_at_the_bid() {
+    under_each_limit(|driver, reason| {
+        driver.tell(&[order(2, 1, b'B', 100, 10_000)]);
+        for (number, price) in [(1, 100), (2, MARKET)] {
+            let said = outcome(driver, &[order(1, number, b'S', 11, price)]);
+            assert_eq!(said, [format!("rejected #{number} {reason}")]);
+        }
+        let replaced = [
+            order(1, 3, b'S', 1, 20_000),
+            command(1, 1, replace(3, 4, 11, 100)),
+        ];
+        assert_eq!(
+            outcome(driver, &replaced),
+            [format!("rejected #4 {reason}")]
+        );
+        let said = outcome(driver, &[command(1, 1, replace(3, 5, 10, 100))]);
+        assert_eq!(said[1..], ["executed #5 10 @10000 R"]);
+    });
+}
+
+#[test]
+fn a_sell_does_not_trade_with_a_hidden_bid_above_its_cap() {
+    under_each_limit(|driver, _| {
+        let orders = [hidden(2, 1, b'B', 100, 10_100), order(1, 1, b'S', 10, 100)];
+        assert_eq!(outcome(driver, &orders), ["canceled #1 10 N"]);
+    });
+}
+
+#[test]
+fn o26_a_market_buy_trades_up_to_its_cap() {
+    under_each_limit(|driver, _| {
+        driver.tell(&[order(2, 1, b'S', 5, 9_000), order(2, 2, b'S', 50, 10_100)]);
+        let said = outcome(driver, &[order(1, 1, b'B', 1, MARKET)]);
+        assert_eq!(said, ["executed #1 1 @9000 R"]);
+        let fill_or_kill = EnterOrder {
+            time_in_force: b'3',
+            ..enter(2, b'B', 10, MARKET)
+        };
+        let fill_or_kill =
+            command(1, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 10u32.to_le_bytes());
+        assert_eq!(outcome(driver, &[fill_or_kill]), ["canceled #2 10 I"]);
+        let said = outcome(driver, &[order(1, 3, b'B', 10, MARKET)]);
+        assert_eq!(said, ["executed #3 4 @9000 R", "canceled #3 6 N"]);
+    });
+}
+
+#[test]
+fn a_stop_is_valued_at_its_trigger_and_checked_again_when_it_acts() {
+    under_each_limit(|driver, reason| {
+        let stop = |number, quantity| {
+            order(1, number, b'B', quantity, MARKET)
+                .option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
+        };
+        assert_eq!(
+            outcome(driver, &[stop(1, 11), stop(2, 10)]),
+            [format!("rejected #1 {reason}")]
+        );
+        assert_eq!(
+            driver.machine.session_exposure(SessionId(1)).open_notional,
+            100_000
+        );
+        let gap = [order(2, 1, b'S', 50, 20_000), order(3, 1, b'B', 1, 20_000)];
+        assert_eq!(outcome(driver, &gap), ["canceled #2 10 N"]);
+    });
+}
+
+#[test]
+fn a_pegged_order_that_rose_above_its_cap_is_cancelled_and_fills_no_minimum() {
+    under_each_limit(|driver, _| {
+        let peg = hidden(1, 1, b'S', 10, 100).option(PartTag::PRICE_TYPE, "M");
+        driver.tell(&[
+            order(2, 1, b'B', 1, 9_000),
+            order(2, 2, b'S', 1, 31_000),
+            peg,
+        ]);
+        driver.tell(&[hidden(2, 3, b'S', 1, 19_000)]);
+        let fill_or_kill = EnterOrder {
+            time_in_force: b'3',
+            ..enter(1, b'B', 5, 20_000)
+        };
+        let fill_or_kill =
+            command(3, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 5u32.to_le_bytes());
+        assert_eq!(
+            lines(&driver.tell(&[fill_or_kill]))[1..],
+            ["3: canceled #1 5 I"]
+        );
+        assert_eq!(
+            outcome(driver, &[order(3, 2, b'B', 5, 20_000)]),
+            ["canceled #1 10 N"]
+        );
+    });
+}
+
+#[test]
+fn a_post_only_sell_is_not_repriced_above_its_cap() {
+    under_each_limit(|driver, _| {
+        driver.tell(&[
+            activate("post_only_reprice", 1),
+            order(2, 1, b'B', 1, 10_000),
+        ]);
+        let sell = order(1, 1, b'S', 10, 100).option(PartTag::POST_ONLY, "P");
+        assert_eq!(outcome(driver, &[sell]), ["canceled #1 10 G"]);
+    });
+}
+
+#[test]
+fn the_orders_of_an_auction_must_fit_the_open_notional_together() {
+    let mut driver = venue();
+    driver.tell(&[
+        limits(b'F', 1, (0, 100_000)),
+        set_state(1, b'H'),
+        set_state(1, b'P'),
+    ]);
+    driver.tell(&[
+        order(1, 1, b'S', 6, 100),
+        order(1, 2, b'S', 6, 100),
+        order(2, 1, b'B', 100, 10_000),
+    ]);
+    let said = outcome(&mut driver, &[set_state(1, b'T')]);
+    assert_eq!(said, ["canceled #2 6 N", "executed #1 6 @10000 O"]);
+}
+
+/// Each cancel raises the price above the cap of one more order. Without the doubling, this takes a round per order.
+#[test]
+fn a_chain_of_cancels_in_an_auction_is_cut_short() {
+    let mut pair = Pair::new(Fault::None, (200, 100), 7);
+    let mut commands = vec![
+        limits(b'S', 1, (1_000_000, 0)),
+        set_state(1, b'H'),
+        set_state(1, b'P'),
+    ];
+    for at in 0..20 {
+        // The sells have caps of 10,000, 10,101, 10,204 and so on. Each bid takes one of them, at a rising price.
+        let quantity = 100 - at;
+        let price = (1_000_000 / u64::from(quantity) / 100 + 1) * 100;
+        commands.push(order(1, at + 1, b'S', quantity, 100));
+        commands.push(order(2, at + 1, b'B', quantity, price));
+    }
+    // The first bid starts the chain. The sell of 50 fits the auction's price, but not twice that price.
+    commands.extend([
+        order(2, 21, b'B', 1, 10_100),
+        order(2, 22, b'B', 51, 13_000),
+    ]);
+    commands.extend([order(1, 21, b'S', 1, 100), order(1, 22, b'S', 50, 100)]);
+    for command in &commands {
+        pair.tell(command).unwrap();
+    }
+    pair.events = Some(Vec::new());
+    pair.tell(&set_state(1, b'T')).unwrap();
+    let said = lines(&pair.events.unwrap());
+    let cancelled = said.iter().filter(|line| line.ends_with(" N"));
+    assert_eq!(cancelled.count(), 21, "{said:#?}");
+    assert!(
+        said.iter()
+            .any(|line| line.starts_with("1: executed #21 1 "))
+    );
+}
+
+/// The limits of the random streams: about 30 and 90 at their usual prices.
+const ORDER_MAX: u64 = 3_050_000;
+const OPEN_MAX: u64 = 9_000_000;
+
+/// Plays random steps, with many market orders and sells far below the bids, under limits of each session (`S`) or firm
+/// (`F`). Compares with the naive venue, and sums the executions. Returns the number of cancels for a notional limit.
+fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usize, String> {
+    let mut pair = Pair::new(Fault::None, (BOUNDS[1].0, 60), steps[0].pick % 14);
+    for id in 1..=3 {
+        pair.tell(&limits(scope, id, enforced))?;
+    }
+    let (mut by_order, mut cancels) = (BTreeMap::new(), 0);
+    for step in steps {
+        pair.events = Some(Vec::new());
+        pair.pass_time(step)?;
+        let mut command = step.command_of(&pair.oracle, mix);
+        match &mut command.request {
+            // The property needs limits that stay, and that cover every firm.
+            Request::SetLimits(_) | Request::DefineFirm(_) => {}
+            request => {
+                let price = if step.side >= 4 && step.price % 2 == 0 {
+                    100
+                } else {
+                    MARKET
+                };
+                match request {
+                    Request::EnterOrder(body) if step.price < 6 => body.price = price,
+                    Request::ReplaceOrder(body) if step.price < 6 => body.price = price,
+                    _ => {}
+                }
+                pair.tell(&command)?;
+            }
+        }
+        let mut in_auction = BTreeMap::new();
+        for said in pair.events.take().unwrap() {
+            let (session, what) = match said {
+                Said::Event { session, what, .. } => (session, what),
+                Said::Control(Control::Uncrossed { .. }) => {
+                    in_auction.clear();
+                    continue;
+                }
+                Said::Control(_) => continue,
+            };
+            let executed = match what {
+                What::Accepted(terms) | What::Replaced(_, terms) => {
+                    by_order.remove(&(session, terms.user_ref.index, terms.user_ref.number));
+                    continue;
+                }
+                What::Executed(executed) => executed,
+                What::ExecutedWith(with) => with.executed,
+                other => {
+                    let reason = CancelReason::NotionalLimit;
+                    cancels +=
+                        usize::from(matches!(other, What::Canceled(c) if c.reason == reason));
+                    continue;
+                }
+            };
+            let notional = executed.price.0 * u64::from(executed.quantity);
+            let key = (session, executed.user_ref.index, executed.user_ref.number);
+            let sum = by_order.entry(key).or_insert(0);
+            *sum += notional;
+            if *sum > ORDER_MAX {
+                return Err(format!("over the limit: order {key:?} executed {sum}"));
+            }
+            if scope == b'S' && b"OCH".contains(&executed.liquidity) {
+                let sum = in_auction.entry(session).or_insert(0);
+                *sum += notional;
+                if *sum > OPEN_MAX {
+                    return Err(format!(
+                        "over the limit: session {session} executed {sum} in an auction"
+                    ));
+                }
+            }
+        }
+        for id in 1..=3 {
+            let exposure = match scope {
+                b'S' => pair.driver.machine.session_exposure(SessionId(id)),
+                _ => pair.driver.machine.firm_exposure(FirmId(id)),
+            };
+            if exposure.open_notional > u128::from(enforced.1) {
+                return Err(format!("{id} has {exposure:?}"));
+            }
+        }
+    }
+    pair.reload()?;
+    Ok(cancels)
+}
+
+#[test]
+fn executed_notional_never_exceeds_the_limit() {
+    let mut runner = TestRunner::deterministic();
+    let streams = proptest::collection::vec(step(), 400);
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Shares, Mix::Pegs] {
+        let (mut cancels, mut violations) = (0, 0);
+        for stream in 0..40 {
+            let steps = streams.new_tree(&mut runner).unwrap().current();
+            let scope = b"SF"[stream % 2];
+            let played = play(&steps, mix, scope, (ORDER_MAX, OPEN_MAX));
+            cancels += played.unwrap_or_else(|error| panic!("{mix:?} {stream}: {error}"));
+            if violations == 0 {
+                // The check can fail: it does if the venue enforces higher limits.
+                let played = play(&steps, mix, scope, (2 * ORDER_MAX, 2 * OPEN_MAX));
+                violations +=
+                    usize::from(played.is_err_and(|error| error.starts_with("over the limit")));
+            }
+        }
+        println!("{mix:?}: {cancels} cancels");
+        assert!(cancels >= 10 && violations != 0, "{mix:?}: {cancels}");
+    }
+}

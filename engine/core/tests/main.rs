@@ -12,6 +12,7 @@ mod confirmation;
 mod days;
 mod definitions;
 mod differential;
+mod disconnect;
 mod expiry;
 mod features;
 mod lifecycle;

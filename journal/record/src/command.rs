@@ -410,7 +410,7 @@ bodies! {
     }
 
     /// Sets the grace period after a change of leader. Sessions with cancel-on-disconnect which do not log in again in
-    /// this time lose their orders; 0 = without end.
+    /// this time lose their orders; 0 = until the next day opens. The period also runs from the start of a day.
     SetGrace / ArchivedSetGrace = SET_GRACE v 1 Halt, 8 bytes {
         /// In ns.
         0 grace: u64,

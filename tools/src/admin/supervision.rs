@@ -119,9 +119,9 @@ pub enum Supervision {
     },
     /// Remove an instrument from trading
     Retire { symbol: String },
-    /// Set how long a session may stay away after a change of leader before its orders are cancelled
+    /// Set how long a session may stay away after a change of leader or the start of a day before its orders are cancelled
     SetGrace {
-        /// As 30s; 0s: without end
+        /// As 30s; 0s: until the next day opens
         #[arg(value_parser = values::duration)]
         duration: u64,
     },

@@ -65,6 +65,7 @@ impl StateMachine {
             self.change_due_features(true, out);
         }
         self.tell_all(SystemEventCode::StartOfDay, out);
+        self.begin_grace_of_day(out.timestamp);
         self.expire(out);
         self.cancel_killed(out);
         self.withdraw_orders(out);
@@ -111,8 +112,7 @@ impl StateMachine {
         for id in (1..self.instruments.id_end()).map(InstrumentId) {
             self.arm(id);
         }
-        self.sessions.disconnect_all();
-        self.risk.grace.deadline = Timestamp(0);
+        self.begin_grace(out.timestamp);
         self.handover.closes_at = Timestamp(0);
         out.control(&Control::DayClosed {
             session_name: self.day.session_name,

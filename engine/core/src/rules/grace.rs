@@ -1,5 +1,5 @@
-//! The grace period after a failover: a session that does not log in again in time loses its orders, if it uses
-//! cancel-on-disconnect.
+//! The grace period after a failover or the end of a day: a session that does not log in again in time loses its
+//! orders, if it uses cancel-on-disconnect.
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
@@ -21,8 +21,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// A new leader begins: gives each session that was connected its grace period to come back. Sessions that are
-    /// still away from an earlier change of leader keep their deadline.
+    /// A new leader begins, or the day has closed: ends all connections, and gives their sessions the grace period to
+    /// come back. Between days it does not start yet. Sessions that already have a deadline keep it.
     pub(crate) fn begin_grace(&mut self, now: Timestamp) {
         let Grace { period, deadline } = self.risk.grace;
         let until = match period {
@@ -30,6 +30,14 @@ impl StateMachine {
             _ if !self.day.open => NEVER,
             _ => Timestamp(now.0.saturating_add(period)),
         };
+        self.risk.grace.deadline = self.sessions.leave_all(deadline, until);
+    }
+
+    /// A day opens: starts the grace period of sessions that are away without a deadline. If no period is set, their
+    /// deadline is now. Otherwise cancel-on-disconnect would never act on orders that outlive the day.
+    pub(crate) fn begin_grace_of_day(&mut self, now: Timestamp) {
+        let Grace { period, deadline } = self.risk.grace;
+        let until = Timestamp(now.0.saturating_add(period));
         self.risk.grace.deadline = self.sessions.leave_all(deadline, until);
     }
 

@@ -59,7 +59,7 @@ pub(crate) struct Session {
     pub entry: EntryState,
     /// True if its requests are counted for a throttle.
     pub throttled: bool,
-    /// True if its connection ended with a leader and it has not logged in again.
+    /// True if its connection ended with a leader or a day, and it has not logged in again.
     pub away: bool,
     /// Its protocol level: 0, or 1 if it is told with whom its orders trade.
     pub level: u8,
@@ -73,7 +73,7 @@ pub(crate) struct Session {
     pub back_by: Timestamp,
 }
 
-/// The deadline of a session that has none. The next term start gives it one.
+/// The deadline of a session that has none. The next term start or DayOpen gives it one.
 pub(crate) const NEVER: Timestamp = Timestamp(u64::MAX);
 
 const _: () = assert!(core::mem::offset_of!(Session, permitted) <= 64);
@@ -295,15 +295,6 @@ impl Sessions {
             session.next_outbound = 1;
             session.number = 0;
             session.disabled = 0;
-        }
-    }
-
-    /// Ends all connections. No session counts as away. Epochs stay.
-    pub fn disconnect_all(&mut self) {
-        for session in &mut self.table {
-            session.connected = false;
-            session.away = false;
-            session.back_by = Timestamp(0);
         }
     }
 

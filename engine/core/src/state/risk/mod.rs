@@ -133,7 +133,7 @@ pub struct RiskBounds {
 /// How long sessions may stay away after a change of leader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Grace {
-    /// In ns; 0 = without end.
+    /// In ns; 0 = until the next day opens.
     pub period: u64,
     /// The earliest time at which a session that is away loses its orders; 0 = no grace period is running. Later times
     /// are in `Session::back_by`.

@@ -319,14 +319,21 @@ impl Oracle {
         }
     }
 
-    /// Expires orders which were due between days.
+    /// Expires orders and grace periods which were due between days.
     fn expire_orders(&mut self) {
-        while let Some((time, 0, id, _)) = self.next_order_due()
-            && time <= self.now
-        {
-            let is_it = |order: &Order| order.terms.order_reference == id;
-            let at = self.orders.iter().position(is_it).unwrap();
-            self.cancel_at(at, CancelReason::Timeout);
+        loop {
+            let grace = self.protection.risk.deadline;
+            let grace = (grace != 0).then_some((grace, 2, 0, 0));
+            let due = self.next_order_due().into_iter().chain(grace).min();
+            match due.filter(|(time, ..)| *time <= self.now) {
+                Some((_, 0, id, _)) => {
+                    let is_it = |order: &Order| order.terms.order_reference == id;
+                    let at = self.orders.iter().position(is_it).unwrap();
+                    self.cancel_at(at, CancelReason::Timeout);
+                }
+                Some(_) => self.end_grace(),
+                None => return,
+            }
         }
     }
 

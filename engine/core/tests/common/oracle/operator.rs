@@ -293,6 +293,7 @@ impl Oracle {
             self.change_due_features(true);
         }
         self.say_all(SystemEventCode::StartOfDay);
+        self.begin_grace_of_day();
         self.expire_orders();
         self.cancel_killed();
         self.withdraw();
@@ -351,9 +352,7 @@ impl Oracle {
         }
         self.say_all(SystemEventCode::EndOfDay);
         self.day_open = false;
-        self.disconnect_all();
-        self.protection.risk.away.clear();
-        self.protection.risk.deadline = 0;
+        self.begin_grace();
         let session_name = self.session_name;
         self.said
             .push(Said::Control(Control::DayClosed { session_name }));

@@ -571,6 +571,14 @@ impl Oracle {
         risk.find_deadline();
     }
 
+    pub(super) fn begin_grace_of_day(&mut self) {
+        let risk = &mut self.protection.risk;
+        let until = self.now.saturating_add(risk.grace);
+        let had_none = risk.away.values_mut().filter(|at| **at == NEVER);
+        had_none.for_each(|at| *at = until);
+        risk.find_deadline();
+    }
+
     pub(super) fn end_grace(&mut self) {
         let risk = &mut self.protection.risk;
         if risk.deadline == 0 || risk.deadline > self.now || !self.day_open {

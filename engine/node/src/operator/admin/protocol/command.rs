@@ -430,11 +430,11 @@ pub struct SetReferencePrice {
     pub price: u64,
 }
 
-/// Sets how long a session may stay away after a change of leader before its orders are cancelled.
+/// Sets how long a session may stay away after a change of leader or the start of a day before its orders are cancelled.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct SetGrace {
-    /// 0 = without end.
+    /// 0 = until the next day opens.
     pub grace_ns: u64,
 }
 

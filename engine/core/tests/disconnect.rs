@@ -90,3 +90,45 @@ fn without_a_grace_period_or_after_it_the_orders_do_not_reach_the_next_day() {
         );
     }
 }
+
+/// Story: a session got another user and firm. The former user stayed connected, and its new orders belonged to the new
+/// firm. No command could disconnect it.
+#[test]
+fn c13_a_reassigned_or_disconnected_session_loses_its_connection_and_its_requests_in_flight() {
+    for change in [
+        define_session(1, 1, b"DAVE  "),
+        define_session(1, 2, &USERS[0]),
+        operator_disconnect(1),
+    ] {
+        let mut driver = venue_with_orders(GRACE);
+        let in_flight = command(1, 1, enter(2, b'B', 7, 10_000));
+        let said = driver.tell(&[change.clone(), in_flight.clone()]);
+        assert_eq!(
+            lines(&said),
+            ["-: connection of 1 ended by an operator", CANCELED]
+        );
+        assert_eq!(driver.tell(&[change]), []);
+        // Also after the next login, whichever user it is.
+        let said = driver.tell(&[login(1, b"DAVE  ", 0), login(1, &USERS[0], 0)]);
+        assert!(lines(&said).iter().any(|line| line.contains("accepted")));
+        assert_eq!(driver.tell(&[in_flight]), []);
+    }
+    let mut driver = venue_with_orders(GRACE);
+    assert_eq!(driver.tell(&[define_session(1, 1, &USERS[0])]), []);
+}
+
+#[test]
+fn a_reassignment_ends_the_grace_period() {
+    let reassign = with_cancel_on_disconnect(2, b"DAVE  ");
+    let mut driver = venue_with_orders(GRACE);
+    driver.term_start();
+    assert_eq!(
+        lines(&driver.tell(std::slice::from_ref(&reassign))),
+        [CANCELED]
+    );
+    let mut driver = venue_with_orders(GRACE);
+    driver.tell(&[close_day()]);
+    assert_eq!(driver.tell(&[reassign]), []);
+    driver.reload().unwrap();
+    assert_eq!(cancels(&driver.tell(&[open_day(20_250_102)])), [CANCELED]);
+}

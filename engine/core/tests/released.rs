@@ -246,6 +246,7 @@ fn rare() -> Log {
         command(2, 1, enter(2, b'B', 60, 10_000)),
     ];
     driver.tell(&orders);
+    driver.tell(&[operator_disconnect(3)]);
     // In the place of an order that was taken out of the log, and later.
     for sequence in [driver.machine.last_sequence().0 + 1, 20] {
         driver.tell(&[operator(SkipRecord {

@@ -290,6 +290,12 @@ bodies! {
         12 _reserved: u32,
     }
 
+    /// Ends a session's connection, if it has one. Cancel-on-disconnect applies without a grace period.
+    OperatorDisconnect / ArchivedOperatorDisconnect = OPERATOR_DISCONNECT v 1 Halt, 8 bytes {
+        0 session: u32,
+        4 _reserved: [u8; 4],
+    }
+
     /// Enables, disables or kills order entry of a session, a firm or the venue.
     SetEntryState / ArchivedSetEntryState = SET_ENTRY_STATE v 1 Halt, 8 bytes {
         /// Session or firm; 0 for the venue.

@@ -343,6 +343,8 @@ pub enum ConnectionEnd {
     Superseded,
     /// The client asked to log out.
     Logout,
+    /// An operator disconnected the session, or gave it another user or firm.
+    Operator,
 }
 
 /// Why an operator's record was refused as a whole. A number never gets a second meaning.

@@ -96,6 +96,7 @@ impl Kind {
     pub const SET_REFERENCE_PRICE: Self = Self(73);
     pub const SET_DAY_TIMES: Self = Self(74);
     // Protection, by the operator
+    pub const OPERATOR_DISCONNECT: Self = Self(79);
     pub const SET_ENTRY_STATE: Self = Self(80);
     pub const OPERATOR_MASS_CANCEL: Self = Self(81);
     pub const OPERATOR_CANCEL: Self = Self(82);
@@ -149,6 +150,7 @@ impl Kind {
             Self::SET_SCHEDULE => "set_schedule",
             Self::SET_REFERENCE_PRICE => "set_reference_price",
             Self::SET_DAY_TIMES => "set_day_times",
+            Self::OPERATOR_DISCONNECT => "operator_disconnect",
             Self::SET_ENTRY_STATE => "set_entry_state",
             Self::OPERATOR_MASS_CANCEL => "operator_mass_cancel",
             Self::OPERATOR_CANCEL => "operator_cancel",

@@ -48,7 +48,7 @@ pub mod record {
         SetEntryState OperatorMassCancel OperatorCancel BreakTrade SetLimits SetThrottle SetProtection
         ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember
-        ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel
+        ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
     }
 
     pub fn run(data: &[u8]) {

@@ -266,7 +266,7 @@ fn unconfirmed(look: &str) -> String {
 /// The command that shows whether this one took effect.
 fn look_for(command: &Command) -> &'static str {
     match command {
-        Command::SetEntry(_) => "admin show sessions",
+        Command::SetEntry(_) | Command::DisconnectSession(_) => "admin show sessions",
         Command::MassCancel(_) | Command::CancelOrder(_) => "admin show orders SESSION",
         Command::OpenDay | Command::OpenDayOf(_) | Command::CloseDay => "admin show day",
         Command::SetState(_) | Command::StartAuction(_) | Command::RetireInstrument(_) => {

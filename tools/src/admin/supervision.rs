@@ -4,8 +4,9 @@ use super::connection::NodeConnection;
 use super::values;
 use clap::{Args, Subcommand};
 use lockstep_node::operator::admin::protocol::{
-    BreakTrade, CancelOrder, Command, Entry, MassCancel, ResetProtection, RetireInstrument, Scope,
-    SetEntry, SetGrace, SetLimits, SetPosition, SetProtection, SetProtocolLevel, SetThrottle,
+    BreakTrade, CancelOrder, Command, DisconnectSession, Entry, MassCancel, ResetProtection,
+    RetireInstrument, Scope, SetEntry, SetGrace, SetLimits, SetPosition, SetProtection,
+    SetProtocolLevel, SetThrottle,
 };
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 
@@ -42,6 +43,12 @@ pub enum Supervision {
     Kill(Whose),
     /// Enable order entry again
     Enable(Whose),
+    /// Close a session's connection; cancel-on-disconnect applies, and the user may log in again
+    Disconnect {
+        /// User or session id
+        #[arg(long)]
+        session: String,
+    },
     /// Cancel all live orders that match every option
     MassCancel {
         /// User or session id
@@ -187,6 +194,9 @@ impl Supervision {
             Self::Disable(whose) => entry(whose, Entry::Disabled, connection)?,
             Self::Kill(whose) => entry(whose, Entry::Killed, connection)?,
             Self::Enable(whose) => entry(whose, Entry::Enabled, connection)?,
+            Self::Disconnect { session } => Command::DisconnectSession(DisconnectSession {
+                id: connection.session(session)?,
+            }),
             Self::MassCancel {
                 session: None,
                 firm: None,

@@ -6,10 +6,11 @@ use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ConfirmFeature, DayClose, DayOpen,
     DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
     FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel,
-    OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, RetireInstrument,
-    RevertFeature, SetBounds, SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace,
-    SetInstrumentState, SetLimits, SetMembers, SetPosition, SetProtection, SetProtocolLevel,
-    SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SkipRecord, StartAuction,
+    OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection,
+    RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState, SetFeatureOperators,
+    SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition, SetProtection,
+    SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SkipRecord,
+    StartAuction,
 };
 use lockstep_record::{Body, Kind, Part, PartTag, Policy, Record};
 use serde_json::{Map, Value};
@@ -209,6 +210,7 @@ pub fn body(record: &Record<'_>) -> Option<Fields> {
             random_end_ms
         }
         SetReferencePrice { price, instrument }
+        OperatorDisconnect { session }
         SetEntryState { id, scope as Letter, state as Letter }
         OperatorMassCancel {
             session, firm, instrument, group_id, by_group as Small, side as Letter

@@ -4,7 +4,7 @@
 
 use crate::admin::{admin, good, json};
 use crate::common::{Fixture, plan, stop_in_order};
-use crate::raw::{Raw, Said, login_packet};
+use crate::raw::{Raw, Said, bid, login_packet};
 use crate::venue::{VenueFolder, VenueProcess};
 use lockstep_node::config::{HashCost, hash_password};
 use lockstep_wire::soup::{Login, Password};
@@ -216,5 +216,55 @@ fn users_are_renamed_and_move_in_one_reload() {
         &["define", "session", "--id", "4", "--user", "OTHER"],
     );
     are_let_in(&venue, &[("OTHER", "FOUR")], &[("T4", "FOUR")]);
+    stop_in_order(venue);
+}
+
+/// Story: a user that was removed, or whose session went to another user, stayed connected and went on trading. No
+/// command could disconnect it.
+#[test]
+fn a_removed_reassigned_or_disconnected_user_loses_its_connection() {
+    let fixture = Fixture::formatted(plan());
+    let folder = &fixture.folder;
+    let mut file = File::new(folder);
+    file.write(&MEMBERS);
+    let venue = fixture.start();
+    let log_in = |user, password| {
+        let mut client = Raw::connect(venue.address);
+        client.send(&login_packet(
+            &Login::new(user, password, 1).expect("a login"),
+        ));
+        assert!(matches!(client.said(), Said::Accepted(_)));
+        client
+    };
+    let is_closed = |client: &mut Raw| {
+        // The trading session is not over, so there is no End of Session.
+        assert!(!client.said_to_the_end().contains(&Said::EndOfSession));
+    };
+    let [mut one, mut two, mut three, mut four] =
+        MEMBERS.map(|(_, user, password)| log_in(user, password));
+    file.write(&[(1, "T1", "NEW"), (2, "OTHER", "TWO"), (3, "T3", "THREE")]);
+    good(folder, &["reload", "--apply"]);
+    let sessions = json(folder, &["show", "sessions"]);
+    let connected = [0, 1, 2, 3].map(|at| sessions[at]["connected"] == true);
+    assert_eq!(connected, [true, false, true, false], "{sessions}");
+    good(
+        folder,
+        &["define", "session", "--id", "3", "--user", "THIRD"],
+    );
+    for client in [&mut two, &mut three, &mut four] {
+        is_closed(client);
+    }
+    // A new password alone ends no connection.
+    good(
+        folder,
+        &["define", "session", "--id", "1", "--cancel-on-disconnect"],
+    );
+    one.message(&bid(1));
+    one.hear_of(b'A', 1);
+    for _ in 0..2 {
+        good(folder, &["disconnect", "--session", "T1"]);
+    }
+    is_closed(&mut one);
+    log_in("T1", "NEW").hear_of(b'C', 1);
     stop_in_order(venue);
 }

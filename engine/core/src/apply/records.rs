@@ -9,10 +9,11 @@ use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ConfirmFeature, DayClose, DayOpen,
     DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
     FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel,
-    OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection, RetireInstrument,
-    RevertFeature, SetBounds, SetDayTimes, SetEntryState, SetFeatureOperators, SetGrace,
-    SetInstrumentState, SetLimits, SetMembers, SetPosition, SetProtection, SetProtocolLevel,
-    SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SkipRecord, StartAuction,
+    OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection,
+    RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState, SetFeatureOperators,
+    SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition, SetProtection,
+    SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SkipRecord,
+    StartAuction,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -116,6 +117,9 @@ impl StateMachine {
         match record.header().kind {
             Kind::SET_ENTRY_STATE => {
                 self.operator::<SetEntryState, S>(record, out, Self::set_entry_state)
+            }
+            Kind::OPERATOR_DISCONNECT => {
+                self.operator::<OperatorDisconnect, S>(record, out, Self::operator_disconnect)
             }
             Kind::OPERATOR_MASS_CANCEL => {
                 self.operator::<OperatorMassCancel, S>(record, out, Self::operator_mass_cancel)

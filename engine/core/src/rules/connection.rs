@@ -3,8 +3,12 @@
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::sweep::Which;
-use lockstep_record::command::{ArchivedDisconnect, ArchivedLogin, ArchivedLogout};
-use lockstep_record::event::{CancelReason, ConnectionEnd, Control, EventSink, LoginRejectReason};
+use lockstep_record::command::{
+    ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect,
+};
+use lockstep_record::event::{
+    CancelReason, ConnectionEnd, Control, EventSink, LoginRejectReason, Refusal,
+};
 use lockstep_record::{ConnectionEpoch, Gateway, Record, SessionId, StreamNumber, Timestamp};
 
 /// `Disconnect.reason` when the node stops. It is not the client's doing, so no orders are cancelled.
@@ -128,6 +132,39 @@ impl StateMachine {
             self.leave(id);
         } else {
             self.cancel_on_disconnect(id, out);
+        }
+    }
+
+    pub(crate) fn operator_disconnect<S: EventSink>(
+        &mut self,
+        _: &Record<'_>,
+        body: &ArchivedOperatorDisconnect,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        let id = SessionId(body.session.to_native());
+        self.sessions.find(id).ok_or(Refusal::Undefined)?;
+        self.force_disconnect(id, out);
+        Ok(())
+    }
+
+    /// Ends a session's connection or its grace period, and applies cancel-on-disconnect. The connection's requests that
+    /// are later in the log are stale.
+    pub(crate) fn force_disconnect<S: EventSink>(
+        &mut self,
+        id: SessionId,
+        out: &mut Outbox<'_, S>,
+    ) {
+        let session = self.sessions.get_mut(id);
+        if session.connected {
+            self.end_connection(id, ConnectionEnd::Operator, out);
+            self.cancel_on_disconnect(id, out);
+        } else if session.away && self.day.open {
+            (session.away, session.back_by) = (false, Timestamp(0));
+            self.cancel_on_disconnect(id, out);
+        } else if session.away {
+            // No stream can report a cancel between days. A deadline in the past acts when the next day opens.
+            let earliest = self.risk.grace.deadline;
+            self.risk.grace.deadline = self.sessions.set_deadline(id, out.timestamp, earliest);
         }
     }
 

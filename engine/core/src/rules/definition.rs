@@ -71,6 +71,14 @@ impl StateMachine {
         let Some((self_trade_group, self_trade_mode)) = self_trade(record) else {
             return Err(Refusal::Value);
         };
+        let is_reassigned = self
+            .sessions
+            .find(id)
+            .is_some_and(|now| now.user != user || now.firm != firm);
+        if is_reassigned {
+            // The connection was authorised for the former user and firm, whose cancel-on-disconnect setting applies.
+            self.force_disconnect(id, out);
+        }
         let session = self.sessions.get_mut(id);
         let is_new = !session.defined;
         let before = *session;

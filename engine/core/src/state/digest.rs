@@ -159,6 +159,7 @@ impl Digest {
                 let why = match why {
                     ConnectionEnd::Superseded => 1,
                     ConnectionEnd::Logout => 2,
+                    ConnectionEnd::Operator => 3,
                 };
                 (
                     35,

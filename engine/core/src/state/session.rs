@@ -301,11 +301,8 @@ impl Sessions {
     /// Marks every connected session as away until `until`. This is also the deadline of sessions that are away and
     /// have none. The others keep theirs. `earliest`: see [`Self::earliest_deadline`].
     pub fn leave_all(&mut self, earliest: Timestamp, until: Timestamp) -> Timestamp {
-        let has_earliest = earliest != Timestamp(0);
+        self.expand_deadlines(earliest);
         for session in &mut self.table {
-            if session.away && session.back_by == Timestamp(0) {
-                session.back_by = if has_earliest { earliest } else { NEVER };
-            }
             if session.connected || (session.away && session.back_by == NEVER) {
                 session.connected = false;
                 session.away = true;
@@ -313,6 +310,28 @@ impl Sessions {
             }
         }
         self.earliest_deadline()
+    }
+
+    /// Sets the deadline of a session that is away. Takes and returns the earliest one, like [`Self::leave_all`].
+    pub fn set_deadline(
+        &mut self,
+        id: SessionId,
+        deadline: Timestamp,
+        earliest: Timestamp,
+    ) -> Timestamp {
+        self.expand_deadlines(earliest);
+        self.get_mut(id).back_by = deadline;
+        self.earliest_deadline()
+    }
+
+    /// Undoes [`Self::earliest_deadline`]: every session that is away gets its deadline in `back_by`.
+    fn expand_deadlines(&mut self, earliest: Timestamp) {
+        let has_earliest = earliest != Timestamp(0);
+        for session in &mut self.table {
+            if session.away && session.back_by == Timestamp(0) {
+                session.back_by = if has_earliest { earliest } else { NEVER };
+            }
+        }
     }
 
     /// Finds the earliest deadline of the sessions that are away, and sets `back_by` of those that have it to 0. Returns

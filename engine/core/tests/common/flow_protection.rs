@@ -11,6 +11,7 @@ impl Step {
         let (session, side) = (u32::from(self.session) + 1, self.side);
         let firm = u32::from(self.price % 3);
         match self.pick % 24 {
+            0 if self.price % 2 == 1 => operator_disconnect(u32::from(side % 5)),
             0 | 1 => self.entry_state(),
             2..=5 => self.limits(),
             6 | 7 => operator(SetThrottle {

@@ -83,7 +83,7 @@ requests! {
     Login Logout Disconnect EnterOrder ReplaceOrder CancelOrder ModifyOrder MassCancel DisableEntry
     EnableEntry AccountQuery SetBounds DefineFirm DefineSession DefineInstrument DayOpen DayClose
     SetInstrumentState
-    SetEntryState OperatorMassCancel OperatorCancel BreakTrade SetLimits SetThrottle SetProtection
+    SetEntryState OperatorMassCancel OperatorCancel OperatorDisconnect BreakTrade SetLimits SetThrottle SetProtection
     ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
     FinaliseFeature SetMembers ReportMember
@@ -544,6 +544,13 @@ pub fn set_entry_state(scope: u8, id: u32, state: u8) -> Command {
     })
 }
 
+pub fn operator_disconnect(session: u32) -> Command {
+    operator(OperatorDisconnect {
+        session,
+        _reserved: [0; 4],
+    })
+}
+
 pub fn start_auction(instrument: u32, state: u8, duration_ms: u32, random_end_ms: u32) -> Command {
     operator(StartAuction {
         instrument,
@@ -790,6 +797,7 @@ fn control_line(control: &Control) -> String {
         Control::ConnectionEnded { session, why, .. } => match why {
             ConnectionEnd::Superseded => format!("connection of {session} ended by a newer login"),
             ConnectionEnd::Logout => format!("connection of {session} ended by its logout"),
+            ConnectionEnd::Operator => format!("connection of {session} ended by an operator"),
         },
         Control::DayOpened { date, .. } => format!("day {date} opened"),
         Control::DayClosed { .. } => "day closed".into(),

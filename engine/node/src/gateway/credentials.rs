@@ -18,7 +18,7 @@ pub enum LoginChange {
     PasswordChanged,
     /// The user logs in to another session.
     SessionChanged,
-    /// The user may not log in any more. An existing connection stays.
+    /// The user may not log in any more. The session is disconnected.
     Removed,
 }
 

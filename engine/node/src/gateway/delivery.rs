@@ -103,10 +103,12 @@ impl<S: StreamSource> Gateway<S> {
                     let (session, peer) = (ended.session, ended.peer);
                     let why = match why {
                         ConnectionEnd::Superseded => Parting::Superseded,
+                        ConnectionEnd::Operator => Parting::Operator,
                         ConnectionEnd::Logout => ended.leaving.unwrap_or(Parting::LoggedOut),
                     };
                     self.tell_parting(session, peer, why);
                     if let Some(slow) = self.connection(id)
+                        && why != Parting::Operator
                         && slow.leaving == Some(Parting::ClientClosed)
                         && slow.behind
                     {

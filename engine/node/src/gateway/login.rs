@@ -39,6 +39,7 @@ impl<S: StreamSource> Gateway<S> {
             user,
             password: request.password(),
             is_limited: allowance == Allowance::ProofOnly,
+            generation: 0,
         });
         // Reads on only to notice when the client disconnects: a hash for a client that is gone would keep others
         // waiting.
@@ -64,12 +65,14 @@ impl<S: StreamSource> Gateway<S> {
 
     /// Passes the password to the threads that verify it. Returns false if there is no room.
     pub(super) fn request_verdict(&mut self, id: ConnectionId) -> bool {
+        let generation = self.verifier.passwords().generation();
         let Some(connection) = self.connection(id) else {
             return true;
         };
-        let Some(login) = connection.login else {
+        let Some(login) = &mut connection.login else {
             return true;
         };
+        login.generation = generation;
         let request = passwords::Request {
             connection: id.0,
             address: connection.peer.ip(),
@@ -165,6 +168,19 @@ impl<S: StreamSource> Gateway<S> {
         } = *accepted;
         if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
             entry.next_number = next.0;
+        }
+        // A login that was verified just before its user was removed can reach the log after the record that disconnects
+        // the session.
+        if let Some(login) = self.connection(id).and_then(|c| c.login)
+            && self
+                .verifier
+                .passwords()
+                .is_revoked(&login.user, login.generation)
+        {
+            self.tell_refusal(id, LoginRefusal::WrongPassword);
+            self.reject_login(id, LoginRejectReason::NotAuthorized, out);
+            self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
+            return;
         }
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {

@@ -131,6 +131,8 @@ struct PendingLogin {
     password: Password,
     /// True if there were too many failures before this login.
     is_limited: bool,
+    /// Generation of the credentials before the password was verified.
+    generation: u64,
 }
 
 /// What the gateway knows about a session.

@@ -512,6 +512,33 @@ fn a_late_login_gets_what_it_lacks() {
     assert_eq!(sent, expected);
 }
 
+/// Story: a user is removed while its verified login is on the way to the log. The record that disconnects the session
+/// comes first, so without this check the user would stay connected.
+#[test]
+fn a_login_in_progress_is_rejected_if_its_user_is_removed() {
+    for is_removed in [true, false] {
+        let mut bed = Bed::new();
+        bed.accept(0);
+        bed.feed(0, &login_packet("alice", "secret", 1));
+        assert_eq!(bed.wait_record(), (Kind::LOGIN, SESSION.0, 0));
+        let passwords = bed.gateway.verifier.passwords();
+        let mut credentials = passwords.all();
+        credentials.push(Credential {
+            user: User::new("BOB").unwrap(),
+            session: 4,
+            password_argon2id: String::new(),
+        });
+        passwords.replace(credentials.split_off(usize::from(is_removed)));
+        bed.control(&accepted(0, 1, 1, 1));
+        if is_removed {
+            assert_eq!(bed.sent(0), b"\0\x02JA");
+            assert_eq!(bed.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
+        } else {
+            assert_eq!(bed.sent(0)[2], b'A');
+        }
+    }
+}
+
 #[test]
 fn the_newest_login_wins() {
     let mut bed = Bed::new();

@@ -133,6 +133,7 @@ fn flatten(control: &Control) -> Flat {
             small: match why {
                 ConnectionEnd::Superseded => 1,
                 ConnectionEnd::Logout => 2,
+                ConnectionEnd::Operator => 3,
             },
             wide: connection,
             ..Flat::default()
@@ -277,6 +278,7 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
             why: match small {
                 1 => ConnectionEnd::Superseded,
                 2 => ConnectionEnd::Logout,
+                3 => ConnectionEnd::Operator,
                 _ => return None,
             },
         },

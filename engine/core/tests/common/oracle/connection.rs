@@ -93,6 +93,20 @@ impl Oracle {
         self.said.push(Said::Control(control));
     }
 
+    pub(super) fn force_disconnect(&mut self, id: u32) {
+        let risk = &mut self.protection.risk;
+        if self.sessions[&id].connected {
+            self.end(id, ConnectionEnd::Operator);
+            self.connection_lost(id);
+        } else if risk.away.remove(&id).is_some() {
+            if self.day_open {
+                return self.connection_lost(id);
+            }
+            risk.away.insert(id, self.now);
+            risk.find_deadline();
+        }
+    }
+
     pub(super) fn connection_lost(&mut self, id: u32) {
         if self.sessions[&id].cancel_on_disconnect {
             // Oldest reference first.

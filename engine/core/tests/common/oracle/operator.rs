@@ -139,6 +139,10 @@ impl Oracle {
             users_before: Vec::new(),
             level: 0,
         };
+        let before = self.sessions.get(&body.session);
+        if before.is_some_and(|before| (before.user, before.firm) != (user, body.firm)) {
+            self.force_disconnect(body.session);
+        }
         let is_new = !self.sessions.contains_key(&body.session);
         let session = self.sessions.entry(body.session).or_insert(fresh);
         session.firm = body.firm;

@@ -20,6 +20,9 @@ impl Oracle {
         match request {
             Request::SetEntryState(body) => self.set_entry_state(body),
             Request::OperatorMassCancel(body) => self.operator_mass_cancel(body),
+            Request::OperatorDisconnect(body) if self.sessions.contains_key(&body.session) => {
+                self.force_disconnect(body.session);
+            }
             Request::OperatorCancel(body) => self.operator_cancel(body),
             _ => self.limit(request),
         }

@@ -74,7 +74,7 @@ pub(in super::super) struct Risk {
 pub const NEVER: u64 = u64::MAX;
 
 impl Risk {
-    fn find_deadline(&mut self) {
+    pub(super) fn find_deadline(&mut self) {
         let earliest = self.away.values().min().filter(|at| **at != NEVER);
         self.deadline = earliest.copied().unwrap_or(0);
     }

@@ -17,10 +17,11 @@ use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
 use lockstep_wire::soup::{Password, User};
 use std::net::IpAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard};
 
 /// A user's session and password hash.
-#[derive(Clone, Debug)]
+#[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Credential {
     pub user: User,
     pub session: u32,
@@ -45,34 +46,69 @@ pub fn credentials(config: &Config) -> Result<Vec<Credential>, Fatal> {
     config.sessions.iter().map(credential).collect()
 }
 
-/// The credentials in force, sorted by user. A helper thread reads them, a reload replaces them. No agent ever takes
-/// this lock.
-#[derive(Clone, Debug)]
-pub struct Passwords(Arc<Mutex<Vec<Credential>>>);
+/// The credentials in force. A helper thread reads them, a reload replaces them. No agent ever waits for the lock.
+#[derive(Clone, Debug, Default)]
+pub struct Passwords {
+    /// Sorted by user, each with the generation since which it is unchanged.
+    credentials: Arc<Mutex<Vec<(Credential, u64)>>>,
+    generation: Arc<AtomicU64>,
+}
 
 impl Passwords {
     pub fn new(credentials: Vec<Credential>) -> Self {
-        let passwords = Self(Arc::default());
+        let passwords = Self::default();
         passwords.replace(credentials);
         passwords
     }
 
-    /// Replaces the credentials, from the next verification on. Connections that are logged in stay.
+    /// Replaces the credentials, also for logins in progress. Connections that are logged in stay.
     pub fn replace(&self, mut credentials: Vec<Credential>) {
         credentials.sort_unstable_by_key(|c| *c.user.padded());
-        *self.0.lock().unwrap_or_else(|e| e.into_inner()) = credentials;
+        let mut current = self.lock();
+        if current.iter().map(|(c, _)| c).eq(&credentials) {
+            return;
+        }
+        let generation = self.generation() + 1;
+        let dated = credentials.into_iter().map(|new| {
+            let same = entry(&current, &new.user).filter(|(old, _)| *old == new);
+            let since = same.map_or(generation, |(_, since)| *since);
+            (new, since)
+        });
+        *current = dated.collect();
+        self.generation.store(generation, Ordering::Release);
     }
 
     /// The credentials in force, sorted by user.
     pub fn all(&self) -> Vec<Credential> {
-        self.0.lock().unwrap_or_else(|e| e.into_inner()).clone()
+        self.lock().iter().map(|(c, _)| c.clone()).collect()
+    }
+
+    /// A number that rises whenever the credentials change.
+    pub fn generation(&self) -> u64 {
+        self.generation.load(Ordering::Acquire)
+    }
+
+    /// Returns whether a user's credential was removed or changed after `generation`. It never blocks: if some
+    /// credential has changed and the lock is taken, the answer is yes.
+    pub fn is_revoked(&self, user: &User, generation: u64) -> bool {
+        self.generation() != generation
+            && !self.credentials.try_lock().is_ok_and(|current| {
+                entry(&current, user).is_some_and(|(_, since)| *since <= generation)
+            })
     }
 
     fn find(&self, user: &User) -> Option<Credential> {
-        let credentials = self.0.lock().unwrap_or_else(|e| e.into_inner());
-        let found = credentials.binary_search_by_key(user.padded(), |c| *c.user.padded());
-        found.ok().map(|i| credentials[i].clone())
+        entry(&self.lock(), user).map(|(c, _)| c.clone())
     }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<(Credential, u64)>> {
+        self.credentials.lock().unwrap_or_else(|e| e.into_inner())
+    }
+}
+
+fn entry<'a>(sorted: &'a [(Credential, u64)], user: &User) -> Option<&'a (Credential, u64)> {
+    let found = sorted.binary_search_by_key(user.padded(), |(c, _)| *c.user.padded());
+    found.ok().map(|at| &sorted[at])
 }
 
 /// A login whose password has to be verified.

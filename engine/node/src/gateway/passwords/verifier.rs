@@ -82,6 +82,7 @@ struct Unhashed {
 /// The gateway's access to the helpers. Dropping it ends them.
 #[derive(Debug)]
 pub struct Verifier {
+    passwords: Passwords,
     requests: SyncSender<Request>,
     verdicts: Receiver<Verdict>,
     /// By slot: generation of the connection whose login is being verified; 0 = none.
@@ -125,7 +126,7 @@ impl Verifier {
         // each duty cycle.
         let (answers, verdicts) = channel();
         let shared = Arc::new(Shared {
-            passwords: parts.passwords,
+            passwords: parts.passwords.clone(),
             proofs: parts.proofs,
             unhashed: Mutex::default(),
             changed: Condvar::new(),
@@ -146,6 +147,7 @@ impl Verifier {
             next: None,
         };
         let verifier = Self {
+            passwords: parts.passwords,
             requests,
             verdicts,
             live,
@@ -153,6 +155,10 @@ impl Verifier {
             unread,
         };
         (verifier, proving, hashing)
+    }
+
+    pub fn passwords(&self) -> &Passwords {
+        &self.passwords
     }
 
     /// Asks for a verdict. Returns false if there is no room; then ask again later.

@@ -7,7 +7,7 @@ use super::asked::AskedState;
 use super::commands::{kind_name, kind_of};
 use super::protocol::{Applied, Commanded, LoginChanged, Problem, ProblemCode, RecordOutcome};
 use super::server::CommandContext;
-use super::views;
+use super::{translate, views};
 use crate::config::Config;
 use crate::gateway::credentials::{self, Difference, LoginChange};
 use crate::gateway::passwords;
@@ -24,7 +24,8 @@ impl CommandContext {
         let wanted = self.read_file()?;
         let credentials = passwords::credentials(&wanted)
             .map_err(|e| Problem::new(ProblemCode::Configuration, e.message))?;
-        let differences = credentials::differences(&self.passwords.all(), &credentials);
+        let in_force = self.passwords.all();
+        let differences = credentials::differences(&in_force, &credentials);
         let mut proposals = self.difference(&wanted).await?;
         let (schedule, notes) = self.with_calendar(&wanted.day).await?;
         if schedule.is_left_open() {
@@ -50,17 +51,49 @@ impl CommandContext {
             return Ok(answer);
         }
         let records: Vec<_> = proposals.iter().map(|p| p.record.clone()).collect();
+        self.suspend_logins(&in_force, &differences, &proposals);
         answer.records = self.apply(&records, identity).await;
         for (applied, proposal) in answer.records.iter_mut().zip(&proposals) {
             applied.changes.clone_from(&proposal.changes);
         }
         let results = answer.records.iter().map(|record| record.outcome);
-        answer.logins = self.take_over(&credentials, &differences, proposals.iter().zip(results));
+        answer.logins = self.take_over(
+            &in_force,
+            &credentials,
+            &differences,
+            proposals.iter().zip(results),
+        );
+        let disconnects = self.disconnect_removed(&in_force, identity).await;
+        answer.records.extend(disconnects);
         // Calendar, firms, sessions and instruments take effect now; the rest of the file at the next start.
         self.schedule = schedule;
         self.take_file(wanted);
         log(&answer, &proposals);
         Ok(answer)
+    }
+
+    /// Withdraws the old credential of each session whose definition and login both change. Otherwise the client that
+    /// the definition disconnects could log in again with it, and trade for the session's new firm.
+    fn suspend_logins(
+        &self,
+        in_force: &[Credential],
+        differences: &[Difference],
+        proposals: &[Proposal],
+    ) {
+        let redefined: HashSet<u32> = proposals.iter().filter_map(|p| p.session).collect();
+        let changed: HashSet<u32> = differences.iter().map(|d| d.session).collect();
+        let stays =
+            |c: &&Credential| !(redefined.contains(&c.session) && changed.contains(&c.session));
+        self.passwords
+            .replace(in_force.iter().filter(stays).cloned().collect());
+    }
+
+    /// Disconnects the sessions that had a credential `before` and have none now.
+    async fn disconnect_removed(&mut self, before: &[Credential], identity: &str) -> Vec<Applied> {
+        let kept: HashSet<u32> = self.passwords.all().iter().map(|c| c.session).collect();
+        let removed = before.iter().filter(|c| !kept.contains(&c.session));
+        let records: Vec<_> = removed.map(|c| translate::disconnect(c.session)).collect();
+        self.apply(&records, identity).await
     }
 
     /// Takes over what counts without a restart.
@@ -115,6 +148,7 @@ impl CommandContext {
     /// Puts the file's credentials into force, except those of sessions whose definition was not applied.
     fn take_over<'a>(
         &mut self,
+        in_force: &[Credential],
         wanted: &[Credential],
         differences: &[Difference],
         results: impl Iterator<Item = (&'a Proposal, RecordOutcome)>,
@@ -123,7 +157,7 @@ impl CommandContext {
         let refused: HashSet<u32> = refused
             .filter_map(|(proposal, _)| proposal.session)
             .collect();
-        let counting = credentials::taken_over(&self.passwords.all(), wanted, &refused);
+        let counting = credentials::taken_over(in_force, wanted, &refused);
         let left = credentials::differences(&counting, wanted);
         let result = |difference: &Difference| {
             let is_left = match difference.change {

@@ -440,6 +440,7 @@ fn every_operators_kind_has_a_command() {
         r#"{"set_schedule":{"symbol":"AAPL","schedule":{}}}"#,
         r#"{"set_reference_price":{"symbol":"AAPL","price":0}}"#,
         r#"{"set_entry":{"scope":"venue","entry":"enabled"}}"#,
+        r#"{"disconnect_session":{"id":1}}"#,
         r#"{"mass_cancel":{"all":true}}"#,
         r#"{"cancel_order":{"session":1,"user_ref":1}}"#,
         r#"{"break_trade":{"match_number":1,"reason":"S"}}"#,

@@ -67,6 +67,7 @@ pub async fn records(
         Command::DefineSession(define) => define::session(define, known).await?,
         Command::DefineInstrument(define) => define::instrument(define, known).await?,
         Command::SetEntry(set) => unsigned(&supervise::set_entry(set)),
+        Command::DisconnectSession(session) => disconnect(session.id),
         Command::MassCancel(cancel) => unsigned(&supervise::mass_cancel(cancel, known).await?),
         Command::CancelOrder(cancel) => unsigned(&supervise::cancel_order(cancel)),
         Command::BreakTrade(trade) => unsigned(&supervise::break_trade(trade)?),
@@ -103,6 +104,13 @@ pub async fn records(
 /// A record without an operator. The identity is added when the record is sent to the log.
 pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
     definition::record(body, &[], "")
+}
+
+pub(super) fn disconnect(session: u32) -> Vec<u8> {
+    unsigned(&body::OperatorDisconnect {
+        session,
+        _reserved: [0; 4],
+    })
 }
 
 async fn set_state(set: &SetState, known: &impl Known) -> Result<Vec<Vec<u8>>, Problem> {

@@ -39,6 +39,7 @@ pub enum Parting {
     LoggedOut,
     /// The same session has logged in again.
     Superseded,
+    Operator,
     Silent,
     Violation,
     NetworkError,
@@ -50,6 +51,7 @@ impl Parting {
             Self::ClientClosed => "the client closed the connection",
             Self::LoggedOut => "logged out",
             Self::Superseded => "the session logged in again",
+            Self::Operator => "an operator disconnected the session, or changed its user or firm",
             Self::Silent => "the client was silent for too long",
             Self::Violation => "the client broke the protocol",
             Self::NetworkError => "network error",

@@ -113,6 +113,7 @@ impl Conduct {
                 let (event, reason) = match why {
                     ConnectionEnd::Superseded => ("disconnected", "a newer login of the session"),
                     ConnectionEnd::Logout => ("logged_out", "the client's wish"),
+                    ConnectionEnd::Operator => ("disconnected", "an operator's command"),
                 };
                 login_row(out, place, people, event, session.0, *connection, reason);
             }

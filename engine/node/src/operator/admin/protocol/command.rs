@@ -45,6 +45,7 @@ pub enum Command {
     DefineSession(DefineSession),
     DefineInstrument(DefineInstrument),
     SetEntry(SetEntry),
+    DisconnectSession(DisconnectSession),
     MassCancel(MassCancel),
     CancelOrder(CancelOrder),
     BreakTrade(BreakTrade),
@@ -471,6 +472,13 @@ pub enum Entry {
 pub struct SetEntry {
     pub scope: Scope,
     pub entry: Entry,
+}
+
+/// Ends a session's connection. Cancel-on-disconnect applies.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct DisconnectSession {
+    pub id: u32,
 }
 
 /// Cancels all live orders that match every given field. At least one field must be given, or `all` must be true.

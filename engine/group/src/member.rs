@@ -56,12 +56,13 @@ pub struct LogState {
     /// The first batch of each term up to `committed`, ascending. The first entry is the oldest batch whose term is
     /// known, even if its term began earlier.
     pub terms: Vec<(LogIndex, Term)>,
-    /// The end of the batches that are known to be committed and are on stable storage here. It must reach the highest
-    /// commit index in the headers of the log.
+    /// The end of the batches that are known to be committed and are on stable storage here.
     pub committed: LogEnd,
+    /// The last membership batch in `tail` that a later header or the hard state proves to be committed; 0 = none.
+    pub committed_membership: LogIndex,
     /// The members of the group after the batch `committed`.
     pub membership: Membership,
-    /// The batches after `committed`, in order. The group may still drop them.
+    /// The batches after `committed`, in order. The group may still drop those after `committed_membership`.
     pub tail: Vec<TailBatch>,
     /// All bytes before this position are on stable storage.
     pub stored_position: u64,
@@ -235,6 +236,7 @@ impl Member {
         }
         member.log_mut().store(log.stored_position);
         member.log_changed();
+        member.raft.raft_log.commit_to(log.committed_membership.0);
         member.list_peers();
         member.settle();
         if log.membership.voters.as_slice() == [config.node] {

@@ -63,6 +63,7 @@ impl Trio {
             membership: Membership::of_voters(&[node(0), node(1), node(2)])
                 .unwrap()
                 .with_policy(policy),
+            committed_membership: LogIndex(0),
             tail: Vec::new(),
             stored_position: 0,
             may_have_forgotten: false,

@@ -161,6 +161,7 @@ fn listen(seed: u64) -> usize {
         terms: Vec::new(),
         committed: LogEnd::default(),
         membership: Membership::of_voters(&voters).unwrap().with_policy(policy),
+        committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 0,
         may_have_forgotten: random.is(5),

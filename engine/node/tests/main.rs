@@ -10,6 +10,7 @@ mod failures;
 mod features;
 mod group;
 mod identity;
+mod joint_consensus;
 mod links;
 mod poison;
 mod policy;

@@ -2,12 +2,15 @@
 //! committed.
 
 use super::Member;
-use crate::{AcknowledgePolicy, ChangeRefused, Health, Membership, MembershipChange};
+use crate::{
+    AcknowledgePolicy, ChangeRefused, Health, LogIndex, Membership, MembershipChange, Term,
+};
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 
 impl Member {
     /// Returns the membership after a change. The sequencer must write it in a batch of its own, and the node then
-    /// passes both to [`Self::handle_appended_membership`].
+    /// passes both to [`Self::handle_appended_membership`]. The node must not call this before
+    /// [`Self::covers_membership`] holds for the commit index that it writes into headers.
     pub fn propose_change(&self, change: MembershipChange) -> Result<Membership, ChangeRefused> {
         if self.leadership().is_none() {
             return Err(ChangeRefused::NotLeader);
@@ -41,20 +44,27 @@ impl Member {
     }
 
     /// Returns the membership for the second batch of a change of voters, when it is due. Write it like the first one.
-    /// Each leader asks for it once.
-    pub fn poll_membership(&mut self) -> Option<Membership> {
+    /// Each leader asks for it once. `published`: the commit index that the header of the next batch will carry.
+    pub fn poll_membership(&mut self, published: LogIndex) -> Option<Membership> {
         let asked = (self.raft.term, self.membership_at);
         let is_due = self.membership.is_joint()
             && self.completion_asked != asked
             && self.leadership().is_some()
             && self.is_settled()
-            // The header of the next batch will name this commit index, so no restart can forget the first step.
-            && self.committed.index.0 >= self.membership_at;
+            && self.covers_membership(published, self.term());
         if !is_due {
             return None;
         }
         self.completion_asked = asked;
         Some(self.membership.completed())
+    }
+
+    /// Whether a header of `term` with this commit index proves that the present membership is committed. Every membership batch
+    /// needs such a header: a node that restarts with it would otherwise count quorums of a membership that is two changes old
+    /// (decision 0053).
+    pub fn covers_membership(&self, commit: LogIndex, term: Term) -> bool {
+        // `membership_at` is 0 for a membership from before the start, which precedes every batch of this leader's term.
+        commit.0 >= self.membership_at && self.log().term(commit.0) == Some(term.0)
     }
 
     /// Makes this node the only voter, in a new lineage, and lets it begin an election at once. An operator has said that the other
@@ -111,6 +121,12 @@ impl Member {
     }
 
     fn apply_membership(&mut self, next: Membership) {
+        let is_leaving = self.is_leader() && !next.is_voter(self.config.node);
+        if is_leaving {
+            // Otherwise the successor would still need a quorum of the old voters, which may be switched off next. This comes
+            // first, because the change resets what `raft` knows of the peers that lose their vote.
+            self.tell_commit();
+        }
         for change in steps_between(&self.membership, &next) {
             self.raft
                 .apply_conf_change(&change)
@@ -118,12 +134,10 @@ impl Member {
         }
         self.membership = next;
         self.list_peers();
-        if self.is_leader() {
-            self.send_due = true;
-            if !next.is_voter(self.config.node) {
-                self.call_successor();
-                self.step_down();
-            }
+        self.send_due |= self.is_leader();
+        if is_leaving {
+            self.call_successor();
+            self.step_down();
         }
     }
 }

@@ -26,6 +26,7 @@ fn member(voters: u64, policy: AcknowledgePolicy, may_have_forgotten: bool) -> M
             position: 5 * 64,
         },
         membership: Membership::of_voters(&ids).unwrap().with_policy(policy),
+        committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 5 * 64,
         may_have_forgotten,
@@ -469,6 +470,57 @@ fn members_change_one_at_a_time() {
     (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(7, 7, false)));
     assert!(leader.membership().is_member(NodeId(4)));
     assert!(leader.propose_change(add(5)).is_ok());
+}
+
+/// A leader of three voters that has committed batch 7, which removes the voter `node`.
+fn leader_in_joint_membership(node: u64) -> Member {
+    let mut leader = member(3, AcknowledgePolicy::Durable, false);
+    lead(&mut leader, 3);
+    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(6, 6, false)));
+    let remove = MembershipChange::RemoveVoter(NodeId(node));
+    let joint = leader.propose_change(remove).unwrap();
+    leader.handle_appended_membership(entry(7, 2), joint);
+    leader.handle_stored(7 * 64);
+    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(7, 7, false)));
+    assert_eq!(committed(&mut leader), 7);
+    leader
+}
+
+/// Story: the second batch was written as soon as consensus had committed the first. The node publishes a commit only after a
+/// hard-state write, so the header carried an older commit index.
+#[test]
+fn the_second_batch_of_a_change_waits_for_the_published_commit() {
+    let mut leader = leader_in_joint_membership(3);
+    assert_eq!(leader.poll_membership(LogIndex(6)), None);
+    assert!(leader.poll_membership(LogIndex(7)).is_some());
+}
+
+/// A leader does not know which batch brought a membership from before its start. It may be any batch of an earlier term.
+#[test]
+fn only_a_commit_of_the_own_term_covers_a_membership_from_before_the_start() {
+    let mut leader = member(3, AcknowledgePolicy::Durable, false);
+    lead(&mut leader, 3);
+    assert!(!leader.covers_membership(LogIndex(5), Term(2)));
+    assert!(leader.covers_membership(LogIndex(6), Term(2)));
+}
+
+/// Story: a leader that had lost its vote stepped down without sending the commit index. Its successor still needed a quorum of the
+/// old voters.
+#[test]
+fn a_leaving_leader_sends_the_commit_index_before_it_calls_its_successor() {
+    let mut leader = leader_in_joint_membership(1);
+    let last = leader.poll_membership(LogIndex(7)).unwrap();
+    leader.handle_appended_membership(entry(8, 2), last);
+    said(&mut leader);
+    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(8, 8, false)));
+    assert!(!leader.is_leader());
+    let sent = said(&mut leader);
+    let call = sent
+        .iter()
+        .position(|out| out.message.body == Body::TakeOver);
+    let has_commit = |out: &&Outgoing| matches!(out.message.body, Body::Append(append) if append.commit == LogIndex(8));
+    let informed = sent[..call.unwrap()].iter().filter(has_commit);
+    assert!(informed.map(|out| out.to.0).eq([2, 3]), "{sent:?}");
 }
 
 /// Each of these messages shows that a node is broken. It is reported and changes nothing.

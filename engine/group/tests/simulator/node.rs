@@ -106,6 +106,7 @@ impl Disk {
                 position: committed * BATCH_BYTES,
             },
             membership,
+            committed_membership: LogIndex(0),
             tail: self.log[committed as usize..]
                 .iter()
                 .map(|batch| TailBatch {

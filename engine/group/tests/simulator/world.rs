@@ -5,7 +5,7 @@ use crate::random::Random;
 use crate::rules::Rules;
 use lockstep_group::message::Body;
 use lockstep_group::{
-    AcknowledgePolicy, HardState, Membership, MembershipChange, Message, NodeId, Refused,
+    AcknowledgePolicy, HardState, LogIndex, Membership, MembershipChange, Message, NodeId, Refused,
 };
 use std::collections::BTreeMap;
 
@@ -412,7 +412,8 @@ impl World {
                         Event::Input { term: term.0 },
                     );
                 }
-                while let Some(next) = self.process(id).member.poll_membership() {
+                let published = LogIndex(self.committed(id));
+                while let Some(next) = self.process(id).member.poll_membership(published) {
                     self.append(id, term.0, Some(next));
                 }
             }

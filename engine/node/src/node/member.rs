@@ -301,6 +301,7 @@ fn log_state<S: Storage>(
     // and learners may have more than the only voter.
     let is_alone = membership.nodes().len() == 1;
     let terms = member.terms.iter();
+    let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
     Ok(LogState {
         terms: terms
             .map(|(index, term)| (LogIndex(*index), Term(*term)))
@@ -310,7 +311,8 @@ fn log_state<S: Storage>(
             position: ends.committed.position.0,
         },
         membership,
-        tail: tail(changed_at, ends, log)?,
+        committed_membership,
+        tail,
         stored_position: ends.tail.position.0,
         may_have_forgotten: member.owed_index != 0 && !is_alone,
     })
@@ -379,11 +381,14 @@ fn foreign_after<S: Storage>(
 
 /// The batches of which only the group knows whether they are committed. `changed_at`: the batch with the present members. What
 /// earlier ones say of the members is outdated.
+///
+/// Also returns [`LogState::committed_membership`]. Recovery's commit index can be behind it: the hard state has a membership
+/// before its commit is published, and recovery stops before a poison record.
 fn tail<S: Storage>(
-    changed_at: u64,
+    (changed_at, present): (u64, Membership),
     ends: LogEnds,
     log: &LogShare<S>,
-) -> Result<Vec<TailBatch>, Fatal> {
+) -> Result<(Vec<TailBatch>, LogIndex), Fatal> {
     let read = ReadOptions {
         from: ends.committed,
         until: Some(ends.tail.position),
@@ -391,19 +396,29 @@ fn tail<S: Storage>(
     };
     let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
     let mut tail = Vec::new();
+    let (mut last_membership, mut committed) = (0, 0);
     while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
         let header = &batch.header;
+        let membership = membership_of(header.kind, batch.body())?;
+        if header.commit_index >= last_membership {
+            committed = last_membership;
+        }
+        if membership.is_some() {
+            last_membership = header.index;
+        }
+        if header.index == changed_at && membership == Some(present) {
+            committed = changed_at;
+        }
         tail.push(TailBatch {
             entry: LogEntry {
                 index: LogIndex(header.index),
                 term: Term(header.term),
                 position: batch.end().0,
             },
-            membership: membership_of(header.kind, batch.body())?
-                .filter(|_| header.index > changed_at),
+            membership: membership.filter(|_| header.index > changed_at),
         });
     }
-    Ok(tail)
+    Ok((tail, LogIndex(committed)))
 }
 
 /// Of the group with this key. So its journals belong together, wherever and whenever they are made.

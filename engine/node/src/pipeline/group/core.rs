@@ -121,8 +121,10 @@ struct Changes {
     wanted: Option<Membership>,
     /// The sequencer was told of one, and it is not in the log yet.
     is_ordered: bool,
-    /// What the last batch in the log buffer brings, and the index of that batch.
-    written: Option<(u64, Membership)>,
+    /// What the last batch in the log buffer brings, and the header of that batch.
+    written: Option<(BatchHeader, Membership)>,
+    /// The change is a forced promotion, which replaces the membership whether or not that is committed.
+    is_forced: bool,
     /// The last learner that left by an operator's command. Perhaps nobody has ever met it.
     dismissed: Option<NodeId>,
 }
@@ -181,6 +183,7 @@ impl Core {
         self.follower.set_lineage(id);
         self.changes = Changes {
             wanted: Some(self.member.go_on_alone(lineage)),
+            is_forced: true,
             ..Changes::default()
         };
     }
@@ -204,9 +207,20 @@ impl Core {
         self.changes.dismissed == Some(node)
     }
 
-    /// Whether a change is on its way into the log.
+    /// Whether a change is on its way into the log, or this leader has not published the commit of the last one. Until then no
+    /// other change begins, and no command reports that it is done.
     pub fn is_changing(&self) -> bool {
-        self.changes.is_ordered || self.changes.wanted.is_some()
+        let member = &self.member;
+        let is_published = member.covers_membership(self.published_commit(), member.term());
+        self.changes.is_ordered
+            || self.changes.wanted.is_some()
+            || member.is_leader() && !is_published
+    }
+
+    /// The commit index that the sequencer writes into headers. It lags that of consensus while the hard state is written.
+    #[inline]
+    fn published_commit(&self) -> LogIndex {
+        LogIndex(self.buffer.commit_index())
     }
 
     /// Returns a membership that the sequencer must write next.
@@ -216,7 +230,8 @@ impl Core {
             return None;
         }
         let wanted = self.changes.wanted.take();
-        let next = wanted.or_else(|| self.member.poll_membership());
+        let published = self.published_commit();
+        let next = wanted.or_else(|| self.member.poll_membership(published));
         self.changes.is_ordered = next.is_some();
         next
     }
@@ -231,7 +246,7 @@ impl Core {
         // What cannot be read was refused before it got into the log.
         let membership = members::of_batch(batch.header.kind, batch.body());
         let membership = membership.ok().flatten();
-        self.changes.written = membership.map(|membership| (batch.header.index, membership));
+        self.changes.written = membership.map(|membership| (batch.header, membership));
     }
 
     fn note_end(&mut self, tail: LogTail) {
@@ -246,7 +261,15 @@ impl Core {
             return;
         }
         match self.changes.written.take() {
-            Some((at, next)) if at == entry.index.0 => {
+            Some((header, next)) if header.index == entry.index.0 => {
+                // Only this node's sequencer gets here, and the batch has not been sent yet.
+                let commit = LogIndex(header.commit_index);
+                assert!(
+                    std::mem::take(&mut self.changes.is_forced)
+                        || self.member.covers_membership(commit, entry.term),
+                    "membership batch {} carries commit index {commit}, which does not cover the previous membership",
+                    entry.index
+                );
                 self.changes.is_ordered = false;
                 self.member.handle_appended_membership(entry, next);
             }

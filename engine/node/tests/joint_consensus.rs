@@ -1,0 +1,176 @@
+//! Crashes in the middle of a change of the voters (decision 0053).
+
+use super::group::Group;
+use super::replacement::{step, trade_until};
+use super::site::{STANDBY, Venue};
+use lockstep_journal::storage::Storage;
+use lockstep_node::config::{AgentName, JOURNAL_FOLDER};
+use lockstep_node::operator::admin::protocol::{Command, RemoveNode, ReplaceNode};
+use lockstep_node::pipeline::poison::{Poison, write_poison};
+use lockstep_node::runtime::counters::CounterId;
+use lockstep_node::runtime::platform::Platform;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// Longer than any election.
+const LONG: Duration = Duration::from_secs(2);
+const HARD_STATE_WRITER: &str = "votes";
+
+fn host(group: &Group, at: usize) -> IpAddr {
+    group.nodes[at].address().ip()
+}
+
+fn partition(group: &Group, side: &[usize], other: &[usize]) {
+    let hosts = |nodes: &[usize]| nodes.iter().map(|at| host(group, *at)).collect::<Vec<_>>();
+    group.network.partition(&hosts(side), &hosts(other));
+}
+
+fn cycle_power(group: &mut Group, at: usize) {
+    group.network.power_off(host(group, at));
+    group.nodes[at].lose_power();
+    group.nodes[at].start();
+}
+
+/// Gives `switch-site` to the leader, and returns when that has appended so many batches.
+fn begin_switch(group: &mut Group, leader: usize, batches: u64) {
+    let appended = |group: &Group| group.nodes[leader].counter(CounterId::Batches);
+    let before = appended(group);
+    let node = group.nodes[leader].running.as_ref().unwrap();
+    drop(node.commands.give(Command::SwitchSite, "a test"));
+    group.run("membership batches", |group| {
+        appended(group) == before + batches
+    });
+}
+
+/// `has_poison`: the follower's next start applies nothing from the first batch of the change on.
+fn crash_a_follower_in_a_replacement(has_poison: bool) {
+    let mut group = Group::new();
+    let mut clients = group.log_in(Default::default());
+    let mut trades = 1;
+    group.trade(&mut clients, trades);
+    let leader = group.leader().unwrap();
+    let (follower, old, new) = ((leader + 1) % 3, (leader + 2) % 3, 3);
+    group.nodes[old].running = None;
+    let replace = Command::ReplaceNode(ReplaceNode {
+        node: group.nodes[old].number.into(),
+        by: Some(4),
+    });
+    group.run_for(LONG);
+    trade_until(&mut group, &mut clients, &mut trades, &replace, "awaited");
+    group.add(
+        4,
+        &[group.nodes[leader].number, group.nodes[follower].number, 4],
+    );
+    group.run_for(LONG);
+
+    group.nodes[follower].hanging_helper = Some(HARD_STATE_WRITER);
+    let applied = group.nodes[follower].status().unwrap().applied_sequence();
+    let is_done = |_| step(&mut group, leader, &replace).unwrap().state == "done";
+    assert!((0..100).any(is_done));
+    let node = &mut group.nodes[follower];
+    assert_eq!(node.status().unwrap().applied_sequence(), applied);
+    (node.running, node.hanging_helper) = (None, None);
+    if has_poison {
+        let poison = Poison {
+            sequence: applied.0 + 1,
+            program: node.machine.program(),
+            boot: node.machine.boot_id().unwrap(),
+            why: "a test".to_owned(),
+        };
+        write_poison(&node.disk.open_folder(JOURNAL_FOLDER).unwrap(), &poison).unwrap();
+    }
+    partition(&group, &[follower, old], &[leader, new]);
+    group.nodes[old].may_end = true;
+    group.nodes[old].start();
+    group.nodes[follower].start();
+    group.run_for(LONG);
+    group.trade(&mut clients, trades + 1);
+
+    cycle_power(&mut group, leader);
+    cycle_power(&mut group, new);
+    group.network.heal_all();
+    // A login asks for the message after the client's last one, and is refused if that one is lost.
+    let mut clients = group.log_in(clients.map(|client| client.told));
+    group.trade(&mut clients, trades + 2);
+}
+
+/// Story: a follower crashed with both batches of a replacement in its log, and with neither in its hard state. Their headers did
+/// not say that the first one was committed, so it restarted with the old voters, and the replaced node elected it. The leader and
+/// the new node acknowledged an order meanwhile, which was lost.
+#[test]
+fn a_follower_that_crashes_in_a_replacement_is_not_elected_by_the_old_voters() {
+    crash_a_follower_in_a_replacement(false);
+}
+
+/// Story: the same with correct headers. Recovery stopped before a poison record, and ignored what later headers proved.
+#[test]
+fn a_poison_record_does_not_hide_a_committed_membership() {
+    crash_a_follower_in_a_replacement(true);
+}
+
+/// Story: the link between the sites failed during `switch-site`, and the first site lost power. Its next leader sent both batches
+/// with a commit index before the first, committed them and stepped down. Every node then took itself for a standby.
+#[test]
+fn a_node_leads_after_a_power_loss_in_a_site_switch() {
+    let mut venue = Venue::with_standby();
+    let group = &mut venue.group;
+    group.run_for(LONG);
+    let leader = group.leader().unwrap();
+    begin_switch(group, leader, 1);
+    partition(group, &[0, 1, 2], &[STANDBY]);
+    group.run_for(LONG);
+    (0..STANDBY).for_each(|at| cycle_power(group, at));
+    group.network.heal_all();
+    venue.await_standby();
+    venue.log_in_at(STANDBY);
+    venue.trade();
+}
+
+/// Story: the only voter committed the last batch of `switch-site`, stored the new membership, and lost power before any other node
+/// knew. It restarted as a standby, but with a commit index before that batch. The new voters still needed its vote, and it refused
+/// them because its log was longer.
+#[test]
+fn a_membership_in_the_hard_state_counts_as_committed_after_a_power_loss() {
+    let mut venue = Venue::with_standby();
+    venue.group.run_for(LONG);
+    let leader = venue.group.leader().unwrap();
+    begin_switch(&mut venue.group, leader, 1);
+    venue.await_standby();
+    venue.log_in_at(STANDBY);
+    let group = &mut venue.group;
+    group.run_for(LONG);
+
+    (0..STANDBY).for_each(|at| group.nodes[at].hanging = Some(AgentName::Journal));
+    begin_switch(group, STANDBY, 2);
+    group.run_for(Duration::from_millis(5));
+    (0..STANDBY).for_each(|at| group.network.cut(host(group, STANDBY), host(group, at)));
+    let before = group.nodes[STANDBY].counter(CounterId::Batches);
+    venue.clients[0].order(venue.trades + 1, b'B');
+    venue.clients[0].hear();
+    group.run("a batch that only the leader has", |group| {
+        group.nodes[STANDBY].counter(CounterId::Batches) > before
+    });
+    (0..STANDBY).for_each(|at| group.nodes[at].hanging = None);
+    group.run_for(Duration::from_millis(20));
+    assert_eq!(group.view(STANDBY).role, "learner");
+    cycle_power(group, STANDBY);
+    group.network.heal_all();
+    assert_ne!(group.await_leader(), STANDBY);
+}
+
+/// Story: `cluster remove` reported `done` before the leader had stored the change. After a crash the leader needed the vote of the
+/// removed node, which the operator had erased.
+#[test]
+fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
+    let mut group = Group::of(&[1, 2], |_| ());
+    let leader = group.await_leader();
+    let other = 1 - leader;
+    group.nodes[other].may_end = true;
+    let node = group.nodes[other].number.into();
+    let remove = Command::RemoveNode(RemoveNode { node });
+    let is_done = |group: &mut Group| step(group, leader, &remove).unwrap().state == "done";
+    group.nodes[leader].hanging_helper = Some(HARD_STATE_WRITER);
+    assert!(!(0..20).any(|_| is_done(&mut group)));
+    group.nodes[leader].hanging_helper = None;
+    assert!((0..20).any(|_| is_done(&mut group)));
+}

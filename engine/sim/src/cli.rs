@@ -1,5 +1,6 @@
 //! The command `lockstep sim`.
 
+use crate::aim::{AIMED_FAULTS, Aim, ClusterCommand};
 use crate::diary::{Diary, Seconds};
 use crate::rule::Broken;
 use crate::run::{Run, Summary, VERSION, simulate};
@@ -15,6 +16,8 @@ use std::time::{Duration, Instant};
 /// The most seeds that are added to those asked for, until every required fault has fired. The rarest fault fires in more than
 /// a tenth of the runs, so a working one stays silent for so long in fewer than one of 10^9 commands.
 const EXTRA_SEEDS_MAX: u64 = 200;
+/// In a batch of at least so many seeds, each aimed fault must hit each step of each cluster command.
+const ALL_AIMS_SEEDS_MIN: u64 = 400;
 
 /// Why the command failed.
 #[derive(Debug)]
@@ -23,7 +26,7 @@ pub enum Failure {
     RuleBroken,
     /// Every rule held, but these faults never fired in so many runs.
     NeverFired {
-        faults: Vec<Trouble>,
+        faults: Vec<String>,
         runs: u64,
     },
     /// This build cannot inject a fault of the scenario.
@@ -45,7 +48,7 @@ impl fmt::Display for Failure {
                 f,
                 "these faults of the scenario never fired in {runs} runs, so nothing has tested them: {}. Raise --ticks, or leave \
                  them out with --without. If the runs had the default length, the fault injection is broken",
-                names(faults)
+                faults.join(", ")
             ),
             Self::Unavailable(fault) => write!(
                 f,
@@ -58,9 +61,9 @@ impl fmt::Display for Failure {
     }
 }
 
-fn names(faults: &[Trouble]) -> String {
-    let names: Vec<_> = faults.iter().map(|fault| fault.name()).collect();
-    names.join(", ")
+fn names(faults: &[Trouble], aims: &[Aim]) -> Vec<String> {
+    let faults = faults.iter().map(|fault| fault.name().to_owned());
+    faults.chain(aims.iter().map(Aim::to_string)).collect()
 }
 
 /// A seed. Its text form also names the version of the simulator.
@@ -173,17 +176,19 @@ pub fn run(
         _ => first.scenario.troubles.to_vec(),
     };
     missing.retain(|fault| !first.without.contains(fault));
+    let mut missing_aims = Aim::all(&missing);
+    missing_aims.retain(|_| arguments.seeds >= ALL_AIMS_SEEDS_MIN);
     let (mut total, mut runs) = (Summary::default(), 0);
-    while runs < arguments.seeds || !missing.is_empty() {
+    while runs < arguments.seeds || !missing.is_empty() || !missing_aims.is_empty() {
         match runs.checked_sub(arguments.seeds) {
             Some(0) => writeln!(
                 out,
                 "not fired yet: {}; running more seeds",
-                names(&missing)
+                names(&missing, &missing_aims).join(", ")
             )?,
             Some(EXTRA_SEEDS_MAX) => {
                 return Err(Failure::NeverFired {
-                    faults: missing,
+                    faults: names(&missing, &missing_aims),
                     runs,
                 });
             }
@@ -191,11 +196,13 @@ pub fn run(
         }
         let summary = run_seed(arguments, first.seed.wrapping_add(runs), program, out)?;
         missing.retain(|fault| !summary.fired.contains_key(fault));
+        missing_aims.retain(|aim| !summary.aimed.contains_key(aim));
         total.add(&summary);
         runs += 1;
     }
     if arguments.report {
         write!(out, "{}", report(&total, begun))?;
+        write_aims(&total, out)?;
     }
     Ok(())
 }
@@ -284,6 +291,30 @@ fn processor_time() -> Option<Duration> {
         .parse()
         .ok()
         .map(Duration::from_nanos)
+}
+
+/// One line for each cluster command: how often each fault has hit each of its steps.
+fn write_aims(total: &Summary, out: &mut dyn Write) -> io::Result<()> {
+    if total.aimed.is_empty() {
+        return Ok(());
+    }
+    writeln!(out, "aimed faults fired (crash/power loss/partition):")?;
+    for command in ClusterCommand::ALL {
+        let counts = |step| {
+            let counts = AIMED_FAULTS.map(|fault| {
+                let aim = Aim {
+                    command,
+                    step,
+                    fault,
+                };
+                total.aimed.get(&aim).unwrap_or(&0).to_string()
+            });
+            format!("{step:?} {}", counts.join("/"))
+        };
+        let steps: Vec<_> = command.steps().into_iter().map(counts).collect();
+        writeln!(out, "  {command:?}: {}", steps.join(", "))?;
+    }
+    Ok(())
 }
 
 /// `begun`: the times before the first run.

@@ -1,5 +1,6 @@
 //! The events of a run: the last ones as text, and a digest of all of them.
 
+use crate::aim::Aim;
 use crate::scenario::Trouble;
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -20,6 +21,7 @@ struct Pages {
     digest: u64,
     events: u64,
     fired: BTreeMap<Trouble, u64>,
+    aimed: BTreeMap<Aim, u64>,
     is_traced: bool,
 }
 
@@ -68,6 +70,15 @@ impl Diary {
     /// How often each fault has fired. Those that never did have no entry.
     pub fn fired(&self) -> BTreeMap<Trouble, u64> {
         self.with(|pages| pages.fired.clone())
+    }
+
+    /// Counts a fault that has hit the step at which it was aimed.
+    pub fn count_aim(&self, aim: Aim) {
+        self.with(|pages| *pages.aimed.entry(aim).or_default() += 1);
+    }
+
+    pub fn aimed(&self) -> BTreeMap<Aim, u64> {
+        self.with(|pages| pages.aimed.clone())
     }
 
     /// Two runs with the same digest had the same events.

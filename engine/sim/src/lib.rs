@@ -11,14 +11,17 @@
 //! auditor    replays the log and compares        rule       what must hold
 //! run        one run from its seed               shrink     looks for a shorter one
 //! diary      the last events, and the digest     venue      the configuration that is simulated
-//! journals   three journals without a venue
+//! journals   three journals without a venue      aim        the steps of cluster commands
+//! log_observer  the batch headers in a node's log buffer
 //! ```
 #![forbid(unsafe_code)]
 
+mod aim;
 mod auditor;
 pub mod cli;
 mod diary;
 mod journals;
+mod log_observer;
 mod machine;
 mod member;
 mod operator;
@@ -32,6 +35,7 @@ mod trouble;
 mod venue;
 mod world;
 
+pub use aim::{Aim, ClusterCommand, CommandStep};
 pub use diary::{Diary, Seconds};
 pub use rule::{Broken, Rule};
 pub use run::{Run, Summary, VERSION, simulate};

@@ -1,15 +1,19 @@
 //! One host: its disk, clocks and memory, and the node that runs on it.
 
+use crate::log_observer::LogObserver;
 use crate::random::Random;
 use crate::release::Installed;
+use crate::scenario::Trouble;
 use crate::venue;
-use lockstep_journal::folder::{self, FormatOptions, GroupMembers, HardStateLoad, read_meta};
+use lockstep_journal::folder::{
+    self, FormatOptions, GroupMembers, HardState, HardStateLoad, read_meta,
+};
 use lockstep_journal::storage::{
     Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage,
 };
 use lockstep_journal::{ClusterId, JournalId, Lineage};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::config::{Config, JOURNAL_FOLDER};
+use lockstep_node::config::{AgentName, Config, JOURNAL_FOLDER};
 use lockstep_node::gateway::MemoryHost;
 use lockstep_node::node::by_hand::NodeByHand;
 use lockstep_node::node::member::REJOINED_NAME;
@@ -18,6 +22,7 @@ use lockstep_node::pipeline::poison::{Poison, mark, write_poison};
 use lockstep_node::runtime::counters::Counters;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use lockstep_node::runtime::platform::{MachineByHand, Platform};
+use lockstep_record::Term;
 use std::any::Any;
 use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -46,6 +51,8 @@ const IDLE_TURNS_AT_WORK: u32 = 40;
 const SEGMENT_BYTES: u64 = 256 << 10;
 /// The message with which [`mark::begin`] panics.
 const POISON_PANIC: &str = "a test has planted a poison record";
+/// The name of the node's worker thread that writes the hard state.
+const HARD_STATE_WRITER: &str = "votes";
 
 /// What a host is for.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -70,6 +77,16 @@ pub struct Machine {
     pub program: Installed,
     /// `None` while the node is down.
     pub node: Option<NodeByHand<FaultyStorage>>,
+    /// The log of that node, in a cluster.
+    pub log: Option<LogObserver>,
+    /// Each slow hard-state write and each preemption that has taken effect.
+    pub fired: Vec<Trouble>,
+    /// The time of the disk before which no hard-state write begins.
+    hard_state_stalled_until_ns: Option<u64>,
+    /// The gateway's thread is suspended just after it has read this term, at most until this time of the disk.
+    preempted: Option<(Term, u64)>,
+    /// The gateway is suspended, and leadership was not yet moved back to this node.
+    pub awaits_leadership: bool,
     network: MemoryNetwork,
     platform: Arc<MachineByHand>,
     /// Log buffers and counters are real files in shared memory. A power cut removes them.
@@ -151,6 +168,11 @@ impl Machine {
             disk: FaultyStorage::with_plan(storage, plan.clone()),
             program: Installed::default(),
             node: None,
+            log: None,
+            fired: Vec::new(),
+            hard_state_stalled_until_ns: None,
+            preempted: None,
+            awaits_leadership: false,
             network: network.clone(),
             platform: Arc::new(platform),
             memory,
@@ -198,10 +220,14 @@ impl Machine {
 
     /// What the node has stored of its group.
     fn group(&self) -> GroupMembers {
+        self.hard_state().group
+    }
+
+    pub fn hard_state(&self) -> HardState {
         let read = || {
             let journal = self.disk.inner().open_folder(JOURNAL_FOLDER).ok()?;
             let meta = read_meta(&journal).ok()?;
-            Some(HardStateLoad::read(&journal, &meta).ok()?.state.group)
+            Some(HardStateLoad::read(&journal, &meta).ok()?.state)
         };
         read().unwrap_or_default()
     }
@@ -280,24 +306,43 @@ impl Machine {
             next_numbers: sessions.collect(),
             date: machine.day().date,
         };
+        let log = LogObserver::new(&recovered.log.buffer, recovered.log.committed)
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;
         let helpers = HelperParts::none();
         let pipeline = Pipeline::new(&self.config, recovered, parts, helpers, &counters)?;
         let node = NodeByHand::new(pipeline)?;
         self.busy_until_ns = vec![0; node.agents.len() + node.helpers.len()];
         self.idle_turns = vec![0; node.agents.len()];
         self.node = Some(node);
+        self.log = self.config.cluster.is_group().then_some(log);
+        (self.preempted, self.awaits_leadership) = (None, false);
         Ok(recovery)
     }
 
     /// Kills the process. What was only in its memory is lost.
     pub fn kill(&mut self) {
-        self.node = None;
+        (self.node, self.log) = (None, None);
+    }
+
+    /// Delays hard-state writes, so that a crash loses them. A stall of the disk cannot do that: it completes a blocking write at
+    /// once, and only delays the caller.
+    pub fn stall_hard_state(&mut self, for_ns: u64) {
+        self.hard_state_stalled_until_ns = Some(self.disk.inner().now_ns() + for_ns);
+    }
+
+    /// Suspends a leader's gateway in the middle of a duty cycle, until the node leads in another term or `ns_max` has passed.
+    pub fn preempt_gateway(&mut self, ns_max: u64) {
+        let term = self.node.as_ref().and_then(|node| node.status.leading());
+        if let Some(term) = term.filter(|_| self.preempted.is_none()) {
+            self.preempted = Some((term, self.disk.inner().now_ns() + ns_max));
+            self.awaits_leadership = true;
+        }
     }
 
     /// Cuts the power. The shared memory is lost too, and any part of the unsynced data.
     pub fn cut_power(&mut self) -> std::io::Result<()> {
         self.network.power_off(self.host);
-        self.node = None;
+        self.kill();
         self.disk = self.disk.after_power_cut();
         self.ended_hangs = self.hangs();
         self.memory = memory_folder()?;
@@ -395,17 +440,47 @@ impl Machine {
             if without.contains(&at) {
                 continue;
             }
+            let leading = node.status.leading();
+            let mut stale_term = None;
+            if let Some((term, until_ns)) = self.preempted
+                && agent.name() == AgentName::Gateway
+            {
+                stale_term = leading.filter(|leading| *leading != term).map(|_| term);
+                if stale_term.is_none() && disk_now_ns < until_ns {
+                    self.idle_turns[at] += 1;
+                    continue;
+                }
+                (self.preempted, self.awaits_leadership) = (None, false);
+            }
+            // A duty cycle cannot be interrupted here, so the gateway is shown the term that it had read.
+            if stale_term.is_some() {
+                node.status.set_leading(stale_term);
+                self.fired.push(Trouble::Preemption);
+            }
             let before = disk.busy_until_ns();
             work += agent.do_work(now, &node.stop)?;
+            if stale_term.is_some() {
+                node.status.set_leading(leading);
+            }
             self.idle_turns[at] += 1;
             self.busy_until_ns[at] = new_wait(before, disk.busy_until_ns());
         }
         for (at, helper) in node.helpers.iter_mut().enumerate() {
             let busy = &mut self.busy_until_ns[agents + at];
-            if *busy <= disk_now_ns && helper.is_due(now) {
-                let before = disk.busy_until_ns();
-                helper.do_work(now);
-                *busy = new_wait(before, disk.busy_until_ns());
+            let stall = self.hard_state_stalled_until_ns;
+            let stall = stall.filter(|_| helper.name() == HARD_STATE_WRITER);
+            if (*busy).max(stall.unwrap_or(0)) > disk_now_ns || !helper.is_due(now) {
+                continue;
+            }
+            let before = disk.busy_until_ns();
+            let writes = stall.map(|_| disk.inner().write_count());
+            helper.do_work(now);
+            *busy = new_wait(before, disk.busy_until_ns());
+            if let Some(writes) = writes {
+                self.hard_state_stalled_until_ns = None;
+                if disk.inner().write_count() > writes {
+                    self.fired.push(Trouble::SlowHardState);
+                }
             }
         }
         Ok(work)
@@ -445,6 +520,7 @@ impl Machine {
         self.disk.end_faults();
         self.disk.inner().set_size(u64::MAX >> 1);
         self.busy_until_ns.fill(0);
+        self.hard_state_stalled_until_ns = None;
         self.drift_ppm = 0;
         self.set_wall_ns(true_ns);
     }

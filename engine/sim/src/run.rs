@@ -1,5 +1,6 @@
 //! One run from its seed.
 
+use crate::aim::Aim;
 use crate::diary::Diary;
 use crate::rule::{Broken, Rule};
 use crate::scenario::{Scenario, Trouble};
@@ -39,6 +40,8 @@ pub struct Summary {
     pub events: u64,
     /// How often each fault took effect. Those that never did have no entry.
     pub fired: BTreeMap<Trouble, u64>,
+    /// The same for each step of each cluster command.
+    pub aimed: BTreeMap<Aim, u64>,
 }
 
 /// Runs a simulation. Afterwards `diary` has the last events, also if a rule was broken.
@@ -77,6 +80,7 @@ fn summary(world: &World) -> Summary {
         commands: world.operator.answered,
         events: world.diary.event_count(),
         fired: world.diary.fired(),
+        aimed: world.diary.aimed(),
     }
 }
 
@@ -95,6 +99,9 @@ impl Summary {
         self.events += other.events;
         for (fault, count) in &other.fired {
             *self.fired.entry(*fault).or_default() += count;
+        }
+        for (aim, count) in &other.aimed {
+            *self.aimed.entry(*aim).or_default() += count;
         }
     }
 }

@@ -27,6 +27,11 @@ pub enum Trouble {
     Releases,
     Sites,
     Transfers,
+    SlowHardState,
+    Preemption,
+    AimedCrash,
+    AimedPowerLoss,
+    AimedPartition,
 }
 
 impl Trouble {
@@ -49,6 +54,11 @@ impl Trouble {
         Self::Releases,
         Self::Sites,
         Self::Transfers,
+        Self::SlowHardState,
+        Self::Preemption,
+        Self::AimedCrash,
+        Self::AimedPowerLoss,
+        Self::AimedPartition,
     ];
 
     pub fn name(self) -> &'static str {
@@ -71,6 +81,11 @@ impl Trouble {
             Self::Releases => "releases",
             Self::Sites => "sites",
             Self::Transfers => "transfers",
+            Self::SlowHardState => "slow-hard-state",
+            Self::Preemption => "preemption",
+            Self::AimedCrash => "aimed-crash",
+            Self::AimedPowerLoss => "aimed-power-loss",
+            Self::AimedPartition => "aimed-partition",
         }
     }
 
@@ -96,6 +111,15 @@ impl Trouble {
             Self::Releases => "nodes get older and newer programs, and leaders hand over",
             Self::Sites => "the group moves to its other site, or loses one and goes on without it",
             Self::Transfers => "leaders hand over while clients send much",
+            Self::SlowHardState => {
+                "term, vote and membership reach the disk late, or not before a crash"
+            }
+            Self::Preemption => {
+                "a gateway's thread is suspended while its node loses and regains leadership"
+            }
+            Self::AimedCrash => "processes are killed at a step of a cluster command",
+            Self::AimedPowerLoss => "hosts lose power at a step of a cluster command",
+            Self::AimedPartition => "the network is partitioned at a step of a cluster command",
         }
     }
 
@@ -112,7 +136,15 @@ impl Trouble {
         self != Self::Poison || cfg!(all(debug_assertions, panic = "unwind"))
     }
 
-    /// The average time between two occurrences; `None` if the plan of the disk decides.
+    /// Whether operations of the disk may fail or lose data.
+    pub fn is_of_disk(self) -> bool {
+        matches!(
+            self,
+            Disk | SlowDisk | LyingDisk | DamagedStreams | FullDisk
+        )
+    }
+
+    /// The average time between two occurrences; `None` if the plan of the disk or a cluster command decides.
     pub fn interval(self) -> Option<Duration> {
         let seconds = match self {
             Self::Kill => 9,
@@ -129,6 +161,9 @@ impl Trouble {
             Self::Releases => 8,
             Self::Sites => 5,
             Self::Transfers => 4,
+            Self::SlowHardState => 3,
+            Self::Preemption => 9,
+            Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
             Self::Disk | Self::SlowDisk | Self::LyingDisk | Self::DamagedStreams => return None,
         };
         Some(Duration::from_secs(seconds))
@@ -152,7 +187,7 @@ pub struct Scenario {
     pub kill_interval: Option<Duration>,
     /// The number of hosts. Several are a group.
     pub nodes: u8,
-    /// So many of them have no node at first. They join as standbys of another site.
+    /// So many of them have no node at first. They join later: with `Sites`, as standbys of another site.
     pub standbys: u8,
     /// The function that runs the scenario.
     pub simulate: fn(&Run, &Diary) -> Result<Summary, Broken>,
@@ -187,6 +222,8 @@ const GROUP_TROUBLES: &[Trouble] = &[
     Operator,
     Days,
     Transfers,
+    SlowHardState,
+    Preemption,
 ];
 
 pub const SCENARIOS: &[Scenario] = &[
@@ -282,8 +319,32 @@ pub const SCENARIOS: &[Scenario] = &[
     Scenario {
         name: "sites",
         about: "three nodes and two standbys: the group moves to the other site, or loses one, and the old nodes come back",
-        troubles: &[Kill, PowerCut, Stop, Members, Operator, Sites],
+        troubles: &[
+            Kill,
+            PowerCut,
+            Stop,
+            Members,
+            Operator,
+            Sites,
+            SlowHardState,
+        ],
         essential: &[Sites],
+        nodes: 5,
+        standbys: 2,
+        ..PLAIN
+    },
+    Scenario {
+        name: "membership",
+        about: "one cluster command after another on five hosts, with crashes, power losses and partitions aimed at their steps",
+        troubles: &[
+            Kill,
+            SlowHardState,
+            AimedCrash,
+            AimedPowerLoss,
+            AimedPartition,
+        ],
+        essential: &[SlowHardState, AimedPartition],
+        kill_interval: Some(Duration::from_secs(20)),
         nodes: 5,
         standbys: 2,
         ..PLAIN

@@ -15,6 +15,8 @@ use std::time::Duration;
 const DISK_PATIENCE_NS: u64 = 300_000_000;
 /// A leader hands over within this time.
 const RUSH_NS: u64 = 20_000_000;
+/// A suspended gateway resumes after this time, even if its node has not become leader again.
+const PREEMPTION_NS_MAX: u64 = 1_000_000_000;
 
 /// When a kind of trouble occurs next.
 #[derive(Clone, Debug)]
@@ -82,7 +84,11 @@ pub fn disk_plan(seed: u64, chosen: &[Trouble], has_power: bool) -> FaultPlan {
     };
     for trouble in chosen {
         match trouble {
-            Trouble::Disk => add(&honest, ""),
+            Trouble::Disk => {
+                add(&honest, "");
+                // Only about one torn write in ten leaves a batch with its header and without all of its records.
+                add(&[(Fault::Torn, 1_000)], JOURNAL_FOLDER);
+            }
             Trouble::SlowDisk => {
                 add(&slow, "");
                 if chosen.contains(&Trouble::PowerCut) {
@@ -104,8 +110,11 @@ pub fn disk_plan(seed: u64, chosen: &[Trouble], has_power: bool) -> FaultPlan {
     }
 }
 
-/// Counts the faults that the disks have injected from their plans. Call it once, at the end of a run.
+/// Counts the faults that the hosts have injected, and their disks from their plans. Call it once, at the end of a run.
 pub fn count_disk_faults(world: &World) {
+    for fault in world.machines.iter().flat_map(|machine| &machine.fired) {
+        world.diary.count_fault(*fault);
+    }
     for hit in world.machines.iter().flat_map(|m| m.disk.hits()) {
         world.diary.count_fault(match hit.fault {
             Fault::Fail | Fault::NoSpace | Fault::ShortWrite | Fault::PowerCut | Fault::Torn => {
@@ -124,6 +133,7 @@ pub fn count_disk_faults(world: &World) {
 
 /// Causes every trouble that is due.
 pub fn come(world: &mut World) -> Result<(), Broken> {
+    return_leadership(world);
     for at in 0..world.troubles.len() {
         if world.now_ns < world.troubles[at].at_ns || waits_for_disk(at, world) {
             continue;
@@ -139,6 +149,33 @@ pub fn come(world: &mut World) -> Result<(), Broken> {
         happened?;
     }
     Ok(())
+}
+
+/// Suspends the leader's gateway, and moves leadership to another node.
+fn preempt_gateway(world: &mut World) {
+    if let Some(at) = world.leader() {
+        world
+            .diary
+            .note(format_args!("the gateway of node {at} is suspended"));
+        world.machines[at].preempt_gateway(PREEMPTION_NS_MAX);
+        let command = Command::TransferLeadership(TransferLeadership::default());
+        command_node(world, at, command, None);
+        world.rush_until_ns = world.now_ns + RUSH_NS;
+    }
+}
+
+/// Moves leadership back to a node whose gateway is suspended, as soon as another node serves.
+fn return_leadership(world: &mut World) {
+    for at in 0..world.machines.len() {
+        if world.machines[at].awaits_leadership
+            && let Some(leader) = world.leader().filter(|leader| *leader != at)
+        {
+            world.machines[at].awaits_leadership = false;
+            let to = Some(world.machines[at].config.cluster.node);
+            let command = Command::TransferLeadership(TransferLeadership { to });
+            command_node(world, leader, command, None);
+        }
+    }
 }
 
 /// Whether to wait until the disk is at work. Half of the kills and power cuts do this for a short time, because a
@@ -211,6 +248,14 @@ fn happen(world: &mut World, trouble: Trouble, random: &mut Random) -> Result<()
         }
         Trouble::Releases if is_up => release::restart(world, at, random),
         Trouble::Sites => world.change_sites(random)?,
+        Trouble::SlowHardState => {
+            let mean = Duration::from_millis(*random.pick(&[10, 100, 1_000]));
+            world
+                .diary
+                .note(format_args!("hard-state writes of host {at} stall"));
+            world.machines[at].stall_hard_state(random.around(mean));
+        }
+        Trouble::Preemption => preempt_gateway(world),
         Trouble::Transfers => {
             let command = Command::TransferLeadership(TransferLeadership::default());
             command_node(world, at, command, Some(trouble));
@@ -359,6 +404,7 @@ fn change_network(world: &mut World, random: &mut Random) {
 pub fn end(world: &mut World) {
     world.troubles.clear();
     world.end_of_sites();
+    world.end_cluster_commands();
     world.network.heal_all();
     let (now_ns, true_ns) = (world.now_ns, world.true_ns());
     for member in &mut world.members {

@@ -4,8 +4,11 @@
 //! between two steps. A venue has one node, or a group of them.
 
 mod calm;
+mod commands;
 mod group;
+mod injection;
 mod poison;
+mod raft;
 mod sites;
 
 use crate::auditor::Auditor;
@@ -68,6 +71,9 @@ pub struct World {
     has_lost_power: bool,
     /// The first node that led in each term of a history.
     leaders: BTreeMap<(u32, u64), usize>,
+    raft: raft::RaftChecker,
+    /// `None` unless the scenario aims faults at cluster commands.
+    cluster_operator: Option<commands::ClusterOperator>,
 }
 
 impl World {
@@ -83,7 +89,9 @@ impl World {
         let names: Vec<_> = chosen.iter().map(|trouble| trouble.name()).collect();
         diary.note(format_args!("troubles: {}", names.join(", ")));
         // In a group, memory is enough if no host loses power.
-        let may_replicate = scenario.nodes > 1 && !chosen.contains(&Trouble::PowerCut);
+        let has_commands = scenario.troubles.contains(&Trouble::AimedCrash);
+        let may_replicate =
+            scenario.nodes > 1 && !chosen.contains(&Trouble::PowerCut) && !has_commands;
         let policy = match may_replicate && random.happens(50) {
             true => AcknowledgePolicy::Replicated,
             false => scenario.policy,
@@ -124,6 +132,10 @@ impl World {
             false => venue::BEGIN_NS,
         };
         let sites = sites::Sites::new(Random::new(seed, "two sites"), machines.len());
+        let cluster_operator = has_commands.then(|| {
+            let random = Random::new(seed, "cluster commands");
+            commands::ClusterOperator::new(random, &chosen, machines.len())
+        });
         let mut world = Self {
             now_ns: 0,
             start_ns: vec![0; machines.len()],
@@ -144,15 +156,19 @@ impl World {
             is_over: false,
             has_lost_power: false,
             leaders: BTreeMap::new(),
+            raft: raft::RaftChecker::default(),
+            cluster_operator,
             has_clock_trouble: chosen.contains(&Trouble::Clock),
-            has_sites: scenario.standbys > 0,
+            has_sites: scenario.troubles.contains(&Trouble::Sites),
             sites,
             has_poison: chosen.contains(&Trouble::Poison),
-            has_disk_trouble: chosen
-                .iter()
-                .any(|trouble| trouble.interval().is_none() || *trouble == Trouble::FullDisk),
+            has_disk_trouble: chosen.iter().any(|trouble| trouble.is_of_disk()),
             network,
         };
+        if has_commands {
+            // Most logins are refused here, so long pauses after them would leave few orders in flight.
+            world.members.iter_mut().for_each(|m| m.come_back(0));
+        }
         let mut releases = Random::new(seed, "installed releases");
         for (at, machine) in world.machines.iter_mut().enumerate() {
             if at as u8 >= scenario.nodes - scenario.standbys {
@@ -198,6 +214,8 @@ impl World {
             work += self.step_node(at)?;
         }
         self.check_leaders()?;
+        self.check_logs()?;
+        self.operate_cluster()?;
         if self.has_sites {
             // Before any client hears a node that goes on alone.
             self.manage_sites()?;
@@ -350,6 +368,7 @@ impl World {
         }
         match fatal.code {
             ExitCode::Io | ExitCode::DiskFull if self.has_disk_trouble => Ok(()),
+            ExitCode::Removed if self.is_being_removed(at) => Ok(()),
             ExitCode::Clock if self.has_clock_trouble => {
                 self.diary.note("the operator sets the clock right");
                 let true_ns = self.true_ns();
@@ -390,6 +409,7 @@ impl World {
             return Ok(());
         };
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_millis(500));
+        self.machines[at].log = None;
         let is_held = node.status.held().is_some();
         let end = match node.finish() {
             Ok(end) => end,

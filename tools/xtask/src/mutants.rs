@@ -15,8 +15,6 @@ use std::path::{Path, PathBuf};
 use xshell::{Shell, TempDir, cmd};
 
 const DIRECTORY: &str = "engine/sim/mutants";
-/// Mutants that the simulator does not kill reliably yet. They must apply, and run only by name.
-const UNTRIED: &str = "engine/sim/mutants/untried";
 /// In place of a scenario: the consensus core's own simulator, which is a test of `lockstep-group`.
 const CONSENSUS: &str = "groups";
 /// The rule of a run that an assertion or an overflow check has ended.
@@ -40,35 +38,31 @@ const fn shard(name: &'static str, run: fn(&Shell) -> Result<()>) -> Step {
 
 #[derive(Args)]
 pub struct Arguments {
-    /// Patches in engine/sim/mutants or its directory untried, without the extension
+    /// Patches in engine/sim/mutants, without the extension
     #[arg(required = true)]
     names: Vec<String>,
 }
 
 pub fn ci(sh: &Shell) -> Result<()> {
-    let mutants = Mutant::all_in(sh, DIRECTORY)?;
-    let untried = Mutant::all_in(sh, UNTRIED)?;
-    for_each(mutants.iter().chain(&untried), |mutant| {
-        mutant.apply(sh, Some("--check"))
-    })?;
-    println!("all {} patches apply", mutants.len() + untried.len());
+    let mutants = Mutant::all(sh)?;
+    for_each(mutants.iter(), |mutant| mutant.apply(sh, Some("--check")))?;
+    println!("all {} patches apply", mutants.len());
     let chosen = commit_number(sh)?.checked_rem(mutants.len() as u64);
     let chosen = chosen.with_context(|| format!("{DIRECTORY} has no patch"))?;
     kill_all(sh, &[&mutants[chosen as usize]], 1)
 }
 
 fn nightly(sh: &Shell, shard: usize) -> Result<()> {
-    let mutants = Mutant::all_in(sh, DIRECTORY)?;
+    let mutants = Mutant::all(sh)?;
     let chosen: Vec<_> = mutants.iter().skip(shard).step_by(NIGHTLY.len()).collect();
     kill_all(sh, &chosen, SEARCHES)
 }
 
 pub fn run(sh: &Shell, arguments: &Arguments) -> Result<()> {
-    let mut mutants = Mutant::all_in(sh, DIRECTORY)?;
-    mutants.extend(Mutant::all_in(sh, UNTRIED)?);
+    let mutants = Mutant::all(sh)?;
     let find = |name: &String| {
         let mutant = mutants.iter().find(|mutant| mutant.name == *name);
-        mutant.with_context(|| format!("there is no {name}.patch in {DIRECTORY} or {UNTRIED}"))
+        mutant.with_context(|| format!("there is no {name}.patch in {DIRECTORY}"))
     };
     let chosen: Result<Vec<_>> = arguments.names.iter().map(find).collect();
     kill_all(sh, &chosen?, SEARCHES)
@@ -134,8 +128,8 @@ struct Violation {
 
 impl Mutant {
     /// Sorted by name.
-    fn all_in(sh: &Shell, directory: &str) -> Result<Vec<Self>> {
-        let mut patches = sh.read_dir(directory)?;
+    fn all(sh: &Shell) -> Result<Vec<Self>> {
+        let mut patches = sh.read_dir(DIRECTORY)?;
         patches.retain(|path| path.extension().is_some_and(|e| e == "patch"));
         let read = |patch: &PathBuf| {
             Self::parse(patch, &sh.read_file(patch)?).with_context(|| patch.display().to_string())

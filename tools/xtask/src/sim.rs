@@ -17,6 +17,7 @@ enum Part {
     Node,
     Cluster,
     Sites,
+    Membership,
 }
 
 /// Scenario, seeds in each of CI's two batches, nightly part, seeds in each of its two batches.
@@ -38,6 +39,8 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("upgrades", 4, Part::Cluster, 200),
     ("sites", 8, Part::Sites, 400),
     ("poison-sites", 2, Part::Sites, 200),
+    // From 400 seeds on, the simulator requires every aimed fault at every step.
+    ("membership", 8, Part::Membership, 400),
 ];
 
 pub const NIGHTLY: &[Step] = &[
@@ -55,6 +58,11 @@ pub const NIGHTLY: &[Step] = &[
         name: "sim-sites",
         about: "fresh seeds of the scenarios with two sites",
         run: |sh| nightly(sh, Part::Sites),
+    },
+    Step {
+        name: "sim-membership",
+        about: "fresh seeds with faults aimed at each step of each cluster command",
+        run: |sh| nightly(sh, Part::Membership),
     },
 ];
 

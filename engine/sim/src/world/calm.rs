@@ -2,7 +2,7 @@
 //! compared.
 
 use super::World;
-use crate::machine::Machine;
+use crate::machine::{Duty, Machine};
 use crate::member::Member;
 use crate::rule::{Broken, Rule};
 use crate::trouble;
@@ -21,6 +21,9 @@ impl World {
             self.step_until(until_ns, what, Self::is_whole)?;
         }
         let until_ns = self.now_ns + SERVES_WITHIN.as_nanos() as u64;
+        self.step_until(until_ns, "the last cluster command is done", |world| {
+            !world.has_cluster_command()
+        })?;
         while !self.open_venue(until_ns)? {}
         for member in &mut self.members {
             member.settle(self.now_ns);
@@ -54,7 +57,8 @@ impl World {
                 let node = machine.node.as_ref();
                 node.is_some_and(|node| node.status.listening().is_some())
             };
-            world.machines.iter().all(listens) && world.leader().is_some()
+            let mut nodes = world.machines.iter().filter(|m| m.duty != Duty::Free);
+            nodes.all(listens) && world.leader().is_some()
         })?;
         // An earlier command may still close the day.
         self.step_until(until_ns, "earlier commands are done", |world| {

@@ -1,7 +1,7 @@
 //! A group of nodes: which one leads, and what must hold for all of them together.
 
 use super::World;
-use crate::machine::Machine;
+use crate::machine::{Duty, Machine};
 use crate::member::Member;
 use crate::rule::{Broken, Rule};
 use lockstep_node::pipeline::status::Status;
@@ -21,7 +21,7 @@ impl World {
         machines.position(|machine| machine.history == history && serves(machine))
     }
 
-    /// Checks that no two nodes ever lead in the same term of a history.
+    /// Election safety: checks that no two nodes ever lead in the same term of a history.
     pub(super) fn check_leaders(&mut self) -> Result<(), Broken> {
         for (at, machine) in self.machines.iter().enumerate() {
             let Some(term) = machine.node.as_ref().and_then(|node| node.status.leading()) else {
@@ -51,6 +51,7 @@ impl World {
             let sent = self.auditor.sent(member.date(), member.session);
             member.trader.memory().next_number() == sent + 1
         };
-        self.machines.iter().all(has_applied_all) && self.members.iter().all(has_everything)
+        let mut nodes = self.machines.iter().filter(|m| m.duty != Duty::Free);
+        nodes.all(has_applied_all) && self.members.iter().all(has_everything)
     }
 }

@@ -170,7 +170,7 @@ impl World {
     }
 
     /// The hosts that are not among these.
-    fn others(&self, hosts: &[usize]) -> Vec<usize> {
+    pub(super) fn others(&self, hosts: &[usize]) -> Vec<usize> {
         let all = 0..self.machines.len();
         all.filter(|at| !hosts.contains(at)).collect()
     }
@@ -221,7 +221,7 @@ impl World {
         self.network.partition(&left, &lost);
     }
 
-    fn host_of(&self, node: u64) -> Option<usize> {
+    pub(super) fn host_of(&self, node: u64) -> Option<usize> {
         let mut machines = self.machines.iter();
         machines.position(|m| node != 0 && m.config.cluster.node == node)
     }
@@ -360,7 +360,7 @@ impl World {
     }
 
     /// Gives the host at `at` an empty journal as soon as the group has made a place for `node`. Returns how far that node is.
-    fn prepare_host(
+    pub(super) fn prepare_host(
         &mut self,
         at: usize,
         node: u64,

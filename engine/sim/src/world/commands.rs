@@ -1,0 +1,300 @@
+//! An operator who gives one cluster command after another, and repeats it until it is done. `injection.rs` aims a fault at each.
+//!
+//! The operator only ever talks to a leader that serves clients, and never recovers a cluster. So the deadline of a command also
+//! checks that the cluster serves again by itself once the fault has healed.
+
+use super::World;
+use super::injection::Injection;
+use crate::aim::ClusterCommand;
+use crate::machine::{Duty, Machine};
+use crate::random::Random;
+use crate::rule::{Broken, Rule};
+use crate::scenario::Trouble;
+use lockstep_journal::folder::GroupMembers;
+use lockstep_node::operator::admin::protocol::{
+    AddNode, Command, GroupPolicy, Outcome, RemoveNode, ReplaceNode, SetPolicy, TransferLeadership,
+};
+use lockstep_node::pipeline::group::members;
+use std::sync::mpsc::{Receiver, TryRecvError};
+use std::time::Duration;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(60);
+/// After a command is given or its fault has healed, it is done and all nodes have caught up within this time.
+const DONE_WITHIN: Duration = Duration::from_secs(30);
+
+#[derive(Debug)]
+pub(super) struct ClusterOperator {
+    pub random: Random,
+    /// The faults of this run.
+    pub faults: Vec<Trouble>,
+    pub operation: Option<Operation>,
+    pub injection: Option<Injection>,
+    /// No further command begins.
+    is_ending: bool,
+    poll_ns: u64,
+    /// When the last command began, or its fault healed.
+    pub since_ns: u64,
+    response: Option<Receiver<Outcome>>,
+    next_node: u64,
+}
+
+/// A command in progress. Nodes are named by the index of their host.
+#[derive(Clone, Debug)]
+pub(super) struct Operation {
+    pub kind: ClusterCommand,
+    command: Command,
+    pub leader: usize,
+    pub voters: Vec<usize>,
+    pub standbys: Vec<usize>,
+    /// With its new node id.
+    pub joining: Option<(usize, u64)>,
+    pub leaving: Option<usize>,
+    is_done: bool,
+}
+
+impl ClusterOperator {
+    pub fn new(random: Random, faults: &[Trouble], hosts: usize) -> Self {
+        Self {
+            random,
+            faults: faults.to_vec(),
+            operation: None,
+            injection: None,
+            is_ending: false,
+            poll_ns: 0,
+            since_ns: 0,
+            response: None,
+            next_node: hosts as u64 + 1,
+        }
+    }
+
+    /// Draws a command that is possible. The weights keep the cluster near three voters and the policy `durable`.
+    fn choose(&mut self, group: &GroupMembers, has_free_host: bool) -> ClusterCommand {
+        let voters = members::set(&group.voters).len();
+        let standbys = members::set(&group.learners).len();
+        let can_shrink = voters + standbys > 2;
+        let weight = |kind| match kind {
+            ClusterCommand::Add if has_free_host && voters < 3 => 8,
+            ClusterCommand::Add if has_free_host => 2,
+            ClusterCommand::AddStandby if has_free_host => 3,
+            ClusterCommand::Remove if voters > 3 => 12,
+            ClusterCommand::Remove if voters > 1 && can_shrink => 1,
+            ClusterCommand::RemoveStandby if standbys > 0 && can_shrink => standbys,
+            ClusterCommand::Replace if has_free_host && voters >= 3 => 8,
+            ClusterCommand::Policy if group.is_replicated => 16,
+            ClusterCommand::Policy => 1,
+            ClusterCommand::SwitchSite if standbys > voters => 16,
+            ClusterCommand::SwitchSite if standbys > 0 => 5,
+            ClusterCommand::Transfer if voters > 1 => 1,
+            _ => 0,
+        };
+        let kinds = ClusterCommand::ALL.into_iter();
+        let weighted = kinds.flat_map(|kind| std::iter::repeat_n(kind, weight(kind)));
+        *self.random.pick(&weighted.collect::<Vec<_>>())
+    }
+}
+
+impl World {
+    /// Injects the fault and sends the next request, if they are due.
+    pub(super) fn operate_cluster(&mut self) -> Result<(), Broken> {
+        let Some(mut operator) = self.cluster_operator.take() else {
+            return Ok(());
+        };
+        let injected = self.inject(&mut operator);
+        let result = injected.and_then(|()| self.poll_command(&mut operator));
+        self.cluster_operator = Some(operator);
+        result
+    }
+
+    /// No further command begins, and no further fault is aimed.
+    pub(crate) fn end_cluster_commands(&mut self) {
+        if let Some(operator) = &mut self.cluster_operator {
+            (operator.is_ending, operator.injection) = (true, None);
+            operator.since_ns = self.now_ns;
+        }
+    }
+
+    pub(super) fn has_cluster_command(&self) -> bool {
+        let operator = self.cluster_operator.as_ref();
+        operator.is_some_and(|operator| operator.operation.is_some())
+    }
+
+    /// Whether the present command removes this node.
+    pub(super) fn is_being_removed(&self, at: usize) -> bool {
+        let operator = self.cluster_operator.as_ref();
+        let operation = operator.and_then(|operator| operator.operation.as_ref());
+        operation.is_some_and(|operation| operation.leaving == Some(at))
+    }
+
+    fn poll_command(&mut self, operator: &mut ClusterOperator) -> Result<(), Broken> {
+        if self.now_ns < operator.poll_ns || operator.is_ending && operator.operation.is_none() {
+            return Ok(());
+        }
+        operator.poll_ns = self.now_ns + operator.random.around(POLL_INTERVAL);
+        let is_faulty = (operator.injection.as_ref()).is_some_and(Injection::has_begun);
+        if !is_faulty && self.now_ns > operator.since_ns + DONE_WITHIN.as_nanos() as u64 {
+            return Err(self.overdue(operator));
+        }
+        let response = match operator.response.as_ref().map(Receiver::try_recv) {
+            Some(Err(TryRecvError::Empty)) => return Ok(()),
+            Some(Ok(outcome)) => Some(outcome),
+            Some(Err(TryRecvError::Disconnected)) | None => None,
+        };
+        operator.response = None;
+        if operator.operation.is_none() {
+            self.begin_command(operator);
+        }
+        let Some(operation) = &mut operator.operation else {
+            return Ok(());
+        };
+        operation.is_done = operation.is_done || self.is_done(operation, response)?;
+        if !is_faulty && operation.kind == ClusterCommand::Replace {
+            // Only a node that is out of reach can be replaced.
+            self.partition(operation.leaving.as_slice());
+        }
+        if !operation.is_done {
+            operator.response = self.request(operation);
+        } else if !is_faulty {
+            self.diary.note("the cluster command is done");
+            if let Some(at) = operation.leaving {
+                self.machines[at].kill();
+                self.machines[at].duty = Duty::Free;
+            }
+            self.network.heal_all();
+            (operator.operation, operator.injection) = (None, None);
+        }
+        Ok(())
+    }
+
+    fn overdue(&self, operator: &ClusterOperator) -> Broken {
+        let what = match (self.leader(), &operator.operation) {
+            (None, _) => "no node serves".to_owned(),
+            (_, Some(operation)) => format!("{:?} is not done", operation.command),
+            (_, None) => "a node has not caught up".to_owned(),
+        };
+        let stored = |machine: &Machine| {
+            let (node, group) = (machine.config.cluster.node, machine.hard_state().group);
+            let [voters, old] = [group.voters, group.leaving_voters].map(|set| members::set(&set));
+            format!("node id {node} has voters {voters:?}, old voters {old:?}")
+        };
+        let nodes = self.machines.iter().filter(|m| m.duty == Duty::Node);
+        let nodes = nodes.map(stored).collect::<Vec<_>>().join("; ");
+        let what = format!("{DONE_WITHIN:?} after the last aimed fault, {what}: {nodes}");
+        Broken::new(Rule::Serves, what)
+    }
+
+    /// Begins a command, if a node leads and all others have caught up with the last one.
+    fn begin_command(&mut self, operator: &mut ClusterOperator) {
+        let Some(leader) = self.leader() else {
+            return;
+        };
+        let group = self.machines[leader].hard_state().group;
+        let is_ready = |machine: &Machine| {
+            let stored = machine.hard_state();
+            machine.node.is_some() && stored.group == group && stored.owed_index == 0
+        };
+        let mut nodes = self.machines.iter().filter(|m| m.duty == Duty::Node);
+        if group.leaving_voters[0] != 0 || !nodes.all(is_ready) {
+            return;
+        }
+        let operation = self.plan_command(operator, leader, &group);
+        self.diary
+            .note(format_args!("the operator begins {operation:?}"));
+        operator.injection = self.plan_injection(operator, &operation);
+        (operator.operation, operator.since_ns) = (Some(operation), self.now_ns);
+    }
+
+    fn plan_command(
+        &self,
+        operator: &mut ClusterOperator,
+        leader: usize,
+        group: &GroupMembers,
+    ) -> Operation {
+        use ClusterCommand::*;
+        let [voters, standbys] = [group.voters, group.learners].map(|nodes| {
+            let hosts = nodes.into_iter().filter_map(|node| self.host_of(node));
+            hosts.collect::<Vec<_>>()
+        });
+        let free = self.machines.iter().position(|m| m.duty == Duty::Free);
+        let kind = operator.choose(group, free.is_some());
+        let followers: Vec<_> = voters.iter().copied().filter(|at| *at != leader).collect();
+        let leaving = match kind {
+            Remove | Replace => Some(*operator.random.pick(&followers)),
+            RemoveStandby => Some(*operator.random.pick(&standbys)),
+            _ => None,
+        };
+        let node = leaving.map_or(0, |at| self.machines[at].config.cluster.node);
+        let joining = free.filter(|_| matches!(kind, Add | AddStandby | Replace));
+        let joining = joining.map(|at| (at, operator.next_node));
+        operator.next_node += u64::from(joining.is_some());
+        let new = joining.map(|(_, node)| node);
+        let command = match kind {
+            Add | AddStandby => Command::AddNode(AddNode {
+                node: new,
+                standby: kind == AddStandby,
+            }),
+            Remove | RemoveStandby => Command::RemoveNode(RemoveNode { node }),
+            Replace => Command::ReplaceNode(ReplaceNode { node, by: new }),
+            Policy => Command::SetPolicy(SetPolicy {
+                policy: match group.is_replicated {
+                    true => GroupPolicy::Durable,
+                    false => GroupPolicy::Replicated,
+                },
+                only_check: false,
+            }),
+            SwitchSite => Command::SwitchSite,
+            Transfer => Command::TransferLeadership(TransferLeadership::default()),
+        };
+        Operation {
+            kind,
+            command,
+            leader,
+            voters,
+            standbys,
+            joining,
+            leaving,
+            is_done: false,
+        }
+    }
+
+    /// Handles the response to the last request, if there is one.
+    fn is_done(
+        &mut self,
+        operation: &Operation,
+        response: Option<Outcome>,
+    ) -> Result<bool, Broken> {
+        if let Some((at, node)) = operation.joining {
+            return Ok(self.prepare_host(at, node, response)? == "done");
+        }
+        let view = match response {
+            Some(Outcome::Ok(view)) => view,
+            Some(Outcome::Error(problem)) => {
+                self.diary
+                    .note(format_args!("the command is refused: {}", problem.message));
+                serde_json::Value::Null
+            }
+            None => serde_json::Value::Null,
+        };
+        Ok(match operation.kind {
+            ClusterCommand::Policy => view["done"] == true,
+            ClusterCommand::Transfer => self.leader().is_some_and(|at| at != operation.leader),
+            ClusterCommand::SwitchSite => self.leader().is_some_and(|at| {
+                operation.standbys.contains(&at) && !self.machines[at].voters().is_empty()
+            }),
+            _ => view["state"] == "done",
+        })
+    }
+
+    fn request(&self, operation: &Operation) -> Option<Receiver<Outcome>> {
+        let leader = self.leader()?;
+        let command = match operation.kind {
+            // The new site leads, and completes the change by itself.
+            ClusterCommand::SwitchSite if operation.standbys.contains(&leader) => return None,
+            ClusterCommand::Remove if operation.leaving == Some(leader) => {
+                Command::TransferLeadership(TransferLeadership::default())
+            }
+            _ => operation.command.clone(),
+        };
+        let node = self.machines[leader].node.as_ref()?;
+        Some(node.commands.give(command, "simulator"))
+    }
+}

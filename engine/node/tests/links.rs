@@ -3,13 +3,17 @@
 //! The bytes are written here by docs/cluster-protocol.md, not by the node's code.
 
 use super::by_hand::CLIENTS;
+use super::cut_off::cut_off;
 use super::group::Group;
+use super::site::{STANDBY, Venue};
 use lockstep_journal::Checksum;
 use lockstep_journal::seal::SealKey;
 use lockstep_net::MemoryStream;
+use lockstep_node::config::AgentName;
 use lockstep_node::runtime::counters::CounterId;
 use std::io::{Read, Write};
 use std::net::SocketAddr;
+use std::time::Duration;
 
 const HELLO: usize = 200;
 
@@ -322,4 +326,122 @@ fn a_stranger_with_many_connections_does_not_keep_nodes_apart() {
     (0..500).for_each(|_| pass(&mut group));
     assert_eq!(group.nodes[2].counter(CounterId::MembersConnected), 2);
     group.agree();
+}
+
+/// Story: 200 bytes without the key named a dead node and a reason. `cluster status` showed the reason as that node's, with the
+/// advice to delete a data directory, and `promote` was refused because the node was "alive".
+#[test]
+fn unauthenticated_bytes_change_no_status() {
+    let mut group = Group::new();
+    group.await_leader();
+    group.nodes[2].running = None;
+    group.await_leader();
+    group.run_for(Duration::from_millis(100));
+    let link = |group: &mut Group| {
+        let node = group.view(0).members.remove(2);
+        (node.connected, node.trouble, node.version)
+    };
+    let before = link(&mut group);
+    let changed = |at: usize, value: u8| {
+        let mut hello = hello(3, 1);
+        hello[at] = value;
+        hello
+    };
+    let cases = [
+        ("a refusal", changed(10, 3)),
+        ("another cluster", changed(40, 9)),
+        ("a wrong MAC", [changed(56, 99), vec![0; 32]].concat()),
+        ("a late refusal", [hello(3, 1), changed(10, 3)].concat()),
+    ];
+    for (what, bytes) in cases {
+        let count = refused(&group, 0);
+        let mut client = Stranger::new(&group, 0);
+        client.say(&mut group, &bytes);
+        client.be_refused(&mut group);
+        assert_eq!(refused(&group, 0), count + 1, "{what}");
+        assert_eq!(link(&mut group), before, "{what}");
+    }
+}
+
+/// Story: a hello without a MAC, in the name of a fenced node, made the status say for good that this node knew of the promotion.
+#[test]
+fn an_unauthenticated_hello_does_not_mark_a_fenced_node_as_notified() {
+    let mut venue = Venue::with_standby();
+    venue.lose_site();
+    venue.promote("the power of site A is off").unwrap();
+    venue.await_standby();
+    let group = &mut venue.group;
+    let mut client = Stranger::new(group, STANDBY);
+    client.say(group, &hello(1, 4));
+    client.hear(group, HELLO + 32);
+    assert_eq!(client.heard[10], 13, "refused as fenced");
+    // The only MAC that it has is the one in the refusal.
+    let reflected = client.heard[HELLO..].to_vec();
+    let _ = client.stream.write(&reflected);
+    client.be_refused(group);
+    assert_eq!(cut_off(group, STANDBY), [1, 2, 3].map(|node| (node, false)));
+}
+
+/// Story: refused connections did not count towards the limit, and kept their slots while their sender kept them open. A flood of
+/// them left no slot for a peer that had restarted.
+#[test]
+fn refused_connections_that_stay_open_do_not_delay_a_peer() {
+    let mut group = Group::new();
+    group.await_leader();
+    group.nodes[2].running = None;
+    group.await_leader();
+    let mut flood = Vec::new();
+    let mut step = |group: &mut Group| {
+        let mut client = Stranger::new(group, 0);
+        client.say(group, &[0xA5; HELLO]);
+        flood.push(client);
+        group.step();
+    };
+    (0..200).for_each(|_| step(&mut group));
+    assert!(refused(&group, 0) > 60, "the flood has arrived");
+    group.nodes[2].start();
+    (0..50).for_each(|_| step(&mut group));
+    assert_eq!(group.nodes[2].counter(CounterId::MembersConnected), 2);
+}
+
+/// Story: a node stalled for two seconds, and its peers connected again meanwhile. It still had their old connections, refused the
+/// new ones, and logged that two nodes have the same number. The same happened to a peer whose machine had restarted quickly.
+#[test]
+fn a_peer_that_reconnects_is_not_taken_for_a_second_node() {
+    let mut group = Group::new();
+    group.await_leader();
+    group.nodes[0].hanging = Some(AgentName::Consensus);
+    group.run_for(Duration::from_millis(2_500));
+    assert_eq!(group.nodes[2].counter(CounterId::MembersConnected), 1);
+    group.nodes[0].hanging = None;
+    group.run_for(Duration::from_secs(1));
+    group.nodes[2].running = None;
+    group.await_leader();
+
+    // Each connection stays open and silent, as if its end had not arrived.
+    let connect = |group: &mut Group, start: u8| {
+        let mut ours = hello(3, 1);
+        ours[168] = start;
+        let mut peer = Stranger::new(group, 0);
+        peer.say(group, &ours);
+        group.run("an answer or the end", |_| {
+            peer.listen();
+            peer.is_over || peer.heard.len() >= HELLO
+        });
+        if peer.heard.get(10) == Some(&0) {
+            peer.hear(group, HELLO + 32);
+            let mac = proof(KEY, &ours, &peer.heard[..HELLO]);
+            peer.say(group, &mac);
+            peer.hear(group, HELLO + 32 + 1);
+        }
+        peer
+    };
+    group.run_for(Duration::from_millis(100));
+    let _old = connect(&mut group, 1);
+    let same_process = connect(&mut group, 1);
+    assert_eq!(same_process.heard[10], 0, "it replaces the old connection");
+    let restarted = connect(&mut group, 2);
+    assert_eq!(restarted.heard.get(10), None, "closed without a refusal");
+    assert_eq!(connect(&mut group, 2).heard[10], 0);
+    assert_eq!([0, 1].map(|at| refused(&group, at)), [0, 0]);
 }

@@ -96,6 +96,10 @@ fn a_new_group_needs_one_policy() {
     });
     group.run_for(LONG);
     assert_eq!(group.leader(), None);
+    // A node reports only what it has found by connecting itself.
+    group.run("the reason", |group| {
+        group.view(0).members[1].trouble.is_some()
+    });
     let view = group.view(0);
     let trouble = view.members[1].trouble.as_ref().unwrap();
     assert!(trouble.contains("acknowledge.policy"), "{trouble}");

@@ -445,6 +445,15 @@ impl Identity {
         self.sign(Side::Refusing, refusal, &refused.encode())
     }
 
+    /// The MAC with which a fenced node confirms that it has received and verified `refusal`. `refused`: its own hello.
+    pub fn acknowledgement(
+        &self,
+        refusal: &[u8; HELLO_LENGTH],
+        refused: &Hello,
+    ) -> [u8; PROOF_LENGTH] {
+        self.sign(Side::Acknowledging, refusal, &refused.encode())
+    }
+
     fn sign(
         &self,
         side: Side,
@@ -474,7 +483,7 @@ impl Identity {
 }
 
 /// Always takes the same time, so that nobody can guess a proof byte by byte.
-fn are_equal(expected: &[u8; PROOF_LENGTH], proof: &[u8]) -> bool {
+pub fn are_equal(expected: &[u8; PROOF_LENGTH], proof: &[u8]) -> bool {
     let pairs = expected.iter().zip(proof);
     let differs = pairs.fold(0, |all, (a, b)| all | (a ^ b));
     differs == 0 && proof.len() == PROOF_LENGTH
@@ -540,6 +549,8 @@ pub enum Side {
     Listening = 2,
     /// Either side, with a refusal.
     Refusing = 3,
+    /// The side that connected, after a refusal that fences it.
+    Acknowledging = 4,
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use super::joining::{self, Progress};
 use super::notice::Notice;
 use super::promotion::{Demand, Known, Outlook, Promotion, PromotionRefused};
 use super::queries::{Answer, GroupStatus, LinkStatus, LossRefused, Question};
-use super::{GroupConsensus, LAG_MS_MAX, greeting, members};
+use super::{GreetingRefused, GroupConsensus, LAG_MS_MAX, greeting, members};
 use crate::runtime::agent::Now;
 use lockstep_group::{ChangeRefused, MembershipChange, NodeId, PeerStatus};
 use lockstep_net::Driver;
@@ -140,7 +140,9 @@ impl<D: Driver> GroupConsensus<D> {
         let is_up = |node| peers.is_up(node);
         let membership = self.core.member.membership();
         let refusal = |link: LinkStatus| {
-            let why = link.trouble.filter(|_| membership.is_voter(link.node))?;
+            // Another service at a lost voter's address is no sign of that voter.
+            let why = link.trouble.filter(|why| *why != GreetingRefused::NotANode);
+            let why = why.filter(|_| membership.is_voter(link.node))?;
             Some((link.node, why.to_string()))
         };
         Known {

@@ -1,10 +1,13 @@
 //! The connections to the other members. Each pair of nodes has one; the node with the higher number makes it.
 //!
 //! `greeting.rs` decides who may connect, `sending.rs` what is sent, and [`Core`] handles the messages.
+//!
+//! **Invariant:** an accepted connection belongs to no peer until its MAC is verified. Before that it changes nothing but a counter
+//! and a log of its own.
 
 use super::core::{Core, Room, Taken};
 use super::frame::{self, Content};
-use super::greeting::{BuildVersion, GreetingRefused, Hello, History, Identity};
+use super::greeting::{BuildVersion, GreetingRefused, Hello, History, Identity, PROOF_LENGTH};
 use super::members;
 use super::notice::Notice;
 use super::past::{Found, ReadPiece};
@@ -19,6 +22,7 @@ use lockstep_journal::BATCH_LENGTH_MAX;
 use lockstep_journal::folder::{GroupMembers, MemberJournals, MemberStart};
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
 use lockstep_record::command::ReportMember;
+use std::cmp::Reverse;
 use std::fmt::Display;
 use std::net::SocketAddr;
 
@@ -68,6 +72,15 @@ enum Stage {
         theirs: Hello,
         ours: Hello,
     },
+    /// Its hello names a node that is connected from another process. The answer waits until that one is seen to be alive or gone.
+    Contested {
+        node: NodeId,
+    },
+    /// We have refused it as fenced. The MAC that acknowledges this is still missing.
+    Fenced {
+        node: NodeId,
+        acknowledgement: [u8; PROOF_LENGTH],
+    },
     /// We are connecting.
     Connecting,
     /// We have sent our hello. Its hello and proof are still missing.
@@ -85,7 +98,7 @@ enum Stage {
 struct Connection {
     id: ConnectionId,
     stage: Stage,
-    /// Index in [`Peers::peers`], if it is known.
+    /// Index in [`Peers::peers`]; `None` while an accepted connection is unauthenticated.
     peer: Option<usize>,
     address: SocketAddr,
     since_ns: u64,
@@ -177,6 +190,8 @@ pub struct Peers {
     counters: LinkCounters,
     /// Limits the lines that others can cause in the log.
     warnings: Warnings,
+    /// The same for unauthenticated connections, so that a flood of them suppresses no warning about a peer.
+    unauthenticated_warnings: Warnings,
     /// Where the members are, including this node.
     member_addresses: Vec<(NodeId, SocketAddr)>,
 }
@@ -228,6 +243,7 @@ impl Peers {
             now_ns: 0,
             counters,
             warnings: Warnings::default(),
+            unauthenticated_warnings: Warnings::default(),
             member_addresses: Vec::new(),
         }
     }
@@ -424,6 +440,11 @@ impl Peers {
                 driver.close(connection, Close::Now);
             }
         }
+        for at in 0..self.connections.len() {
+            if let Stage::Contested { node } = self.connections[at].stage {
+                self.resolve_contest(at, node, driver.connections());
+            }
+        }
         let peers = &self.peers;
         let is_late = |c: &&Connection| {
             let is_cut_off = c.peer.is_some_and(|at| peers[at].is_cut_off);
@@ -554,6 +575,15 @@ impl Peers {
             .warn(self.now_ns, format_args!("cluster: {who}: {why}"));
     }
 
+    /// Like [`Self::tell`], for a connection that was accepted and has no verified MAC.
+    fn tell_unauthenticated(&mut self, address: SocketAddr, why: impl Display) {
+        self.counters.refused.add(1);
+        // The source port differs in each attempt.
+        let ip = address.ip();
+        let warning = format_args!("cluster: unauthenticated connection from {ip}: {why}");
+        self.unauthenticated_warnings.warn(self.now_ns, warning);
+    }
+
     fn index_of(&self, node: NodeId) -> Option<usize> {
         self.peers.iter().position(|peer| peer.member.node == node)
     }
@@ -631,29 +661,33 @@ impl Peers {
         }
     }
 
-    /// Closes a connection if there are too many whose sender is not known yet. Members come from the hosts that the
-    /// configuration names, so connections from other hosts are closed first. Otherwise any stranger could keep the nodes
-    /// of a group apart.
-    fn make_room(&mut self, to: &mut Connections) {
-        let is_unknown =
-            |c: &&mut Connection| matches!(c.stage, Stage::Expecting | Stage::Answered { .. });
-        if self.connections.iter_mut().filter(is_unknown).count() <= UNKNOWN_MAX {
+    /// Closes an unauthenticated connection other than `newest` if there are too many. Refused ones count too: they hold a slot of
+    /// the driver for as long as their sender keeps them open. The order of eviction keeps a flood from displacing a peer's handshake.
+    fn make_room(&mut self, newest: ConnectionId, to: &mut Connections) {
+        let unauthenticated = || self.connections.iter().filter(|c| c.peer.is_none());
+        if unauthenticated().count() <= UNKNOWN_MAX {
             return;
         }
-        let peers = &self.peers;
-        let is_of_member = |c: &Connection| {
-            let mut addresses = peers.iter().filter_map(|peer| peer.member.address);
-            addresses.any(|address| address.ip() == c.address.ip())
+        let priority = |c: &&Connection| {
+            let is_same_host = |address: SocketAddr| address.ip() == c.address.ip();
+            let mut configured = self.peers.iter().filter_map(|peer| peer.member.address);
+            let same_host = unauthenticated().filter(|other| is_same_host(other.address));
+            (
+                c.stage != Stage::Parting,
+                configured.any(is_same_host),
+                Reverse(same_host.count()),
+                matches!(c.stage, Stage::Answered { .. }),
+                c.since_ns,
+            )
         };
-        let unknown = self.connections.iter_mut().filter(is_unknown);
-        if let Some(oldest) = unknown.min_by_key(|c| (is_of_member(c), c.since_ns)) {
-            oldest.stage = Stage::Parting;
-            let (id, address) = (oldest.id, oldest.address);
-            to.close(id, Close::Now);
-            self.tell(
-                address.ip(),
-                "closed, because too many connections have not said who they are",
-            );
+        let older = unauthenticated().filter(|c| c.id != newest);
+        if let Some(evicted) = older.min_by_key(priority).copied() {
+            self.connections.retain(|c| c.id != evicted.id);
+            to.close(evicted.id, Close::Now);
+            if evicted.stage != Stage::Parting {
+                let why = format_args!("closed, because more than {UNKNOWN_MAX} are open");
+                self.tell_unauthenticated(evicted.address, why);
+            }
         }
     }
 
@@ -717,7 +751,7 @@ impl Handler for Callbacks<'_> {
             since_ns: self.peers.now_ns,
             asks: false,
         });
-        self.peers.make_room(to);
+        self.peers.make_room(id, to);
     }
 
     fn connected(
@@ -752,7 +786,7 @@ impl Handler for Callbacks<'_> {
             let Some(connection) = self.peers.find(id).copied() else {
                 return bytes.len();
             };
-            if connection.stage == Stage::Parting {
+            if matches!(connection.stage, Stage::Parting | Stage::Contested { .. }) {
                 return bytes.len();
             }
             let rest = &bytes[taken..];

@@ -6,22 +6,80 @@ use super::super::members;
 use super::super::notice::Notice;
 use super::super::sending::Outbox;
 use super::{
-    Connection, Heard, MemberAddress, PEERS_MAX, Peer, Peers, REFUSED_RETRY_NS, Stage, Step,
-    TELL_STRANGER_NS,
+    Connection, Heard, MemberAddress, PEERS_MAX, Peer, Peers, REFUSED_RETRY_NS, SIGN_OF_LIFE_NS,
+    Stage, Step, TELL_STRANGER_NS,
 };
 use lockstep_group::NodeId;
 use lockstep_journal::JournalId;
-use lockstep_net::{Close, ConnectionId, Connections};
+use lockstep_net::{Close, CloseReason, ConnectionId, Connections};
 
 impl Peers {
-    /// `hello`: of the other side, if it is one.
-    fn refuse(
+    /// Ends a handshake that has failed. `bytes`: the message that caused it.
+    fn fail(
         &mut self,
+        connection: &Connection,
+        why: GreetingRefused,
+        bytes: &[u8],
+        to: &mut Connections,
+    ) {
+        let hello = bytes.first_chunk();
+        let hello = hello.and_then(|bytes| Hello::decode(bytes).ok());
+        // These two come only with a verified MAC.
+        match why {
+            GreetingRefused::Superseded(by) => self.superseded_by = Some(by),
+            GreetingRefused::Dismissed(index) => {
+                self.dismissed_index = self.dismissed_index.max(index);
+            }
+            _ => {}
+        }
+        match (connection.stage, connection.peer) {
+            // This node chose the address. Whatever answers there is the only evidence of a wrong key, which no MAC can cover.
+            (Stage::Greeting { ours }, Some(at)) => {
+                self.note_trouble(at, why);
+                self.tell(connection.address, why);
+                let peer = &mut self.peers[at];
+                let pause_ns = match peer.is_cut_off && why != GreetingRefused::OlderLineage {
+                    true => TELL_STRANGER_NS,
+                    false => REFUSED_RETRY_NS,
+                };
+                peer.retry_ns = peer.retry_ns.max(self.now_ns + pause_ns);
+                // `prove` returns this only after it has verified the MAC.
+                if let (GreetingRefused::OlderLineage, Some(hello)) = (why, hello) {
+                    self.heard.push(Heard::Told(hello.from));
+                }
+                if let (GreetingRefused::Superseded(_), Some(refusal)) = (why, bytes.first_chunk())
+                {
+                    let acknowledgement = self.identity.acknowledgement(refusal, &ours);
+                    to.send(connection.id, &acknowledgement);
+                }
+            }
+            (stage, _) => {
+                let claimed = match stage {
+                    Stage::Answered { theirs, .. } => Some(theirs.from),
+                    _ => hello.map(|hello| hello.from),
+                };
+                let claim = claimed.map(|node| format!("it claims to be node {node}: "));
+                let claim = claim.unwrap_or_default();
+                self.tell_unauthenticated(connection.address, format_args!("{claim}{why}"));
+            }
+        }
+        let stage = self.refuse(connection, &why, hello, to);
+        if stage == Stage::Parting {
+            to.close(connection.id, Close::AfterFlush);
+        }
+        if let Some(connection) = self.find(connection.id) {
+            connection.stage = stage;
+        }
+    }
+
+    /// Sends the refusal, if one is due, and returns the next stage. `hello`: of the other side, if it is one.
+    fn refuse(
+        &self,
         connection: &Connection,
         why: &GreetingRefused,
         hello: Option<Hello>,
         to: &mut Connections,
-    ) {
+    ) -> Stage {
         match why {
             GreetingRefused::ByPeer(_)
             | GreetingRefused::Dismissed(_)
@@ -39,10 +97,40 @@ impl Peers {
                 {
                     let proof = self.identity.proof_of_refusal(&refusal, &hello);
                     to.send(connection.id, &proof);
+                    if *why == GreetingRefused::OlderLineage && connection.peer.is_none() {
+                        return Stage::Fenced {
+                            node: hello.from,
+                            acknowledgement: self.identity.acknowledgement(&refusal, &hello),
+                        };
+                    }
                 }
             }
         }
-        to.close(connection.id, Close::AfterFlush);
+        Stage::Parting
+    }
+
+    /// Whether the node that `hello` names is connected from another process. If it is the same process, that one has given its old
+    /// connection up, for example while this node was stalled.
+    fn is_contested(&self, hello: &Hello) -> bool {
+        let is_same_journal = self.journals.get(hello.from.0) == Some(hello.journal_id);
+        let peer = self.index_of(hello.from).map(|at| &self.peers[at]);
+        peer.is_some_and(|peer| peer.is_up && !(is_same_journal && peer.start == hello.start))
+    }
+
+    /// Refuses a contested connection once the connected process has sent something after it arrived: only then do two processes have
+    /// one number. If that process is gone instead, the node has restarted, and succeeds with its next attempt.
+    pub(super) fn resolve_contest(&mut self, at: usize, node: NodeId, to: &mut Connections) {
+        let connection = self.connections[at];
+        let peer = self.index_of(node).map(|at| &self.peers[at]);
+        match peer.filter(|peer| peer.is_up).map(|peer| peer.heard_ns) {
+            // Bytes that are read at about the same time may have waited in a buffer.
+            Some(heard_ns) if heard_ns <= connection.since_ns + SIGN_OF_LIFE_NS => {}
+            Some(_) => self.fail(&connection, GreetingRefused::Twice(node), &[], to),
+            None => {
+                self.connections[at].stage = Stage::Parting;
+                to.close(connection.id, Close::Now);
+            }
+        }
     }
 
     /// Handles one step of a greeting. Returns the number of bytes taken; 0 if more are needed.
@@ -66,7 +154,17 @@ impl Peers {
                 self.check_proof(&connection, &theirs, &ours, bytes)
             }
             Stage::Greeting { ours } => self.prove(&connection, &ours, bytes, to),
-            Stage::Connecting | Stage::Up { .. } | Stage::Parting => {
+            Stage::Fenced {
+                node,
+                acknowledgement,
+            } => Ok(bytes.get(..PROOF_LENGTH).map(|mac| {
+                if greeting::are_equal(&acknowledgement, mac) {
+                    self.heard.push(Heard::Told(node));
+                }
+                to.close(id, Close::AfterFlush);
+                (Stage::Parting, bytes.len())
+            })),
+            Stage::Connecting | Stage::Contested { .. } | Stage::Up { .. } | Stage::Parting => {
                 unreachable!("no greeting is expected")
             }
         };
@@ -82,45 +180,7 @@ impl Peers {
                 taken
             }
             Err(why) => {
-                let hello = bytes
-                    .first_chunk()
-                    .and_then(|bytes| Hello::decode(bytes).ok());
-                // The member that the hello claims to come from, whether it is true or not.
-                let named = || self.index_of(hello?.from);
-                let at = connection.peer.or_else(named);
-                if let Some(at) = at {
-                    self.note_trouble(at, why);
-                }
-                // Strangers cannot say this: they do not know the id of the cluster.
-                if let (GreetingRefused::OlderLineage, Some(hello)) = (why, hello) {
-                    self.heard.push(Heard::Told(hello.from));
-                }
-                if let GreetingRefused::Superseded(by) = why {
-                    self.superseded_by = Some(by);
-                }
-                if let GreetingRefused::Dismissed(index) = why {
-                    self.dismissed_index = self.dismissed_index.max(index);
-                }
-                // Only if this node has connected: a stranger could name any member.
-                if let (Stage::Greeting { .. }, Some(at)) = (connection.stage, connection.peer) {
-                    let peer = &mut self.peers[at];
-                    let pause_ns = match peer.is_cut_off && why != GreetingRefused::OlderLineage {
-                        true => TELL_STRANGER_NS,
-                        false => REFUSED_RETRY_NS,
-                    };
-                    peer.retry_ns = peer.retry_ns.max(self.now_ns + pause_ns);
-                }
-                // The source port of an accepted connection differs in each attempt.
-                let (address, ip) = (connection.address, connection.address.ip());
-                match (connection.stage, at.map(|at| self.node(at))) {
-                    (Stage::Greeting { .. }, _) => self.tell(address, why),
-                    (_, Some(node)) => self.tell(format_args!("{ip} as node {node}"), why),
-                    (_, None) => self.tell(ip, why),
-                }
-                if let Some(connection) = self.find(id) {
-                    connection.stage = Stage::Parting;
-                }
-                self.refuse(&connection, &why, hello, to);
+                self.fail(&connection, why, bytes, to);
                 bytes.len()
             }
         }
@@ -154,11 +214,15 @@ impl Peers {
             return Ok(None);
         };
         let theirs = Hello::decode(bytes)?;
+        // No node begins a connection with a refusal.
+        if theirs.refusal != 0 {
+            return Err(GreetingRefused::NotANode);
+        }
         self.identity.check(&theirs)?;
-        let at = self.index_of(theirs.from);
         // A node with a later history may have the number of one of ours.
-        if self.identity.has_lineage_of(&theirs) && at.is_some_and(|at| self.peers[at].is_up) {
-            return Err(GreetingRefused::Twice(theirs.from));
+        if self.identity.has_lineage_of(&theirs) && self.is_contested(&theirs) {
+            let node = theirs.from;
+            return Ok(Some((Stage::Contested { node }, HELLO_LENGTH)));
         }
         // If an attacker could guess this number, an old proof would be valid again. So without random numbers there is no greeting.
         let random = self
@@ -170,12 +234,6 @@ impl Peers {
         let proof = self.identity.proof(Side::Listening, &theirs, &ours);
         to.send(connection.id, &ours.encode());
         to.send(connection.id, &proof);
-        if let Some(connection) = self.find(connection.id) {
-            connection.peer = at;
-        }
-        if let Some(at) = at {
-            self.peers[at].version = Some(theirs.version);
-        }
         Ok(Some((Stage::Answered { theirs, ours }, HELLO_LENGTH)))
     }
 
@@ -221,9 +279,6 @@ impl Peers {
         }
         let proof = self.identity.proof(Side::Connecting, ours, &theirs);
         to.send(connection.id, &proof);
-        if let Some(at) = connection.peer {
-            self.peers[at].version = Some(theirs.version);
-        }
         Ok(Some((Stage::Up { theirs }, end)))
     }
 
@@ -246,18 +301,15 @@ impl Peers {
             return Err(GreetingRefused::OtherLineage);
         }
         let at = self.index_of_proven(theirs.from);
+        // Another process with the same number may have completed its handshake meanwhile.
+        if at.is_none() || self.is_contested(theirs) {
+            return Err(GreetingRefused::Twice(theirs.from));
+        }
         if let Some(connection) = self.find(connection.id) {
             connection.peer = at;
         }
-        // Another connection of the same node may have been faster.
-        let is_taken = at.is_none_or(|at| self.peers[at].is_up);
-        match is_taken {
-            true => Err(GreetingRefused::Twice(theirs.from)),
-            false => {
-                let theirs = *theirs;
-                Ok(Some((Stage::Up { theirs }, PROOF_LENGTH)))
-            }
-        }
+        let theirs = *theirs;
+        Ok(Some((Stage::Up { theirs }, PROOF_LENGTH)))
     }
 
     /// Uses the connection for messages, because the other node has proven its number.
@@ -266,6 +318,12 @@ impl Peers {
         let Some((at, address)) = connection.and_then(|c| Some((c.peer?, c.address))) else {
             return;
         };
+        // The peer has given its old connection up, and this node has not noticed yet.
+        if let Some(old) = self.peers[at].connection.filter(|_| self.peers[at].is_up) {
+            to.close(old, Close::Now);
+            self.end(old, CloseReason::Local, core);
+        }
+        self.peers[at].version = Some(theirs.version);
         self.heard_group_index = self.heard_group_index.max(theirs.group_index);
         self.acquaintance += 1;
         if !self.is_same_journal(self.peers[at].member.node, theirs.journal_id) {

@@ -12,6 +12,7 @@ mod group;
 mod identity;
 mod joint_consensus;
 mod links;
+mod long_batch;
 mod poison;
 mod policy;
 mod pressure;

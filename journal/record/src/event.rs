@@ -626,6 +626,9 @@ pub trait EventSink {
     fn record(&mut self, _sequence: Sequence, _record: &Record<'_>) {}
     fn deliver(&mut self, to: &Delivery, event: Event<'_>);
     fn control(&mut self, control: &Control);
+    /// Called for each step of a long loop that may report no event, so that a node can tell slow work from a hang.
+    #[inline(always)]
+    fn progress(&mut self) {}
 }
 
 /// A sink that is chosen at run time.

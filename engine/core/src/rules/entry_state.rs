@@ -112,6 +112,7 @@ impl StateMachine {
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
+                out.sink.progress();
                 let detail = &self.details[slot as usize];
                 let next = detail.next;
                 let states = [

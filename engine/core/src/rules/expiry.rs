@@ -34,6 +34,7 @@ impl StateMachine {
     fn expire_level<S: EventSink>(&mut self, level: u32, out: &mut Outbox<'_, S>) {
         let mut slot = self.pool.level(level).head;
         while slot != NONE {
+            out.sink.progress();
             let next = self.pool.order(slot).next;
             if !self
                 .extensions
@@ -84,6 +85,7 @@ impl StateMachine {
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
+                out.sink.progress();
                 let Detail {
                     next, extension, ..
                 } = self.details[slot as usize];

@@ -88,6 +88,7 @@ impl StateMachine {
     ) {
         let mut slot = self.sessions.get(session).first_order;
         while slot != NONE {
+            out.sink.progress();
             let next = self.details[slot as usize].next;
             if self.is_meant(slot, which) {
                 self.cancel_live(slot, reason, out);

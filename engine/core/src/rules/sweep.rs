@@ -172,6 +172,7 @@ impl StateMachine {
                 left -= 1;
                 continue;
             }
+            out.sink.progress();
             let slot = sweep.slot;
             sweep.slot = self.details[slot as usize].next;
             let mut cost = 1;

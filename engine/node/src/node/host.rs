@@ -6,7 +6,7 @@
 
 use crate::config::{AgentName, Idle, ThreadConfig};
 use crate::node::pipeline::MakeAgent;
-use crate::node::stage::Stage;
+use crate::node::stage::{Stage, run_cycle};
 use crate::runtime::affinity;
 use crate::runtime::agent::{Now, Stop};
 use crate::runtime::capabilities::{self, Retain};
@@ -63,11 +63,7 @@ fn run_stages(
     let stages = &mut stages[..];
     let mut idler = Idler::new(idle);
     while !stop.is_requested() {
-        let at = now(platform);
-        let mut work = 0;
-        for stage in stages.iter_mut() {
-            work += stage.agent.do_work(at)?;
-        }
+        let work = run_cycle(stages, || now(platform))?;
         idler.after(work, stages);
     }
     drain(stages, stop, platform)

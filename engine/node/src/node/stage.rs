@@ -17,6 +17,37 @@ fn stop_order(name: AgentName) -> usize {
     }
 }
 
+/// How long the engine keeps its thread before the other agents run again.
+const ENGINE_SLICE_NS: u64 = 1_000_000;
+
+/// Runs one duty cycle of each agent of a thread. Returns how much was done.
+///
+/// During a long batch the other agents keep running, exactly as if the engine had a thread of its own: heartbeats, replication and
+/// client connections do not depend on how long a batch takes. An engine that hangs does not yield, so its thread falls silent.
+#[inline]
+pub fn run_cycle(stages: &mut [Stage], mut clock: impl FnMut() -> Now) -> Result<usize, Fatal> {
+    let (mut now, mut work) = (clock(), 0);
+    for at in 0..stages.len() {
+        if stages[at].name != AgentName::Engine {
+            work += stages[at].agent.do_work(now)?;
+            continue;
+        }
+        let (before, rest) = stages.split_at_mut(at);
+        let (engine, after) = rest.split_at_mut(1);
+        let mut result = Ok(());
+        work += engine[0].agent.do_work_yielding(now, &mut || {
+            let later = clock();
+            if result.is_ok() && later.monotonic_ns - now.monotonic_ns >= ENGINE_SLICE_NS {
+                let mut others = after.iter_mut().chain(before.iter_mut());
+                result = others.try_for_each(|stage| stage.agent.do_work(later).map(drop));
+                now = clock();
+            }
+        })?;
+        result?;
+    }
+    Ok(work)
+}
+
 /// An agent together with its progress in stopping.
 pub struct Stage {
     name: AgentName,

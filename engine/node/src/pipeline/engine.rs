@@ -7,7 +7,7 @@ use crate::pipeline::digests::DigestTrail;
 use crate::pipeline::pages::StatePages;
 use crate::pipeline::poison::{Decision, Hold, mark, skip_in, without};
 use crate::pipeline::questions::Questions;
-use crate::pipeline::sink::EgressSink;
+use crate::pipeline::sink::{EgressSink, YieldingSink};
 use crate::pipeline::status::{AppliedDigest, FinalState, Status};
 use crate::runtime::agent::{Agent, Now};
 use crate::runtime::counters::{Counter, CounterId, Counters};
@@ -123,7 +123,7 @@ impl EngineAgent {
     /// Returns whether the engine must wait before the next batch, because it has a poison record. If that was decided, the
     /// engine does not wait any more.
     #[cold]
-    fn waits(&mut self) -> Result<bool, Fatal> {
+    fn waits(&mut self, yield_now: &mut dyn FnMut()) -> Result<bool, Fatal> {
         let Some(hold) = &mut self.hold else {
             return Ok(false);
         };
@@ -172,8 +172,13 @@ impl EngineAgent {
                 let what = format!("batch {}: {e}", info.index);
                 Fatal::new(ExitCode::JournalDamaged, what)
             })?;
+            let mut sink = YieldingSink {
+                sink: &mut self.sink,
+                status: &self.status,
+                yield_now,
+            };
             self.machine
-                .apply_for(&info, body.bytes(), &[], &mut self.sink)
+                .apply_for(&info, body.bytes(), &[], &mut sink)
                 .map_err(|e| apply_fatal(&e))?;
             mark::end();
         }
@@ -220,23 +225,35 @@ impl Agent for EngineAgent {
         "engine"
     }
 
-    fn do_work(&mut self, _: Now) -> Result<usize, Fatal> {
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        self.do_work_yielding(now, &mut || ())
+    }
+
+    fn do_work_yielding(&mut self, _: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
         let (mut applied, mut begins_term) = (0, false);
         let mut batches_max = BATCHES_MAX;
         if self.hold.is_some() {
-            batches_max = usize::from(!self.waits()?);
+            batches_max = usize::from(!self.waits(yield_now)?);
         }
         while applied < batches_max && self.sink.drain() {
             let Some(batch) = self.log.next_committed() else {
                 break;
             };
             let info = batch_info(&batch.header)?;
+            let mut sink = YieldingSink {
+                sink: &mut self.sink,
+                status: &self.status,
+                yield_now: &mut *yield_now,
+            };
             self.machine
-                .apply_for(&info, batch.body(), &[], &mut self.sink)
+                .apply_for(&info, batch.body(), &[], &mut sink)
                 .map_err(|e| apply_fatal(&e))?;
             self.note_digest();
             begins_term |= info.kind.begins_term();
             applied += 1;
+        }
+        if self.sink.spilled_length() != 0 {
+            self.status.set_engine_progress(self.sink.work_done());
         }
         if applied != 0 {
             mark::end();

@@ -7,6 +7,7 @@
 use crate::pipeline::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
 use crate::pipeline::poison::mark;
 use crate::pipeline::questions::RecordResultSender;
+use crate::pipeline::status::Status;
 use crate::runtime::ring::Producer;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
@@ -15,6 +16,9 @@ use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 /// Longest payload of a frame.
 pub const FRAME_MAX: usize = MESSAGE_HEADER + SEQUENCED_LENGTH_MAX;
 
+/// Events between two yields of the engine: a few microseconds of work, which hide the cost of reading the clock.
+const YIELD_EVENTS: u64 = 64;
+
 #[derive(Debug)]
 pub struct EgressSink {
     ring: Producer,
@@ -22,6 +26,8 @@ pub struct EgressSink {
     spill: Vec<u8>,
     spill_read: usize,
     events: u64,
+    /// Steps without an event of their own: frames moved from `spill` to the ring, and [`EventSink::progress`].
+    steps: u64,
     /// Number of times that the ring was full.
     full: u64,
     /// Results of operators' records go to the operator's helper, not to gateways.
@@ -37,6 +43,7 @@ impl EgressSink {
             spill: Vec::with_capacity(spill_bytes),
             spill_read: 0,
             events: 0,
+            steps: 0,
             full: 0,
             results: None,
         }
@@ -50,6 +57,11 @@ impl EgressSink {
 
     pub fn events(&self) -> u64 {
         self.events
+    }
+
+    /// Rises with everything that the engine does through this sink.
+    pub fn work_done(&self) -> u64 {
+        self.events + self.steps
     }
 
     pub fn full(&self) -> u64 {
@@ -87,6 +99,7 @@ impl EgressSink {
                 return false;
             }
             self.spill_read += 8 + length;
+            self.steps += 1;
         }
         self.spill.clear();
         self.spill_read = 0;
@@ -143,6 +156,51 @@ impl EventSink for EgressSink {
         if !self.spill.is_empty() || !self.ring.push(TAG_CONTROL, &frame) {
             self.spill_frame(TAG_CONTROL, &frame);
         }
+    }
+}
+
+/// The sink during one batch. At short intervals it reports progress and lets the other agents of the thread run.
+pub(super) struct YieldingSink<'a> {
+    pub sink: &'a mut EgressSink,
+    pub status: &'a Status,
+    pub yield_now: &'a mut dyn FnMut(),
+}
+
+impl YieldingSink<'_> {
+    #[inline(always)]
+    fn yield_if_due(&mut self, count: u64) {
+        if count.is_multiple_of(YIELD_EVENTS) {
+            self.report_and_yield();
+        }
+    }
+
+    #[cold]
+    fn report_and_yield(&mut self) {
+        self.status.set_engine_progress(self.sink.work_done());
+        mark::suspended(&mut *self.yield_now);
+    }
+}
+
+impl EventSink for YieldingSink<'_> {
+    #[inline(always)]
+    fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
+        self.sink.record(sequence, record);
+    }
+
+    #[inline]
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        self.sink.deliver(to, event);
+        self.yield_if_due(self.sink.events);
+    }
+
+    fn control(&mut self, control: &Control) {
+        self.sink.control(control);
+        self.yield_if_due(self.sink.events);
+    }
+
+    fn progress(&mut self) {
+        self.sink.steps += 1;
+        self.yield_if_due(self.sink.steps);
     }
 }
 

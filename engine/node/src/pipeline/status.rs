@@ -45,6 +45,8 @@ pub struct Status {
     deadline_ns: AtomicU64,
     commit_index: AtomicU64,
     applied_sequence: AtomicU64,
+    /// Rises while the engine works on a long batch or hands on its events.
+    engine_progress: AtomicU64,
     clock_agrees_at_ns: AtomicU64,
     /// The term in which this node leads; 0 = it does not lead.
     leading_term: AtomicU64,
@@ -95,6 +97,7 @@ impl Status {
             deadline_ns: AtomicU64::new(u64::MAX),
             commit_index: AtomicU64::new(commit_index.0),
             applied_sequence: AtomicU64::new(0),
+            engine_progress: AtomicU64::new(0),
             clock_agrees_at_ns: AtomicU64::new(0),
             leading_term: AtomicU64::new(0),
             logins_settled: AtomicBool::new(false),
@@ -154,6 +157,15 @@ impl Status {
         self.applied_sequence.store(sequence.0, Ordering::Release);
         self.deadline_ns
             .store(next_deadline.map_or(u64::MAX, |t| t.0), Ordering::Relaxed);
+    }
+
+    /// Only the engine calls this. A new value shows that it does not hang, although it has completed no batch.
+    pub fn set_engine_progress(&self, progress: u64) {
+        self.engine_progress.store(progress, Ordering::Relaxed);
+    }
+
+    pub fn engine_progress(&self) -> u64 {
+        self.engine_progress.load(Ordering::Relaxed)
     }
 
     /// Only the operator's thread calls this, when the results of the start's definitions are known.

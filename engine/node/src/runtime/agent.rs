@@ -22,6 +22,13 @@ pub trait Agent {
     /// Runs one duty cycle and never blocks. Returns how much was done; 0 = nothing.
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal>;
 
+    /// Like [`Self::do_work`], for the engine, whose duty cycle can take seconds. It calls `yield_now` at short intervals, so that
+    /// the other agents of its thread can run meanwhile.
+    fn do_work_yielding(&mut self, now: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
+        let _ = yield_now;
+        self.do_work(now)
+    }
+
     /// Blocks until there may be work, at most `timeout`. Agents that own a descriptor implement it. Only the idle
     /// strategy `park` calls it, on the first agent of a thread that returns true.
     fn park(&mut self, timeout: Duration) -> bool {

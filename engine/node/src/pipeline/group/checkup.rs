@@ -2,11 +2,16 @@
 
 use lockstep_group::Health;
 
+/// In election timeouts, for a follower and for a leader: an engine that has work and makes no progress for so long hangs.
+const ENGINE_STALL_TIMEOUTS: [u64; 2] = [2, 3];
+/// The same for an engine that makes progress, but stays behind that of a peer. Nodes never finish a long batch at the same time,
+/// and a handover disconnects all clients, so the leader has much longer.
+const ENGINE_TRAILING_TIMEOUTS: [u64; 2] = [1, 30];
 /// In election timeouts: a follower's disk on which nothing has become durable for so long hangs.
 const DISK_STALL_TIMEOUTS: u64 = 3;
 /// But never less, because the journal of a healthy node may write late.
 const DISK_STALL_NS_MIN: u64 = 300_000_000;
-/// A disk is blamed for no more than this between two looks. If more time passed, the node itself stood still, and the journal
+/// A disk or an engine is blamed for no more than this between two looks. If more time passed, the node itself stood still, and the journal
 /// with it if they share a thread.
 const BLAMED_NS_MAX: u64 = 25_000_000;
 /// A follower's disk that has hung counts as good again only after this time without another stall, or leadership would go to
@@ -20,6 +25,10 @@ pub struct Seen {
     /// Indices of batches.
     pub committed: u64,
     pub applied: u64,
+    /// The highest that any peer has reported.
+    pub applied_by_peer: u64,
+    /// Changes while the engine works on a long batch.
+    pub engine_progress: u64,
     /// Positions in the log.
     pub published: u64,
     pub durable: u64,
@@ -41,10 +50,14 @@ pub struct Seen {
 #[derive(Debug)]
 pub struct Checkup {
     period_ns: u64,
-    /// What was committed at the begin of this period. The engine has to reach it until the next one.
-    committed: u64,
+    /// What a peer had applied at the begin of this period. The engine has to reach it until the next one.
+    target: u64,
     since_ns: u64,
-    engine_lags: bool,
+    /// Consecutive periods in which it did not.
+    trailing_periods: u64,
+    /// The applied batch and the progress at the last check, and for how long work has waited without a change of either.
+    engine: (u64, u64),
+    engine_stalled_ns: u64,
     durable: u64,
     looked_ns: u64,
     /// How long the log has waited for the disk while the durable position did not move; `None`: nothing waits.
@@ -57,9 +70,11 @@ impl Checkup {
     pub fn new(election_timeout_ns: u64, now_ns: u64) -> Self {
         Self {
             period_ns: election_timeout_ns,
-            committed: 0,
+            target: 0,
             since_ns: now_ns,
-            engine_lags: false,
+            trailing_periods: 0,
+            engine: (0, 0),
+            engine_stalled_ns: 0,
             durable: 0,
             looked_ns: now_ns,
             waited_ns: None,
@@ -67,11 +82,30 @@ impl Checkup {
         }
     }
 
-    pub fn look(&mut self, seen: &Seen) -> Health {
-        if seen.now_ns.saturating_sub(self.since_ns) >= self.period_ns {
-            self.engine_lags = seen.applied < self.committed;
-            (self.committed, self.since_ns) = (seen.committed, seen.now_ns);
+    /// Whether the engine hangs or is slower than a peer's. Being behind the commit index is not enough: every node has to apply a
+    /// long batch, so another leader would not help.
+    fn engine_lags(&mut self, seen: &Seen, passed_ns: u64) -> bool {
+        let engine = (seen.applied, seen.engine_progress);
+        if std::mem::replace(&mut self.engine, engine) == engine && seen.applied < seen.committed {
+            self.engine_stalled_ns += passed_ns.min(BLAMED_NS_MAX);
+        } else {
+            self.engine_stalled_ns = 0;
         }
+        if seen.now_ns.saturating_sub(self.since_ns) >= self.period_ns {
+            if seen.applied < self.target {
+                self.trailing_periods += 1;
+            } else {
+                self.trailing_periods = 0;
+            }
+            self.target = seen.committed.min(seen.applied_by_peer);
+            self.since_ns = seen.now_ns;
+        }
+        let role = usize::from(seen.leads);
+        self.engine_stalled_ns > ENGINE_STALL_TIMEOUTS[role] * self.period_ns
+            || self.trailing_periods >= ENGINE_TRAILING_TIMEOUTS[role]
+    }
+
+    pub fn look(&mut self, seen: &Seen) -> Health {
         let passed_ns = seen.now_ns.saturating_sub(self.looked_ns);
         self.looked_ns = seen.now_ns;
         let has_moved = seen.durable != self.durable;
@@ -93,7 +127,7 @@ impl Checkup {
         self.stalled_ns
             .take_if(|at| seen.now_ns.saturating_sub(*at) >= trust_ns);
         Health {
-            engine_lags: self.engine_lags,
+            engine_lags: self.engine_lags(seen, passed_ns),
             disk_fails: seen.disk_is_full || self.stalled_ns.is_some(),
             clock_is_wrong: seen.clock_is_wrong,
             is_being_filled: seen.is_being_filled,
@@ -116,12 +150,13 @@ mod tests {
     }
 
     #[test]
-    fn an_engine_that_needs_longer_than_an_election_lags() {
+    fn a_follower_that_is_an_election_timeout_behind_a_peer_lags() {
         let mut checkup = Checkup::new(100 * MS, 0);
         let mut lags = |ms, committed, applied| {
             let seen = Seen {
                 committed,
                 applied,
+                applied_by_peer: committed,
                 ..at(ms)
             };
             checkup.look(&seen).engine_lags
@@ -131,6 +166,30 @@ mod tests {
         assert!(lags(200, 90, 49));
         assert!(lags(299, 90, 90));
         assert!(!lags(300, 95, 90));
+    }
+
+    /// Story: all nodes applied a large auction. The leader found its engine behind the commit index, and handed over to a node that
+    /// was busy with the same batch.
+    #[test]
+    fn a_long_batch_is_no_lag_while_it_makes_progress_and_no_peer_is_far_ahead() {
+        // When the engine is first found to lag, if it stops at `hangs_ms` and a peer completes the batch at `peer_ms`.
+        let lags_at = |leads, hangs_ms: u64, peer_ms| {
+            let mut checkup = Checkup::new(100 * MS, 0);
+            (1..60_000).find(|ms| {
+                let seen = Seen {
+                    committed: 1,
+                    applied_by_peer: u64::from(*ms >= peer_ms),
+                    engine_progress: hangs_ms.min(*ms),
+                    leads,
+                    ..at(*ms)
+                };
+                checkup.look(&seen).engine_lags
+            })
+        };
+        let both = |hangs_ms, peer_ms| [false, true].map(|leads| lags_at(leads, hangs_ms, peer_ms));
+        assert_eq!(both(u64::MAX, u64::MAX), [None, None]);
+        assert_eq!(both(5_000, u64::MAX), [Some(5_201), Some(5_301)]);
+        assert_eq!(both(u64::MAX, 5_000), [Some(5_100), Some(8_000)]);
     }
 
     /// S13: the leader's disk hung while its heartbeats went on, and confirmations hung with it.

@@ -252,6 +252,12 @@ impl Others {
         }
     }
 
+    /// The highest batch that any peer has reported as applied.
+    pub fn applied_max(&self) -> u64 {
+        let states = self.others.iter().filter_map(|other| other.state);
+        states.map(|state| state.index).max().unwrap_or(0)
+    }
+
     /// Whether `node` has applied a batch, as it says.
     pub fn has_applied(&self, node: NodeId, index: u64) -> bool {
         let mut others = self.others.iter();

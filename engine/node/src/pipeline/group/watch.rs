@@ -219,6 +219,8 @@ impl Watch {
             now_ns: now.monotonic_ns,
             committed: self.status.commit_index().0,
             applied,
+            applied_by_peer: self.others.applied_max(),
+            engine_progress: self.status.engine_progress(),
             published,
             durable,
             disk_is_full: self.status.is_disk_full(),

@@ -24,6 +24,13 @@ pub fn end() {
     APPLYING.set(0);
 }
 
+/// Runs other code in the middle of a record. A panic there is not the record's fault.
+pub fn suspended(other: impl FnOnce()) {
+    let sequence = APPLYING.replace(0);
+    other();
+    APPLYING.set(sequence);
+}
+
 /// The record that this thread applies, if any.
 pub fn current() -> Option<Sequence> {
     let sequence = APPLYING.get();

@@ -1,0 +1,74 @@
+//! One batch takes several election timeouts.
+
+use super::by_hand::Client;
+use super::group::Group;
+use lockstep_node::node::stage::run_cycle;
+use lockstep_node::runtime::platform::Platform;
+use std::sync::Arc;
+use std::time::Duration;
+
+const ORDERS: u32 = 1_500;
+/// Simulated time between two reads of the clock on the slow node.
+const READ: Duration = Duration::from_millis(10);
+
+fn count(client: &mut Client, kind: u8) -> u32 {
+    client.hear().iter().filter(|told| **told == kind).count() as u32
+}
+
+/// Lets an auction end while the node at `slow` runs as a thread does, with time passing inside its duty cycle. Returns the
+/// longest cycle.
+fn uncross_slowly(group: &mut Group, slow: usize, clients: &mut [Client; 2]) -> Duration {
+    let leader = group.leader().unwrap();
+    let auction = r#"{"start_auction":{"symbol":"AAAA","auction":"volatility","duration_ms":1500,"random_end_ms":0}}"#;
+    group.tell(leader, auction);
+    for (client, side) in clients.iter_mut().zip(*b"BS") {
+        (1..=ORDERS).for_each(|number| client.order(number, side));
+    }
+    let have_all = |clients: &mut [Client; 2], kind| {
+        clients.each_mut().map(|client| count(client, kind)) == [ORDERS; 2]
+    };
+    group.run("the orders", |_| have_all(clients, b'A'));
+    assert_eq!(count(&mut clients[0], b'E'), 0, "the auction still runs");
+
+    let machine = Arc::clone(&group.nodes[slow].machine);
+    let mut node = group.nodes[slow].running.take().unwrap();
+    let mut longest_ns = 0;
+    for _ in 0..250 {
+        let begun_ns = machine.monotonic_ns();
+        let clock = || {
+            group.run_for(READ);
+            machine.now()
+        };
+        run_cycle(&mut node.agents, clock).unwrap();
+        longest_ns = longest_ns.max(machine.monotonic_ns() - begun_ns);
+        node.cycle(machine.now()).unwrap();
+    }
+    group.nodes[slow].running = Some(node);
+    group.run("the executions", |_| {
+        have_all(clients, b'E') || clients.iter().any(|client| client.is_lost)
+    });
+    Duration::from_nanos(longest_ns)
+}
+
+/// Story: a large auction kept the thread of engine and consensus busy for half a second. Heartbeats stopped, the followers elected
+/// another leader, and all clients were disconnected. A leader whose only follower was busy stepped down in the same way.
+#[test]
+fn a_long_batch_on_the_thread_of_consensus_causes_no_election() {
+    for is_leader_slow in [true, false] {
+        let mut group = Group::with(|config| config.bounds.open_orders_max = 4 * ORDERS);
+        let mut clients = group.log_in(Default::default());
+        let leader = group.leader().unwrap();
+        let term = group.view(leader).term;
+        let mut slow = leader;
+        if !is_leader_slow {
+            slow = (leader + 1) % 3;
+            group.nodes[(leader + 2) % 3].running = None;
+        }
+        let longest = uncross_slowly(&mut group, slow, &mut clients);
+        assert!(longest > Duration::from_millis(200), "{longest:?}");
+        assert_eq!(group.leader(), Some(leader));
+        assert_eq!(group.view(leader).term, term);
+        assert!(clients.iter().all(|client| !client.is_lost));
+        group.agree();
+    }
+}

@@ -13,9 +13,12 @@ use lockstep_node::node::member::{self, LogEnds, WithOthers};
 use lockstep_node::node::path::{LogShare, OrderPath};
 use lockstep_node::node::pipeline::Parts;
 use lockstep_node::pipeline::engine::EngineAgent;
-use lockstep_node::pipeline::group::{LinkCounters, OperatorRequests, SharedLogins, reports};
+use lockstep_node::pipeline::group::{
+    ClusterTime, LinkCounters, OperatorRequests, SharedLogins, reports,
+};
 use lockstep_node::pipeline::segments::SegmentHelper;
 use lockstep_node::runtime::agent::{Agent, Now};
+use lockstep_node::runtime::clock::SteadyClock;
 use lockstep_node::runtime::counters::Counters;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use lockstep_node::runtime::helper::{Helper, Turn};
@@ -111,6 +114,7 @@ impl<S: Storage> Member<S> {
         };
         let with_others = WithOthers {
             digests,
+            time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),
             logins: Arc::new(SharedLogins::new(0)),
             report: reports::of_this_program(config.cluster.node, &*platform),
             operator: Waker::new()?,

@@ -10,6 +10,8 @@ pub struct Health {
     pub disk_fails: bool,
     /// The clock jumped, or differs from that of the majority.
     pub clock_is_wrong: bool,
+    /// Nothing confirms the node's clock. It votes and counts, but never leads.
+    pub lacks_cluster_time: bool,
     /// The node does not yet have the whole log. It never leads, votes or counts.
     pub is_being_filled: bool,
     /// The node has never met some of the voters, so it cannot know whether it has lost its journal: it never leads, votes or
@@ -33,15 +35,17 @@ impl Health {
             | u8::from(self.clock_is_wrong) << 2
             | u8::from(self.is_being_filled) << 3
             | u8::from(self.is_new) << 4
+            | u8::from(self.lacks_cluster_time) << 5
     }
 
     pub(crate) fn from_bits(bits: u8) -> Option<Self> {
-        (bits < 32).then_some(Self {
+        (bits < 64).then_some(Self {
             engine_lags: bits & 1 != 0,
             disk_fails: bits & 2 != 0,
             clock_is_wrong: bits & 4 != 0,
             is_being_filled: bits & 8 != 0,
             is_new: bits & 16 != 0,
+            lacks_cluster_time: bits & 32 != 0,
         })
     }
 }

@@ -156,6 +156,7 @@ fn the_nodes_of_two_lost_sites_are_told() {
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "node 5 burned".to_owned(),
         accept_loss: 1_000,
+        accept_clock: false,
         only_check: false,
     });
     let promoted = group.command(5, asked);

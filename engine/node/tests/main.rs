@@ -3,6 +3,7 @@
 
 mod admin_document;
 mod by_hand;
+mod clocks;
 mod cluster;
 mod configuration_document;
 mod cut_off;

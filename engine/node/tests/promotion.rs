@@ -18,6 +18,7 @@ fn promote(group: &mut Group, at: usize) -> Option<String> {
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "the others are silent".to_owned(),
         accept_loss: 1_000_000,
+        accept_clock: false,
         only_check: false,
     });
     match group.command(at, asked) {

@@ -321,6 +321,7 @@ fn an_empty_node_never_goes_on_alone() {
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "x".to_owned(),
         accept_loss: 1_000,
+        accept_clock: false,
         only_check: false,
     });
     let Outcome::Error(refused) = group.command(2, asked) else {
@@ -349,6 +350,7 @@ fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
         let asked = Command::PromoteNode(PromoteNode {
             cut_off: "x".to_owned(),
             accept_loss: 1_000,
+            accept_clock: false,
             only_check: false,
         });
         let node = venue.group.nodes[cut].running.as_ref().unwrap();
@@ -417,6 +419,7 @@ fn a_promotion_that_is_cut_off_changes_nothing_or_everything() {
             cut_off: "the power is off".to_owned(),
             // After a power cut the node cannot know whether it has forgotten anything.
             accept_loss: 1,
+            accept_clock: false,
             only_check: false,
         });
         let node = venue.group.nodes[STANDBY].running.as_ref().unwrap();
@@ -572,6 +575,7 @@ fn a_standby_that_lags_says_what_its_promotion_would_lose() {
         Command::PromoteNode(PromoteNode {
             cut_off: "it burned".to_owned(),
             accept_loss,
+            accept_clock: false,
             only_check: false,
         })
     };

@@ -70,6 +70,9 @@ enum ClusterCommand {
         /// Go on even if this node lacks so many records of which others have told
         #[arg(long, value_name = "RECORDS", default_value_t = 0)]
         accept_loss: u64,
+        /// Confirm this host's clock, if no peer does and it moves venue time by more than 5 minutes
+        #[arg(long)]
+        accept_clock: bool,
     },
     /// Take a node out of the group while it trades; ask the leader, and repeat it if it was interrupted
     Remove {
@@ -145,11 +148,13 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         ClusterCommand::Promote {
             cut_off,
             accept_loss,
+            accept_clock,
             ..
         } => {
             let asked = Promotion {
                 cut_off: cut_off.as_deref(),
                 accept_loss: *accept_loss,
+                accept_clock: *accept_clock,
             };
             site::promote(reach, &mut connection, &asked)
         }

@@ -2,7 +2,7 @@
 
 use super::confirm::{answer, is_yes};
 use super::connection::NodeConnection;
-use super::table::site::may_trade;
+use super::table::site::{may_trade, time_step};
 use super::{Reach, print, read};
 use crate::admin::confirm::is_terminal;
 use crate::journal::time::Utc;
@@ -21,6 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 pub struct Promotion<'a> {
     pub cut_off: Option<&'a str>,
     pub accept_loss: u64,
+    pub accept_clock: bool,
 }
 
 /// Moves the group to its standbys.
@@ -50,6 +51,8 @@ pub fn promote(
     let answer = connection.ask(Command::PromoteNode(PromoteNode {
         cut_off,
         accept_loss,
+        // Without `--yes`, the operator has read the time step and agreed.
+        accept_clock: asked.accept_clock || !reach.yes,
         only_check: false,
     }))?;
     let view: PromotionView = read(&answer)?;
@@ -87,6 +90,7 @@ fn loss(view: &PromotionView) -> String {
             view.lacks_ms
         ),
     };
+    let known = format!("{}. {known}", time_step(view));
     let end = Utc(view.timestamp);
     match view.silent_ms {
         Some(ms) => format!(

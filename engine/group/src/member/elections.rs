@@ -128,6 +128,7 @@ impl Member {
     fn may_lead(&self) -> bool {
         self.raft.promotable()
             && self.counts()
+            && !self.health.lacks_cluster_time
             && !self.is_stopping
             && !self.sequencer_runs
             && self.dropping.is_none()

@@ -2,7 +2,7 @@ use super::*;
 use proptest::prelude::*;
 
 fn members_state() -> impl Strategy<Value = MemberState> {
-    (0u8..32, any::<[bool; 3]>()).prop_map(|(bits, flags)| {
+    (0u8..64, any::<[bool; 3]>()).prop_map(|(bits, flags)| {
         let [is_recovering, memory_counts, is_volatile] = flags;
         MemberState {
             health: Health::from_bits(bits).unwrap(),
@@ -149,7 +149,7 @@ fn each_fault_has_its_error() {
     assert_eq!(with(0, 1), DecodeError::Version { found: 1 });
     assert_eq!(with(2, 12), DecodeError::Kind { found: 12 });
     assert_eq!(with(3, 8), DecodeError::Reserved, "an unknown flag");
-    assert_eq!(with(4, 32), DecodeError::Reserved, "an unknown health");
+    assert_eq!(with(4, 64), DecodeError::Reserved, "an unknown health");
     assert_eq!(with(5, 1), DecodeError::Reserved);
     assert_eq!(with(63, 0x80), DecodeError::Number);
     assert_eq!(with(56, 1), DecodeError::Reserved, "an unused number");

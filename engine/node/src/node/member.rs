@@ -8,8 +8,8 @@ use crate::pipeline::addresses::NodeAddress;
 use crate::pipeline::consensus_agent::ConsensusSeat;
 use crate::pipeline::digests::DigestTrail;
 use crate::pipeline::group::{
-    self, GroupConsensus, GroupParts, HardStateHelper, Identity, LinkCounters, MemberAddress,
-    OperatorRequests, PastHelper, SharedLogins, cut_off, members, superseded,
+    self, ClusterTime, GroupConsensus, GroupParts, HardStateHelper, Identity, LinkCounters,
+    MemberAddress, OperatorRequests, PastHelper, SharedLogins, cut_off, members, superseded,
 };
 use crate::pipeline::journal::{read_fatal, storage_code, storage_fatal};
 use crate::runtime::agent::Now;
@@ -58,6 +58,8 @@ pub struct WithOthers {
     /// Wakes the operator's helper.
     pub operator: Waker,
     pub counters: LinkCounters,
+    /// Sets the clock that the whole node uses.
+    pub time: ClusterTime,
 }
 
 /// The ends of a member's log.
@@ -159,6 +161,7 @@ pub fn build<S: Storage, N: Network + 'static>(
         superseded_by,
         mark: superseded::Mark::new(&log.storage),
         status: Arc::clone(&seat.status),
+        time: with_others.time,
         digests: with_others.digests,
         logins: with_others.logins,
         report: with_others.report,

@@ -19,7 +19,7 @@ use crate::operator::proposals::{self, Proposal};
 use crate::operator::run::{Commands, OperatorHelper, OperatorParts, Skips};
 use crate::operator::schedule::Schedule;
 use crate::pipeline::group::LinkCounters;
-use crate::pipeline::group::{GroupQueries, SharedLogins, reports};
+use crate::pipeline::group::{ClusterTime, GroupQueries, SharedLogins, reports};
 use crate::pipeline::journal::storage_fatal;
 use crate::pipeline::questions::EngineQueries;
 use crate::pipeline::segments::SegmentHelper;
@@ -96,7 +96,11 @@ impl<N: Network> Parts<N> {
             },
         };
         let recovered = recover_in(data, config, &mut outside)?;
-        self.check_clock(recovered.log.tail.timestamp)?;
+        let log_ns = recovered.log.tail.timestamp;
+        // A node of a cluster whose clock is behind the log can take cluster time from a peer, and writes nothing before it has.
+        if !config.cluster.is_group() || self.platform.wall_ns() >= log_ns {
+            self.check_clock(log_ns)?;
+        }
         Ok(recovered)
     }
 
@@ -186,12 +190,13 @@ impl<S: Storage> Pipeline<S> {
         counters: &Counters,
     ) -> Result<Self, Fatal> {
         let stop = Arc::<Stop>::default();
-        let mut watch = None;
+        let (mut watch, mut time) = (None, None);
         if config.cluster.is_group() {
             let report = reports::of_this_program(config.cluster.node, &*parts.platform);
             let clock = Arc::new(SteadyClock::new(parts.platform));
             parts.platform = Arc::clone(&clock) as _;
-            watch = Some(GroupWatch::new(clock, report));
+            watch = Some(GroupWatch::new(report));
+            time = Some(ClusterTime::new(clock, parts.accept_clock));
         }
         let (waker, is_of_engine) = gateway_waker(config)?;
         let venue = Venue::new(config, &recovered, &parts, waker.clone(), counters)?;
@@ -221,9 +226,9 @@ impl<S: Storage> Pipeline<S> {
         path.log.streams = Some(streams.root().clone());
         let sleeper = Sleeper::new().map_err(setup_fatal("descriptor of a sleeping helper"))?;
         let operator_waker = sleeper.waker();
-        let (consensus, group_helpers, group_requests) = match path.member {
+        let (consensus, group_helpers, group_requests) = match path.member.zip(time) {
             None => (made(path.consensus.take(path.alone)), Vec::new(), None),
-            Some((member, digests)) => {
+            Some(((member, digests), time)) => {
                 let key = parts.cluster_key.ok_or_else(|| {
                     Fatal::new(ExitCode::Configuration, "a node of a group needs its key")
                 })?;
@@ -236,6 +241,7 @@ impl<S: Storage> Pipeline<S> {
                     &path.log,
                     WithOthers {
                         digests,
+                        time,
                         logins: venue.logins,
                         report: reports::of_this_program(config.cluster.node, &*platform),
                         operator: operator_waker.clone(),

@@ -58,8 +58,6 @@ pub struct Status {
     pub succession: Succession,
     /// In a group: where its nodes are.
     pub addresses: Addresses,
-    /// In a group: the wall clock leapt, and this node ignores it.
-    clock_leapt: AtomicBool,
     /// In a group: the disk is nearly full, so another node should lead.
     disk_is_full: AtomicBool,
     /// In a group: the term in which this node has seen to definitions and calendar, and takes logins.
@@ -104,7 +102,6 @@ impl Status {
             leader: AtomicU64::new(0),
             succession: Succession::default(),
             addresses: Addresses::default(),
-            clock_leapt: AtomicBool::new(false),
             disk_is_full: AtomicBool::new(false),
             serving_term: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
@@ -225,16 +222,6 @@ impl Status {
     /// In a group: the node that leads, as far as this one knows; 0 = nobody.
     pub fn leader(&self) -> u64 {
         self.leader.load(Ordering::Relaxed)
-    }
-
-    /// Operator's thread of a group only.
-    pub fn set_clock_leapt(&self, has_leapt: bool) {
-        self.clock_leapt.store(has_leapt, Ordering::Relaxed);
-    }
-
-    /// In a group: whether the wall clock leapt, so that another node should lead.
-    pub fn has_clock_leapt(&self) -> bool {
-        self.clock_leapt.load(Ordering::Relaxed)
     }
 
     /// Operator's thread of a group only.

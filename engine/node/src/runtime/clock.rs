@@ -7,10 +7,10 @@ mod at_start;
 mod steady;
 mod watch;
 
-pub use at_start::{ClockRefusal, compare_with_log};
+pub use at_start::{ClockRefusal, compare_with_log, signed_span};
 use lockstep_record::Timestamp;
 use std::time::{SystemTime, UNIX_EPOCH};
-pub use steady::SteadyClock;
+pub use steady::{OFFSET_NS_MAX, SKEW_NS_MAX, SteadyClock};
 pub use watch::ClockWatch;
 
 /// If changes of the wall clock add up to more than this in either direction, the node ends.

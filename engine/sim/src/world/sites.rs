@@ -496,6 +496,7 @@ impl World {
         let command = Command::PromoteNode(PromoteNode {
             cut_off: "the simulator says so".to_owned(),
             accept_loss: 1_000_000,
+            accept_clock: true,
             only_check: false,
         });
         self.command(at, command, &[at]);

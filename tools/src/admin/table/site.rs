@@ -3,6 +3,7 @@
 use lockstep_node::operator::admin::protocol::{
     ClusterView, CutOffView, MemberView, PromotionView,
 };
+use lockstep_node::runtime::clock::{SKEW_NS_MAX, signed_span};
 
 /// A standby that lacks records for longer does not keep up.
 const LAG_MS_MAX: u64 = 1_000;
@@ -126,7 +127,9 @@ fn remedy(ailment: &str) -> &'static str {
     match ailment {
         "engine lags" => "Its processor is too slow or too busy: look at its load",
         "disk fails" => "Its disk hangs or is nearly full: make room, or replace it",
-        "clock is wrong" => "Correct its time synchronisation (`chronyc tracking` there)",
+        "clock is wrong" | "has no cluster time" => {
+            "Correct its time synchronisation (`chronyc tracking` there)"
+        }
         "is being filled" => "It still gets the log and the streams: wait until it has them",
         "has not met all" => "Start the nodes that it has not met, or mend the network to them",
         "may have forgotten" => "Leave it connected until it has caught up",
@@ -145,6 +148,20 @@ pub fn may_trade(promotion: &PromotionView) -> String {
             away.join(", ")
         ),
     }
+}
+
+/// How venue time continues after a promotion.
+pub fn time_step(promotion: &PromotionView) -> String {
+    let source = match promotion.clock_skew_ns {
+        None => "this host's clock, which no peer confirms".to_owned(),
+        Some(skew_ns) if skew_ns.unsigned_abs() <= SKEW_NS_MAX => "cluster time".to_owned(),
+        Some(skew_ns) => format!(
+            "cluster time. THIS HOST'S CLOCK IS OFF BY {}: correct it before the node restarts",
+            signed_span(skew_ns)
+        ),
+    };
+    let step = signed_span(promotion.time_step_ns);
+    format!("Venue time steps by {step} from the last record to {source}")
 }
 
 /// As the node itself knows it.

@@ -168,6 +168,7 @@ impl CommandContext {
             cut_off: asked.cut_off.clone(),
             identity: identity.to_owned(),
             loss_max: asked.accept_loss,
+            accept_clock: asked.accept_clock,
             only_judge: asked.only_check,
         };
         match group.ask(Question::Promote(demand)).await {
@@ -308,6 +309,8 @@ fn promotion_view(outlook: &Outlook) -> PromotionView {
     PromotionView {
         sequence: outlook.sequence,
         timestamp: outlook.timestamp,
+        time_step_ns: outlook.time_step.step_ns,
+        clock_skew_ns: outlook.time_step.skew_ns,
         lacks: outlook.lacks,
         lacks_ms: outlook.lacks_ns / 1_000_000,
         away: outlook.away.iter().map(|node| node.0).collect(),
@@ -422,6 +425,7 @@ fn ailments(health: Health) -> Vec<String> {
         (health.engine_lags, "engine lags"),
         (health.disk_fails, "disk fails"),
         (health.clock_is_wrong, "clock is wrong"),
+        (health.lacks_cluster_time, "has no cluster time"),
         (health.is_being_filled, "is being filled"),
         (health.is_new, "has not met all"),
     ];

@@ -36,6 +36,7 @@ pub struct Seen {
     pub disk_is_full: bool,
     /// The clock leapt, or differs from those of the others.
     pub clock_is_wrong: bool,
+    pub lacks_cluster_time: bool,
     /// This node has not yet met all voters.
     pub is_new: bool,
     /// It does not have the whole log yet.
@@ -130,6 +131,7 @@ impl Checkup {
             engine_lags: self.engine_lags(seen, passed_ns),
             disk_fails: seen.disk_is_full || self.stalled_ns.is_some(),
             clock_is_wrong: seen.clock_is_wrong,
+            lacks_cluster_time: seen.lacks_cluster_time,
             is_being_filled: seen.is_being_filled,
             is_new: seen.is_new,
         }

@@ -9,6 +9,7 @@
 //! promotion   a node that goes on alone; cut_off: the nodes that hear of it; superseded: a node that has heard
 //! operator    what operators ask and demand; news: what members tell each other beside consensus
 //! queries     the questions of operators; logins: passwords that another node has verified
+//! cluster_time  where the node's time comes from, and whether its host clock is skewed
 //! reports     what each member's program has
 //! watch       whether this node is fit to lead; others: what the other nodes say of themselves; notice: the bytes of that
 //! ```
@@ -16,6 +17,7 @@
 //! Nothing here waits: helpers write term and vote, and read old batches.
 
 mod checkup;
+mod cluster_time;
 mod core;
 pub mod cut_off;
 pub mod frame;
@@ -48,6 +50,7 @@ use crate::runtime::agent::Now;
 use crate::runtime::counters::{CounterId, Counters};
 use crate::runtime::fatal::{ExitCode, Fatal};
 use crate::runtime::platform::SharedPlatform;
+pub use cluster_time::{ClusterTime, TimeStep};
 use cut_off::CutOff;
 use greeting::History;
 pub use greeting::{BuildVersion, GreetingRefused, Identity};
@@ -138,6 +141,7 @@ pub struct GroupParts {
     /// The follower must be active.
     pub follower: Follower,
     pub window_bytes: usize,
+    pub time: ClusterTime,
     pub platform: SharedPlatform,
     /// The history that has gone on without this node, if it has heard of one before.
     pub superseded_by: Option<History>,
@@ -299,6 +303,7 @@ impl<D: Driver> GroupConsensus<D> {
             others: parts.others.iter().map(|other| other.node).collect(),
             start: parts.identity.start.id,
             election_timeout_ns: parts.config.election_timeout_ns,
+            time: parts.time,
             trail: parts.digests,
             status: Arc::clone(&parts.status),
             platform: Arc::clone(&parts.platform),

@@ -27,6 +27,7 @@ const WORDS: usize = 7;
 )]
 pub enum Notice {
     Place(Place),
+    Clock(ClockReport),
     State(State),
     Proof(Proof),
     /// What the sender's program has. Its node is 0: the connection says it.
@@ -99,7 +100,16 @@ pub struct SentPiece {
     pub leads: bool,
 }
 
-/// Where the sender's log ends, and what time it is there.
+/// The sender's clocks, in ns since the Unix epoch.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct ClockReport {
+    pub host_ns: u64,
+    /// `None`: it has had no cluster time since its start.
+    pub cluster_ns: Option<u64>,
+    pub leads: bool,
+}
+
+/// Where the sender's log ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Place {
     pub term: u64,
@@ -109,8 +119,6 @@ pub struct Place {
     pub timestamp: u64,
     /// Sequence of the last record.
     pub sequence: u64,
-    /// The sender's wall clock, in ns since the Unix epoch.
-    pub wall_ns: u64,
     /// The node that leads, as far as the sender knows; 0 = nobody.
     pub leader: u64,
     /// See [`lockstep_group::Member::is_recovering`].
@@ -176,11 +184,15 @@ impl Notice {
                     p.last_term,
                     p.timestamp,
                     p.sequence,
-                    p.wall_ns,
+                    0,
                     p.known_start,
                 ];
                 let leader = u32::try_from(p.leader).unwrap_or(0);
                 (128, u8::from(p.may_have_forgotten), leader, words)
+            }
+            Self::Clock(clock) => {
+                let words = [clock.host_ns, clock.cluster_ns.unwrap_or(0), 0, 0, 0, 0, 0];
+                (144, u8::from(clock.leads), 0, words)
             }
             Self::State(s) => {
                 let words = [s.index, s.digest, s.same_index, s.other_index, 0, 0, 0];
@@ -270,10 +282,14 @@ impl Notice {
                 last_term: words[2],
                 timestamp: words[3],
                 sequence: words[4],
-                wall_ns: words[5],
                 leader: u64::from(session),
                 may_have_forgotten: bytes[3] == 1,
                 known_start: words[6],
+            }),
+            144 => Self::Clock(ClockReport {
+                host_ns: words[0],
+                cluster_ns: Some(words[1]).filter(|ns| *ns != 0),
+                leads: bytes[3] == 1,
             }),
             129 => Self::State(State {
                 index: words[0],
@@ -374,7 +390,7 @@ fn word_of(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn notices() -> [Notice; 15] {
+    fn notices() -> [Notice; 16] {
         let address = |link: &str| {
             let known = NodeAddress {
                 node: 4,
@@ -406,7 +422,6 @@ mod tests {
                 last_term: 3,
                 timestamp: 4,
                 sequence: 5,
-                wall_ns: 6,
                 leader: 6,
                 may_have_forgotten: true,
                 known_start: 7,
@@ -429,6 +444,11 @@ mod tests {
                 features: std::array::from_fn(|i| if i < 32 { 8 } else { 0 }),
                 release: [1, 2, 3],
                 image_version: 4,
+            }),
+            Notice::Clock(ClockReport {
+                host_ns: 1,
+                cluster_ns: Some(2),
+                leads: true,
             }),
             Notice::Unmet([1, 2, 3, 4, 5, 6, 7]),
             Notice::Copied(Copied { done: 1, all: 2 }),

@@ -51,6 +51,7 @@ impl<D: Driver> GroupConsensus<D> {
         self.cut_off.forget_invalid(group.lineage);
         let begins = (lineage, outlook.sequence);
         self.cut_off.add_group(&group, self.node, begins, address);
+        self.watch.time.handle_promotion();
         self.peers.begin_lineage(&mut self.driver);
         let id = self.first_lineage.numbered(lineage);
         self.core.go_on_alone(lineage, id);

@@ -1,4 +1,4 @@
-//! Compares the other members with this node: the ends of their logs, their clocks and their states.
+//! Compares the other members with this node: the ends of their logs and their states.
 //!
 //! Every node sends its digests to every other one. A digest covers all events since the beginning of the log, so two
 //! states that differ once stay different. A node that differs from a majority halts.
@@ -9,11 +9,6 @@ use lockstep_group::NodeId;
 use lockstep_journal::filling::Copied;
 use lockstep_journal::folder::NodeNumbers;
 
-/// A clock that differs by more from those of a majority is wrong.
-const CLOCK_DIFFERENCE_NS_MAX: u64 = 1_000_000_000;
-/// Notices whose clock counts. A notice that was late shows less than the clock had when it arrived, so the newest alone
-/// says little.
-const CLOCKS: usize = 8;
 /// While two states differ, so many steps are taken to find the first batch after which they did.
 const SEARCH_STEPS_MAX: u32 = 32;
 
@@ -26,9 +21,6 @@ pub struct Other {
     unmet: Option<NodeNumbers>,
     /// How far it has copied the files of another node, before it starts; `None`: it copies nothing.
     pub copied: Option<Copied>,
-    /// How far its clock was ahead of ours, in ns.
-    clocks: [Option<i128>; CLOCKS],
-    next_clock: usize,
     /// A digest of a batch that this node has not applied yet.
     pending: Option<State>,
     /// The newest batch that it has applied, as it says.
@@ -65,19 +57,12 @@ impl Other {
             place: None,
             unmet: None,
             copied: None,
-            clocks: [None; CLOCKS],
-            next_clock: 0,
             pending: None,
             state: None,
             same_index: 0,
             other_index: 0,
             search_steps: 0,
         }
-    }
-
-    /// How far its clock is ahead of ours.
-    fn clock_difference_ns(&self) -> Option<i128> {
-        self.clocks.iter().flatten().copied().max()
     }
 
     fn note_same(&mut self, index: u64) {
@@ -143,11 +128,8 @@ impl Others {
         }
     }
 
-    pub fn handle_place(&mut self, from: NodeId, place: Place, wall_ns: u64) {
+    pub fn handle_place(&mut self, from: NodeId, place: Place) {
         if let Some(other) = self.find(from) {
-            let ahead_ns = i128::from(place.wall_ns) - i128::from(wall_ns);
-            other.clocks[other.next_clock] = Some(ahead_ns);
-            other.next_clock = (other.next_clock + 1) % CLOCKS;
             other.place = Some(place);
         }
     }
@@ -299,17 +281,6 @@ impl Others {
         let mut places = self.others.iter().filter_map(|other| other.place);
         places.any(|place| place.known_start == start)
     }
-
-    /// Whether this node's clock differs from those of a majority.
-    pub fn is_clock_wrong(&self, voters: &[NodeId]) -> bool {
-        let differs = |other: &&Other| {
-            let difference = other.clock_difference_ns();
-            voters.contains(&other.node)
-                && difference
-                    .is_some_and(|ns| ns.unsigned_abs() > u128::from(CLOCK_DIFFERENCE_NS_MAX))
-        };
-        self.others.iter().filter(differs).count() > voters.len() / 2
-    }
 }
 
 #[cfg(test)]
@@ -413,26 +384,5 @@ mod tests {
         all[0].others.forget(NodeId(3));
         assert_eq!(all[0].others.confirmed_index(&VOTERS, 100), 60);
         assert_eq!(all[0].others.confirmed_index(&VOTERS[..1], 100), 100);
-    }
-
-    #[test]
-    fn a_clock_is_wrong_when_it_differs_from_the_majority() {
-        const S: u64 = 1_000_000_000;
-        let mut others = Others::new(VOTERS[1..].iter().copied());
-        let says = |others: &mut Others, node: usize, wall_ns| {
-            let place = Place {
-                wall_ns,
-                ..Place::default()
-            };
-            others.handle_place(VOTERS[node], place, 100 * S);
-        };
-        says(&mut others, 1, 90 * S);
-        says(&mut others, 2, 100 * S);
-        assert!(!others.is_clock_wrong(&VOTERS), "the other one is wrong");
-        says(&mut others, 2, 90 * S);
-        // The notice before may have been quicker.
-        assert!(!others.is_clock_wrong(&VOTERS));
-        (0..CLOCKS).for_each(|_| says(&mut others, 2, 90 * S));
-        assert!(others.is_clock_wrong(&VOTERS));
     }
 }

@@ -4,8 +4,10 @@
 //! and the log keeps it. Until the batch with the new membership is committed and the hard state names the new lineage, nothing is
 //! applied and nobody is served: a crash before that changes nothing, and the operator gives the command again.
 
+use super::cluster_time::TimeStep;
 use super::core::Core;
 use super::notice::Place;
+use crate::runtime::clock::signed_span;
 use lockstep_group::{Membership, NodeId, NodeSet};
 use lockstep_record::PartTag;
 use std::fmt;
@@ -22,6 +24,8 @@ pub struct Demand {
     pub identity: String,
     /// So many records may be lost.
     pub loss_max: u64,
+    /// The host's clock is right, however far it moves venue time.
+    pub accept_clock: bool,
     /// Only say what would be lost.
     pub only_judge: bool,
 }
@@ -32,6 +36,7 @@ pub struct Outlook {
     /// The last record of this node, and its time.
     pub sequence: u64,
     pub timestamp: u64,
+    pub time_step: TimeStep,
     /// How many records other nodes have told of that this one lacks, and how much later their last one is.
     pub lacks: u64,
     pub lacks_ns: u64,
@@ -121,6 +126,13 @@ pub enum PromotionRefused {
          then, repeat the command in a minute"
     )]
     Refused { node: NodeId, why: String },
+    #[error(
+        "venue time would step by {} from the last record to this host's clock, which no peer confirms; the limit is {}. Correct the \
+         clock (`date -u`, `chronyc tracking`), or confirm that it is right with `--accept-clock`",
+        signed_span(*.step_ns),
+        signed_span(*.limit_ns)
+    )]
+    TimeStep { step_ns: i64, limit_ns: i64 },
     #[error("this node has just stopped leading: try again")]
     Busy,
 }
@@ -144,6 +156,7 @@ pub struct Furthest {
 #[derive(Clone, Debug)]
 pub struct Known {
     pub own: Place,
+    pub time_step: TimeStep,
     pub furthest: Option<Furthest>,
     /// When another voter has last told where its log ends.
     pub voter_heard_ns: Option<u64>,
@@ -168,6 +181,7 @@ impl Known {
         Outlook {
             sequence: own.sequence,
             timestamp: own.timestamp,
+            time_step: self.time_step,
             lacks: lacks(|place| place.sequence),
             lacks_ns: lacks(|place| place.timestamp),
             silent_ns: self.voter_heard_ns.map(silent),
@@ -240,6 +254,12 @@ impl Known {
         }
         if self.own.may_have_forgotten && demand.loss_max == 0 {
             return Err(PromotionRefused::MayHaveForgotten(first));
+        }
+        if let Some(limit_ns) = self.time_step.exceeded_limit_ns()
+            && !demand.accept_clock
+        {
+            let step_ns = self.time_step.step_ns;
+            return Err(PromotionRefused::TimeStep { step_ns, limit_ns });
         }
         if !core.may_go_on_alone() {
             return Err(PromotionRefused::Busy);

@@ -4,6 +4,7 @@
 //! the clock.
 
 use super::checkup::{Checkup, Seen};
+use super::cluster_time::ClusterTime;
 use super::core::Core;
 use super::notice::{Notice, Place};
 use super::others::{Others, Verdict};
@@ -43,6 +44,7 @@ const COMPLAINT_PERIOD_NS: u64 = 30_000 * MS;
 pub struct Watch {
     node: NodeId,
     pub others: Others,
+    pub time: ClusterTime,
     checkup: Checkup,
     trail: Arc<DigestTrail>,
     status: Arc<Status>,
@@ -81,6 +83,7 @@ pub struct WatchParts {
     /// The random number of this start.
     pub start: u64,
     pub election_timeout_ns: u64,
+    pub time: ClusterTime,
     pub trail: Arc<DigestTrail>,
     pub status: Arc<Status>,
     pub platform: SharedPlatform,
@@ -91,6 +94,7 @@ impl Watch {
         Self {
             node: parts.node,
             others: Others::new(parts.others.into_iter()),
+            time: parts.time,
             checkup: Checkup::new(parts.election_timeout_ns, now.monotonic_ns),
             trail: parts.trail,
             status: parts.status,
@@ -119,6 +123,7 @@ impl Watch {
         match *heard {
             Heard::Connection(node) => {
                 self.others.forget(node);
+                self.time.forget(node);
                 // It hears at once where this node is.
                 (self.told_index, self.place_told_ns) = (0, 0);
             }
@@ -127,13 +132,16 @@ impl Watch {
                 if self.voters.contains(&from) {
                     self.voter_heard_ns = Some(self.platform.monotonic_ns());
                 }
-                let wall_ns = self.platform.wall_ns();
-                self.others.handle_place(from, place, wall_ns);
+                self.others.handle_place(from, place);
                 let known = self.furthest.map(|furthest| furthest.place.order());
                 if known.is_none_or(|known| place.order() >= known) {
                     let heard_ns = self.platform.monotonic_ns();
                     self.furthest = Some(Furthest { place, heard_ns });
                 }
+            }
+            Heard::Notice(from, Notice::Clock(report)) => {
+                let sequences = self.status.leading().is_some();
+                self.time.handle_report(from, report, sequences);
             }
             Heard::Notice(from, Notice::State(state)) => {
                 self.others.handle_state(from, state);
@@ -215,6 +223,10 @@ impl Watch {
         self.judge_state(voters)?;
         let (published, durable) = core.positions();
         let is_start_known = self.is_start_known(now, core.member.membership());
+        if is_start_known {
+            let (leads, log_ns) = (core.member.is_leader(), core.last_tail().timestamp);
+            self.time.check(self.node, voters, leads, log_ns);
+        }
         let health = self.checkup.look(&Seen {
             now_ns: now.monotonic_ns,
             committed: self.status.commit_index().0,
@@ -224,7 +236,9 @@ impl Watch {
             published,
             durable,
             disk_is_full: self.status.is_disk_full(),
-            clock_is_wrong: self.status.has_clock_leapt() || self.others.is_clock_wrong(voters),
+            // Until its start is known, the node counts for nothing anyway.
+            clock_is_wrong: is_start_known && self.time.is_skewed(),
+            lacks_cluster_time: is_start_known && !self.time.is_known(),
             is_new: !is_joining && (is_new || !is_start_known),
             is_being_filled: is_joining,
             leads: core.member.is_leader(),
@@ -308,6 +322,9 @@ impl Watch {
                 }
                 peers.notify(to, |_| Some(Notice::Unmet(unmet)));
             }
+            // Before the place, which may make the receiver's start known.
+            let clock = Notice::Clock(self.time.report(core.member.is_leader()));
+            peers.notify(to, |_| Some(clock));
             let place = self.place(core);
             peers.notify(to, |node| {
                 let known_start = journals.start(node.0).id;
@@ -411,6 +428,11 @@ impl Watch {
                 %told_by,
                 "cluster: another node leads, and this one does not reach it: look at the network between them"
             );
+        } else if core.member.health().lacks_cluster_time {
+            tracing::error!(
+                "cluster: this node cannot lead, because no peer has cluster time and {}",
+                self.time.why_unknown(own.timestamp)
+            );
         } else if is_new && !away.is_empty() {
             tracing::warn!(
                 away,
@@ -467,6 +489,7 @@ impl Watch {
                 .filter_map(|other| Some((other.node, other.place?)))
                 .collect(),
             refuses: None,
+            time_step: self.time.step(own.timestamp),
             unapplied: committed.saturating_sub(self.status.applied_index().0),
             is_filled: is_member && own.sequence > 0,
             now_ns: now.monotonic_ns,
@@ -482,7 +505,6 @@ impl Watch {
             last_term: tail.term,
             timestamp: tail.timestamp,
             sequence: tail.next_sequence.saturating_sub(1),
-            wall_ns: self.platform.wall_ns(),
             leader: core.member.leader().map_or(0, |leader| leader.0),
             may_have_forgotten: core.member.is_recovering(),
             known_start: 0,
@@ -501,7 +523,7 @@ fn tell_health(before: Health, now: Health) {
         (
             before.clock_is_wrong,
             now.clock_is_wrong,
-            "the clock leapt, or differs from the other nodes'",
+            "no quorum agrees with the host's clock",
         ),
     ];
     for (_, is_so, what) in all.iter().filter(|(before, now, _)| before != now) {

@@ -97,6 +97,14 @@ fn instant(ns: u64) -> String {
     )
 }
 
+/// A step or a skew: `+2 h`, `-59 min 58 s`.
+pub fn signed_span(ns: i64) -> String {
+    let sign = if ns < 0 { '-' } else { '+' };
+    // To the nearest second: `span` rounds up.
+    let seconds = (ns.unsigned_abs() + SECOND_NS / 2) / SECOND_NS;
+    format!("{sign}{}", span(seconds * SECOND_NS))
+}
+
 /// The two largest units: `365 d 2 h`, `59 min 58 s`.
 fn span(ns: u64) -> String {
     let seconds = ns.div_ceil(SECOND_NS);

@@ -1,8 +1,8 @@
-//! The wall clock of a node in a group. A sudden change does not lead it astray.
+//! The wall clock of a node in a cluster: it shows cluster time, whatever the host's clock does.
 //!
-//! A node alone ends if its clock leaps. In a group another node takes over, and until then venue time must go on. So
-//! each node compares its clock with the log while batches arrive. If the clock leaps later, the node continues from
-//! the last time at which both agreed, and reports that it should not lead.
+//! Cluster time is kept as an offset from the monotonic clock. While the host's clock is close to it, the host's clock is used, so
+//! that timestamps follow time synchronisation. `pipeline/group/cluster_time.rs` decides where the offset comes from, and is the
+//! only writer.
 
 use super::{DRIFT, LEAP_NS_MAX};
 use crate::runtime::platform::{Platform, SharedPlatform};
@@ -10,30 +10,34 @@ use lockstep_core::Capacity;
 use lockstep_journal::BootId;
 use std::io;
 use std::path::Path;
-use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-/// The clock agrees with a batch if they differ by less. The operator's thread looks at the newest batch once a second.
-const AGREE_NS_MAX: u64 = 2_000_000_000;
-/// A larger change is ignored. It must be less than half of `LEAP_NS_MAX`, so that what the sequencer sees never adds up
-/// to a leap, at which it would end the process.
-const CHANGE_NS_MAX: u64 = 4_000_000_000;
-const _: () = assert!(CHANGE_NS_MAX < LEAP_NS_MAX / 2);
+/// Two clocks agree if they differ by no more.
+pub const SKEW_NS_MAX: u64 = 1_000_000_000;
+/// A host clock that is further from cluster time is ignored. The sequencer ends the process if what it sees adds up to
+/// `LEAP_NS_MAX`.
+pub const OFFSET_NS_MAX: u64 = 4_000_000_000;
+const _: () = assert!(OFFSET_NS_MAX < LEAP_NS_MAX / 2);
+/// Cluster time slews by at most one part in this many, well within what the sequencer takes for drift.
+const SLEW: u64 = 2 * DRIFT;
+/// No more time than this counts for one adjustment, so that a single late sample cannot move cluster time far.
+const SLEW_PERIOD_NS_MAX: u64 = 1_000_000_000;
 /// Two clocks that are read within this time show the same moment.
 const READ_NS_MAX: u64 = 1_000_000;
 const READS_MAX: usize = 8;
-/// The clock has not agreed with the log since the start.
+/// The node has had no cluster time since its start.
 const UNKNOWN: i64 = i64::MIN;
 
 /// Replaces the wall clock of `platform`, and nothing else.
 #[derive(Debug)]
 pub struct SteadyClock {
     platform: SharedPlatform,
-    /// Wall time minus monotonic time when the clock last agreed with the log.
+    /// Cluster time minus monotonic time.
     offset_ns: AtomicI64,
-    /// Monotonic time at that moment.
-    agreed_ns: AtomicU64,
-    /// Timestamp of the last batch that was compared.
-    compared_ns: AtomicU64,
+    /// Monotonic time of the last adjustment.
+    adjusted_ns: AtomicU64,
+    /// The host's clock is ignored however close it is.
+    is_host_suspect: AtomicBool,
 }
 
 impl SteadyClock {
@@ -41,72 +45,106 @@ impl SteadyClock {
         Self {
             platform,
             offset_ns: AtomicI64::new(UNKNOWN),
-            agreed_ns: AtomicU64::new(0),
-            compared_ns: AtomicU64::new(0),
+            adjusted_ns: AtomicU64::new(0),
+            is_host_suspect: AtomicBool::new(false),
         }
     }
 
-    /// Compares the clock with the timestamp of the newest batch. Old batches agree with no clock, and change nothing.
-    /// `leads`: this node's clock made the timestamp. Then only slow changes count.
-    pub fn compare(&self, log_ns: u64, leads: bool) {
-        let (wall_ns, monotonic_ns) = self.read();
-        let is_new = self.compared_ns.swap(log_ns, Ordering::Relaxed) != log_ns;
-        if !is_new || wall_ns.abs_diff(log_ns) > AGREE_NS_MAX {
-            return;
+    pub fn host_ns(&self) -> u64 {
+        self.platform.wall_ns()
+    }
+
+    fn offset_ns(&self) -> Option<i64> {
+        Some(self.offset_ns.load(Ordering::Relaxed)).filter(|offset| *offset != UNKNOWN)
+    }
+
+    pub fn has_cluster_time(&self) -> bool {
+        self.offset_ns().is_some()
+    }
+
+    /// How far the host's clock is ahead of cluster time; `None` without cluster time.
+    pub fn skew_ns(&self) -> Option<i64> {
+        let offset_ns = self.offset_ns()?;
+        Some(self.read().0.saturating_sub(offset_ns))
+    }
+
+    pub fn set_host_suspect(&self, is_suspect: bool) {
+        self.is_host_suspect.store(is_suspect, Ordering::Relaxed);
+    }
+
+    /// Takes the host's clock as cluster time, unless there is one.
+    pub fn establish(&self) {
+        let (host_ns, monotonic_ns) = self.read();
+        self.adjust(self.offset_ns().unwrap_or(host_ns), monotonic_ns);
+    }
+
+    /// Moves cluster time a little towards the host's clock.
+    pub fn slew_to_host(&self) {
+        let (host_ns, monotonic_ns) = self.read();
+        if let Some(offset_ns) = self.offset_ns() {
+            let slew_ns = self.slew_ns(monotonic_ns);
+            let change_ns = host_ns.saturating_sub(offset_ns).clamp(-slew_ns, slew_ns);
+            self.adjust(offset_ns.saturating_add(change_ns), monotonic_ns);
         }
-        let now = wall_ns.wrapping_sub(monotonic_ns).cast_signed();
-        let before = self.offset_ns.load(Ordering::Relaxed);
-        let since_ns = monotonic_ns.saturating_sub(self.agreed_ns.load(Ordering::Relaxed));
-        let drift = (since_ns / DRIFT).cast_signed();
-        let offset = match leads && before != UNKNOWN {
-            true => now.clamp(before - drift, before + drift),
-            false => now,
+    }
+
+    /// Follows the cluster time that a peer has sent. The message may be late, so it is a lower bound: it moves this clock forward at
+    /// once, and back only slowly. Must not be called while the sequencer runs.
+    pub fn follow(&self, cluster_ns: u64) {
+        let (host_ns, monotonic_ns) = self.read();
+        let sample_ns = cluster_ns.wrapping_sub(monotonic_ns).cast_signed();
+        let apart_ns = sample_ns.abs_diff(host_ns);
+        let is_suspect = self.is_host_suspect.load(Ordering::Relaxed);
+        let offset_ns = match self.offset_ns() {
+            _ if apart_ns <= SKEW_NS_MAX => host_ns,
+            None => sample_ns,
+            // A quorum agrees with this host, so the sender's clock has made a small step.
+            Some(_) if !is_suspect && apart_ns <= OFFSET_NS_MAX => return,
+            Some(offset_ns) => sample_ns.max(offset_ns.saturating_sub(self.slew_ns(monotonic_ns))),
         };
-        self.offset_ns.store(offset, Ordering::Relaxed);
-        self.agreed_ns.store(monotonic_ns, Ordering::Relaxed);
+        self.adjust(offset_ns, monotonic_ns);
     }
 
-    /// How far the machine's clock is from the time with which this node goes on; 0 = it uses the machine's clock.
-    pub fn leap_ns(&self) -> i64 {
-        let (wall_ns, monotonic_ns) = self.read();
-        self.leap(wall_ns, monotonic_ns)
+    fn slew_ns(&self, monotonic_ns: u64) -> i64 {
+        let since_ns = monotonic_ns.saturating_sub(self.adjusted_ns.load(Ordering::Relaxed));
+        (since_ns.min(SLEW_PERIOD_NS_MAX) / SLEW).cast_signed()
     }
 
-    /// Both clocks at one moment. Between two reads, a process may stand still for seconds, which would look like a leap.
-    fn read(&self) -> (u64, u64) {
-        let mut before_ns = self.platform.monotonic_ns();
+    fn adjust(&self, offset_ns: i64, monotonic_ns: u64) {
+        self.offset_ns.store(offset_ns, Ordering::Relaxed);
+        self.adjusted_ns.store(monotonic_ns, Ordering::Relaxed);
+    }
+
+    /// The host's clock as an offset from monotonic time, and monotonic time. Between two reads, a process may stall for seconds,
+    /// which would look like a clock step.
+    fn read(&self) -> (i64, u64) {
+        let (mut host_ns, mut monotonic_ns) = (0, self.platform.monotonic_ns());
         for _ in 0..READS_MAX {
-            let (wall_ns, after_ns) = (self.platform.wall_ns(), self.platform.monotonic_ns());
-            if after_ns.saturating_sub(before_ns) <= READ_NS_MAX {
-                return (wall_ns, after_ns);
+            let before_ns = monotonic_ns;
+            (host_ns, monotonic_ns) = (self.host_ns(), self.platform.monotonic_ns());
+            if monotonic_ns.saturating_sub(before_ns) <= READ_NS_MAX {
+                break;
             }
-            before_ns = after_ns;
         }
-        (self.platform.wall_ns(), self.platform.monotonic_ns())
-    }
-
-    fn leap(&self, wall_ns: u64, monotonic_ns: u64) -> i64 {
-        let offset = self.offset_ns.load(Ordering::Relaxed);
-        if offset == UNKNOWN {
-            return 0;
-        }
-        let now = wall_ns.wrapping_sub(monotonic_ns).cast_signed();
-        let change = now.wrapping_sub(offset);
-        match change.unsigned_abs() > CHANGE_NS_MAX {
-            true => change,
-            false => 0,
-        }
+        (
+            host_ns.wrapping_sub(monotonic_ns).cast_signed(),
+            monotonic_ns,
+        )
     }
 }
 
 impl Platform for SteadyClock {
     fn wall_ns(&self) -> u64 {
-        let (wall_ns, monotonic_ns) = (self.platform.wall_ns(), self.platform.monotonic_ns());
-        if self.leap(wall_ns, monotonic_ns) == 0 {
-            return wall_ns;
+        let host_ns = self.host_ns();
+        let Some(offset_ns) = self.offset_ns() else {
+            return host_ns;
+        };
+        let cluster_ns = self.monotonic_ns().wrapping_add_signed(offset_ns);
+        let is_suspect = self.is_host_suspect.load(Ordering::Relaxed);
+        if is_suspect || host_ns.abs_diff(cluster_ns) > OFFSET_NS_MAX {
+            return cluster_ns;
         }
-        let (wall_ns, monotonic_ns) = self.read();
-        wall_ns.wrapping_sub(self.leap(wall_ns, monotonic_ns).cast_unsigned())
+        host_ns
     }
 
     fn monotonic_ns(&self) -> u64 {
@@ -176,59 +214,60 @@ mod tests {
     #[test]
     fn time_goes_on_as_before_when_the_clock_leaps() {
         let bed = Bed::new();
-        bed.clock.compare(100 * HOUR - S, false);
+        bed.clock.establish();
         for leap in [3 * HOUR.cast_signed(), -7 * HOUR.cast_signed()] {
             bed.pass(HOUR);
             let right = bed.machine.wall_ns();
             bed.step(leap);
-            assert_eq!((bed.clock.wall_ns(), bed.clock.leap_ns()), (right, leap));
-            // The log goes on with this time, whoever leads.
+            assert_eq!(
+                (bed.clock.wall_ns(), bed.clock.skew_ns()),
+                (right, Some(leap))
+            );
             bed.pass(S);
-            bed.clock.compare(right + S, false);
-            bed.clock.compare(right + S + 1, true);
+            bed.clock.follow(right + S);
+            bed.clock.establish();
             assert_eq!(bed.clock.wall_ns(), right + S);
             bed.step(-leap);
-            assert_eq!((bed.clock.wall_ns(), bed.clock.leap_ns()), (right + S, 0));
+            assert_eq!(
+                (bed.clock.wall_ns(), bed.clock.skew_ns()),
+                (right + S, Some(0))
+            );
         }
     }
 
-    /// A group that was stopped overnight has yesterday's batches, and they say nothing about the clock.
+    /// A node that has stalled reads messages that are seconds old.
     #[test]
-    fn old_batches_are_no_evidence() {
+    fn a_late_sample_does_not_set_cluster_time_back() {
         let bed = Bed::new();
-        bed.clock.compare(90 * HOUR, false);
-        bed.step(HOUR.cast_signed());
-        assert_eq!(bed.clock.leap_ns(), 0);
-        // The last batch is half an hour old. Now the clock is set back, and shows the time of that batch by accident.
-        bed.clock.compare(101 * HOUR, false);
-        bed.pass(HOUR / 2);
-        bed.step(-(HOUR / 2).cast_signed());
-        bed.clock.compare(101 * HOUR, false);
-        assert_eq!(bed.clock.wall_ns(), 101 * HOUR + HOUR / 2);
+        bed.clock.follow(90 * HOUR);
+        bed.pass(HOUR);
+        bed.clock.follow(90 * HOUR);
+        assert_eq!(bed.clock.wall_ns(), 91 * HOUR - S / SLEW);
+        bed.clock.follow(91 * HOUR);
+        assert_eq!(bed.clock.wall_ns(), 91 * HOUR);
     }
 
-    /// A machine that was suspended finds the right time in the batches of the others.
+    /// The monotonic clock of a suspended machine stops, so its wall clock seems to have made a step.
     #[test]
-    fn a_follower_believes_the_log() {
+    fn a_machine_that_was_suspended_gets_cluster_time_from_the_leader() {
         let bed = Bed::new();
-        bed.clock.compare(100 * HOUR, false);
+        bed.clock.establish();
         bed.step(HOUR.cast_signed());
-        assert_ne!(bed.clock.leap_ns(), 0);
-        bed.clock.compare(101 * HOUR, false);
-        assert_eq!(bed.clock.leap_ns(), 0);
+        assert_eq!(bed.clock.wall_ns(), 100 * HOUR);
+        bed.clock.follow(101 * HOUR - S / 10);
+        assert_eq!(bed.clock.skew_ns(), Some(0));
     }
 
     /// A leader's own timestamps agree with its clock whatever the clock does. Many small steps are a leap too.
     #[test]
     fn small_steps_of_a_leader_s_clock_add_up() {
         let bed = Bed::new();
-        bed.clock.compare(100 * HOUR, true);
+        bed.clock.establish();
         for _ in 0..3 {
             bed.pass(S);
             bed.step(1_500_000_000);
-            bed.clock.compare(bed.clock.wall_ns(), true);
+            bed.clock.slew_to_host();
         }
-        assert!(bed.clock.leap_ns() > 4 * S.cast_signed());
         bed.pass(HOUR);
         assert_eq!(bed.clock.wall_ns() / S, (101 * HOUR + 3 * S) / S);
     }

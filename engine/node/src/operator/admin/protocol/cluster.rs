@@ -44,6 +44,9 @@ pub struct PromoteNode {
     /// So many records of which others have told may be lost.
     #[serde(skip_serializing_if = "is_zero")]
     pub accept_loss: u64,
+    /// Confirms the host's clock, if the node has no cluster time and `time_step_ns` is beyond the limit.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub accept_clock: bool,
     /// Only answer what would be lost.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_check: bool,
@@ -59,6 +62,11 @@ pub struct PromotionView {
     /// The last record that this node has, and its time in ns since the Unix epoch.
     pub sequence: u64,
     pub timestamp: u64,
+    /// From that time to the one with which this node would continue.
+    pub time_step_ns: i64,
+    /// How far the host's clock is ahead of cluster time. Absent: the node has no cluster time, and would use the host's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_skew_ns: Option<i64>,
     /// Records of which other nodes have told and which this one lacks; and how much later the last of them is.
     pub lacks: u64,
     pub lacks_ms: u64,
@@ -234,7 +242,7 @@ pub struct MemberView {
     /// Since the leader has heard from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
-    /// What is wrong with it: `engine lags`, `disk fails`, `clock is wrong`, `is being filled`, `has not met all`,
+    /// What is wrong with it: `engine lags`, `disk fails`, `clock is wrong`, `has no cluster time`, `is being filled`, `has not met all`,
     /// `may have forgotten`, `lacks batches that no journal has`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ailments: Vec<String>,

@@ -252,7 +252,7 @@ impl Agent for EngineAgent {
             begins_term |= info.kind.begins_term();
             applied += 1;
         }
-        if self.sink.spilled_length() != 0 {
+        if self.sink.has_spilled() {
             self.status.set_engine_progress(self.sink.work_done());
         }
         if applied != 0 {

@@ -12,12 +12,17 @@ use crate::runtime::ring::Producer;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
+use std::collections::VecDeque;
 
 /// Longest payload of a frame.
 pub const FRAME_MAX: usize = MESSAGE_HEADER + SEQUENCED_LENGTH_MAX;
 
 /// Events between two yields of the engine: a few microseconds of work, which hide the cost of reading the clock.
 const YIELD_EVENTS: u64 = 64;
+/// Length of a chunk of frames beyond the reserve.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The most frames that one call moves to the ring, so that the other agents of the thread do not wait for a whole ring.
+const DRAIN_FRAMES_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub struct EgressSink {
@@ -25,6 +30,8 @@ pub struct EgressSink {
     /// Frames that wait: `u32 tag · u32 length · payload` each.
     spill: Vec<u8>,
     spill_read: usize,
+    /// Later frames, if `spill` is full; empty if `spill` is. Growing `spill` would copy it, and stall the thread meanwhile.
+    overflow: VecDeque<Vec<u8>>,
     events: u64,
     /// Steps without an event of their own: frames moved from `spill` to the ring, and [`EventSink::progress`].
     steps: u64,
@@ -40,7 +47,8 @@ impl EgressSink {
         assert!(ring.payload_max() >= FRAME_MAX);
         Self {
             ring,
-            spill: Vec::with_capacity(spill_bytes),
+            spill: Vec::with_capacity(spill_bytes.max(CHUNK_BYTES)),
+            overflow: VecDeque::new(),
             spill_read: 0,
             events: 0,
             steps: 0,
@@ -70,7 +78,13 @@ impl EgressSink {
 
     /// Number of bytes that wait for room in the ring.
     pub fn spilled_length(&self) -> usize {
-        self.spill.len() - self.spill_read
+        self.spill.len() - self.spill_read + self.overflow.iter().map(Vec::len).sum::<usize>()
+    }
+
+    /// Whether frames wait for room in the ring.
+    #[inline]
+    pub fn has_spilled(&self) -> bool {
+        !self.spill.is_empty()
     }
 
     /// Moves waiting frames to the ring. Returns true when none is left.
@@ -84,7 +98,7 @@ impl EgressSink {
 
     #[cold]
     fn drain_spill(&mut self) -> bool {
-        while self.spill_read < self.spill.len() {
+        for _ in 0..DRAIN_FRAMES_MAX {
             let at = self.spill_read;
             let word = |at: usize| {
                 u32::from_le_bytes([
@@ -100,19 +114,29 @@ impl EgressSink {
             }
             self.spill_read += 8 + length;
             self.steps += 1;
+            if self.spill_read == self.spill.len() {
+                self.spill.clear();
+                self.spill_read = 0;
+                let Some(chunk) = self.overflow.pop_front() else {
+                    return true;
+                };
+                self.spill.extend_from_slice(&chunk);
+            }
         }
-        self.spill.clear();
-        self.spill_read = 0;
-        true
+        false
     }
 
     #[cold]
     fn spill_frame(&mut self, tag: u32, payload: &[u8]) {
         self.full += 1;
-        self.spill.extend_from_slice(&tag.to_le_bytes());
-        self.spill
-            .extend_from_slice(&(payload.len() as u32).to_le_bytes());
-        self.spill.extend_from_slice(payload);
+        let last = self.overflow.back().unwrap_or(&self.spill);
+        if last.capacity() - last.len() < 8 + payload.len() {
+            self.overflow.push_back(Vec::with_capacity(CHUNK_BYTES));
+        }
+        let last = self.overflow.back_mut().unwrap_or(&mut self.spill);
+        last.extend_from_slice(&tag.to_le_bytes());
+        last.extend_from_slice(&(payload.len() as u32).to_le_bytes());
+        last.extend_from_slice(payload);
     }
 
     #[cold]
@@ -211,14 +235,14 @@ mod tests {
     use lockstep_record::event::SystemEventCode;
     use lockstep_record::{SessionId, StreamNumber};
 
-    /// The end of a day reports a thousand things at once, and the ring has room for a few dozen. All of them must
-    /// arrive once and in order.
+    /// The end of a day reports thousands of things at once, and the ring has room for a few dozen. All of them must
+    /// arrive once and in order. Story: beyond the reserve the buffer doubled, and copying 75 MB caused an election.
     #[test]
     fn a_full_ring_spills_and_nothing_is_lost() {
         let (producer, mut consumers) = ring::create(4096, 1).unwrap();
         let mut consumer = consumers.pop().unwrap();
-        let mut sink = EgressSink::new(producer, 1 << 20);
-        for number in 1..=1000 {
+        let mut sink = EgressSink::new(producer, CHUNK_BYTES);
+        for number in 1..=20_000 {
             let to = Delivery {
                 session: SessionId(1),
                 number: StreamNumber(number),
@@ -229,14 +253,15 @@ mod tests {
         sink.control(&Control::DayClosed {
             session_name: *b"         1",
         });
-        assert!(sink.full() > 0);
+        assert!(sink.spilled_length() > 3 * CHUNK_BYTES);
+        assert_eq!(sink.spill.capacity(), CHUNK_BYTES);
         let mut expected = 1;
         let mut closed = false;
         while !closed {
             sink.drain();
             while let Some(frame) = consumer.peek() {
                 if frame.tag == TAG_CONTROL {
-                    assert_eq!(expected, 1001);
+                    assert_eq!(expected, 20_001);
                     closed = true;
                 } else {
                     let message = egress::read_message(frame.payload).unwrap();

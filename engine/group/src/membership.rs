@@ -96,6 +96,9 @@ pub struct Membership {
     /// Which history of the group this is. 0: the first. When an operator forces a node to go on alone, a new one begins, with a
     /// number of its own. Nodes of different lineages refuse each other.
     pub lineage: u64,
+    /// The highest id of any present or former member. A new node needs a higher one: replaying the log under a used id, it would
+    /// take the former node's entries for its own.
+    pub highest_node: NodeId,
 }
 
 /// One change of the membership.
@@ -135,10 +138,10 @@ pub enum ChangeRefused {
     NotLearner(NodeId),
     #[error("node {0} does not have the whole log yet")]
     NotFilled(NodeId),
-    #[error("{0} is not higher than the numbers of all members: a number is never used twice")]
-    Used(NodeId),
-    #[error("node {0} was removed from the cluster: add the machine under another node id")]
-    Removed(NodeId),
+    #[error(
+        "node id {node} is taken or was removed, and ids are never reused: a new node needs an id above {highest}"
+    )]
+    Used { node: NodeId, highest: NodeId },
     #[error(
         "too few of the new voters answer, so the group would stand still: start the nodes {0:?}"
     )]
@@ -181,6 +184,7 @@ impl Membership {
         let voters = NodeSet::new(voters).filter(|set| !set.is_empty())?;
         Some(Self {
             voters,
+            highest_node: voters.iter().max()?,
             ..Self::default()
         })
     }
@@ -242,6 +246,7 @@ impl Membership {
             voters,
             policy: self.policy,
             lineage,
+            highest_node: self.highest_node.max(node),
             ..Self::default()
         }
     }
@@ -268,12 +273,14 @@ impl Membership {
                 if self.is_member(node) {
                     return Err(IsMember(node));
                 }
+                next.highest_node = self.highest_node.max(node);
                 return next.learners.insert(node).then_some(next).ok_or(Full);
             }
             MembershipChange::AddStandby(node) => {
                 if self.is_voter(node) || self.standbys.contains(node) {
                     return Err(IsMember(node));
                 }
+                next.highest_node = self.highest_node.max(node);
                 let has_room = next.learners.insert(node) && next.standbys.insert(node);
                 return has_room.then_some(next).ok_or(Full);
             }

@@ -492,7 +492,7 @@ bodies! {
     /// The members of the group, and what it acknowledges by. Only consensus reads it. It is the one record of a batch of the
     /// kind `Membership`, and is valid when that is committed. The first three fields have ids of nodes in ascending order, then
     /// zeros.
-    SetMembers / ArchivedSetMembers = SET_MEMBERS v 1 Ignore, 184 bytes {
+    SetMembers / ArchivedSetMembers = SET_MEMBERS v 1 Ignore, 192 bytes {
         0 voters: [u64; 7],
         /// The voters before a change that is in progress.
         56 leaving_voters: [u64; 7],
@@ -507,6 +507,8 @@ bodies! {
         171 _reserved: [u8; 5],
         /// 0: the group's first history. Another number: an operator has forced a node to go on alone, and a new one began.
         176 lineage: u64,
+        /// The highest id of any present or former member.
+        184 highest_node: u64,
     }
 
     /// What a member of the group says of its program. The leader writes it when the member connects and the log does not
@@ -549,6 +551,7 @@ impl SetMembers {
             leaving_stay: 0,
             _reserved: [0; 5],
             lineage: 0,
+            highest_node: voters.into_iter().fold(0, u64::max),
         }
     }
 }

@@ -239,7 +239,7 @@ pub fn body(record: &Record<'_>) -> Option<Fields> {
         FinaliseFeature { feature, instrument }
         SetMembers {
             voters, leaving_voters, learners, policy as Letter, standbys as Small,
-            leaving_stay as Small, lineage
+            leaving_stay as Small, lineage, highest_node
         }
         ConfirmFeature { feature }
         SkipRecord { sequence, session, user_ref_num, user_ref_idx as Small }

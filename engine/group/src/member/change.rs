@@ -75,9 +75,11 @@ impl Member {
     pub fn go_on_alone(&mut self, lineage: u64) -> Membership {
         assert!(!self.is_leader(), "a leader has a majority");
         self.step_down();
+        let latest = self.pending_membership().unwrap_or(self.membership);
         // They are in the log and are superseded by the one that follows them.
         self.store_mut().memberships.clear();
         let mut next = self.membership.alone(self.config.node, lineage);
+        next.highest_node = next.highest_node.max(latest.highest_node);
         if !self.is_volatile {
             // Nobody else has what the memory of this node has.
             next.policy = AcknowledgePolicy::Durable;
@@ -91,6 +93,12 @@ impl Member {
         self.settle();
         self.raft.election_elapsed = self.raft.randomized_election_timeout();
         next
+    }
+
+    /// The last membership in this node's log that is not known to be committed.
+    pub fn pending_membership(&self) -> Option<Membership> {
+        let pending = self.raft.raft_log.store.memberships.back();
+        pending.map(|(_, membership)| *membership)
     }
 
     fn is_settled(&self) -> bool {

@@ -23,9 +23,10 @@ use crate::snapshot::snapshot_name;
 
 /// Bytes of a piece, unless less is left. Pieces of a file begin at multiples of a block.
 pub const PIECE_LENGTH: usize = 64 << 10;
-/// The list begins with the members of the group, as in the hard state. Then come the policy and two more small fields, and the lineage.
+/// The list begins with the members of the group, as in the hard state. Then come the policy and two more small fields, the highest node id
+/// and the lineage.
 const HEAD_LENGTH: usize = LINEAGE + 8;
-const LINEAGE: usize = GROUP_LENGTH + 8;
+const LINEAGE: usize = GROUP_LENGTH + 16;
 const ENTRY_LENGTH: usize = 40;
 
 /// A place in the files of the sender.

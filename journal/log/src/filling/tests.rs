@@ -23,6 +23,7 @@ const GROUP: GroupMembers = GroupMembers {
     standbys: 1,
     leaving_stay: true,
     lineage: 0x0102_0304_0506_0708,
+    highest_node: 9,
 };
 
 /// A node that has traded for some days.

@@ -33,10 +33,11 @@ const POLICY: usize = GROUP - 8;
 const GROUP_POLICY: usize = POLICY + 1;
 const STARTS: usize = POLICY - members::STARTS_LENGTH;
 const LINEAGE: usize = STARTS - 8;
+const HIGHEST_NODE: usize = LINEAGE - 8;
 const PATH_LENGTH_MAX: usize = 1_022;
 
 // The bytes between them are for later fields.
-const _: () = assert!(PATH + 2 + PATH_LENGTH_MAX <= LINEAGE);
+const _: () = assert!(PATH + 2 + PATH_LENGTH_MAX <= HIGHEST_NODE);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {

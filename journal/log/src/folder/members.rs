@@ -33,6 +33,8 @@ pub struct GroupMembers {
     pub is_replicated: bool,
     /// Which history of the group this is; 0 = the first one.
     pub lineage: u64,
+    /// The highest id of any present or former member.
+    pub highest_node: u64,
 }
 
 impl GroupMembers {
@@ -42,10 +44,12 @@ impl GroupMembers {
     }
 
     /// `policy_at`: where the policy is, apart from the rest, and two bytes after it. `lineage_at`: the same of the lineage.
+    /// The highest node id is in the 8 bytes before the lineage.
     pub(crate) fn encode(&self, bytes: &mut [u8], at: usize, policy_at: usize, lineage_at: usize) {
         bytes[policy_at] = u8::from(self.is_replicated);
         bytes[policy_at + 1] = self.standbys;
         bytes[policy_at + 2] = u8::from(self.leaving_stay);
+        put(bytes, lineage_at - 8, &self.highest_node.to_le_bytes());
         put(bytes, lineage_at, &self.lineage.to_le_bytes());
         let sets = [self.voters, self.leaving_voters, self.learners];
         let numbers = [self.index].into_iter().chain(sets.into_iter().flatten());
@@ -68,6 +72,7 @@ impl GroupMembers {
             leaving_stay: bytes[policy_at + 2] == 1,
             is_replicated: bytes[policy_at] == 1,
             lineage: get_u64(bytes, lineage_at),
+            highest_node: get_u64(bytes, lineage_at - 8),
         }
     }
 }

@@ -243,6 +243,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
             standbys: 1,
             leaving_stay: true,
             lineage: 0x0102_0304_0506_0708,
+            highest_node: 9,
         },
         members,
     };

@@ -203,15 +203,23 @@ fn hint(view: &ClusterView) -> String {
     }
     let away = view.members.iter().filter(|member| !member.connected);
     let mut hints: Vec<_> = away
-        .map(|MemberView { node, trouble, .. }| match trouble {
-            Some(_) => format!("Node {node}: correct what is wrong, then start it again."),
-            None if view.leader.is_none() => {
-                format!("Node {node}: start it (`lockstep serve`), or mend the network.")
+        .map(|member| {
+            let node = member.node;
+            let start = format!("Node {node}: start it (`lockstep serve`), or mend the network.");
+            let remedy = match (member.votes, member.standby) {
+                (true, _) => format!("`lockstep cluster replace {node}`"),
+                (false, true) => format!(
+                    "`lockstep cluster remove {node}`, then `lockstep cluster add --standby`"
+                ),
+                (false, false) => {
+                    format!("`lockstep cluster remove {node}`, then `lockstep cluster add`")
+                }
+            };
+            match member.trouble {
+                Some(_) => format!("Node {node}: correct what is wrong, then start it again."),
+                None if view.leader.is_none() => start,
+                None => format!("{start} If its disk is lost: {remedy} on the leader."),
             }
-            None => format!(
-                "Node {node}: start it (`lockstep serve`), or mend the network. If its disk is lost: `lockstep cluster replace \
-                 {node}` on the leader."
-            ),
         })
         .collect();
     match view.leader {
@@ -314,6 +322,12 @@ mod tests {
             assert!(warnings.any(|line| line.contains(problem)), "{text}");
         }
         assert!(text.contains("REFUSED NOW: it is Sunday"), "{text}");
+
+        // Story: the advice for a dead standby was `cluster replace`, which is refused for a node without a vote.
+        with_standby.members[1].connected = false;
+        let text = status(&with_standby);
+        let advice = "`lockstep cluster remove 2`, then `lockstep cluster add --standby`";
+        assert!(text.contains(advice) && !text.contains("replace"), "{text}");
 
         // Story: a lost site got its power back and traded again. Nobody had known that its nodes had still to be told.
         let mut alone = view.clone();

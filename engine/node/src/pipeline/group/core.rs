@@ -125,8 +125,6 @@ struct Changes {
     written: Option<(BatchHeader, Membership)>,
     /// The change is a forced promotion, which replaces the membership whether or not that is committed.
     is_forced: bool,
-    /// The last learner that left by an operator's command. Perhaps nobody has ever met it.
-    dismissed: Option<NodeId>,
 }
 
 impl Core {
@@ -167,9 +165,6 @@ impl Core {
     /// Begins a change of the members.
     pub fn change_members(&mut self, change: MembershipChange) -> Result<(), ChangeRefused> {
         self.changes.wanted = Some(self.propose_change(change)?);
-        if let MembershipChange::RemoveLearner(node) = change {
-            self.changes.dismissed = Some(node);
-        }
         Ok(())
     }
 
@@ -201,10 +196,6 @@ impl Core {
             records: end.next_sequence.saturating_sub(header.first_sequence),
             since: header.timestamp,
         })
-    }
-
-    pub fn has_dismissed(&self, node: NodeId) -> bool {
-        self.changes.dismissed == Some(node)
     }
 
     /// Whether a change is on its way into the log, or this leader has not published the commit of the last one. Until then no

@@ -64,7 +64,7 @@ pub fn remove(
     };
     match core.change_members(change) {
         Err(ChangeRefused::UnderWay) => Ok(Progress::Changing),
-        Err(ChangeRefused::NotVoter(_)) if node > highest_known && !core.has_dismissed(node) => {
+        Err(ChangeRefused::NotVoter(_)) if node > highest_known => {
             Err(ChangeRefused::Unknown(node))
         }
         // The command is repeated until this is so.
@@ -100,30 +100,25 @@ pub fn check_lost(
     }
 }
 
-/// Takes the next step, if it is due. Returns the new node, and how far it is. `highest_known`: of all nodes that were ever members.
+/// Takes the next step, if it is due. Returns the new node, and how far it is. `highest`: of all nodes that were ever members.
 /// If the old node left earlier, and nobody is joining, there is nothing to do: the old one is returned as [`Progress::Done`].
 /// `others`: what the nodes say of themselves. `since`: the present time, and the longest silence of a node
 /// that is alive.
 pub fn advance(
     core: &mut Core,
     asked: Joining,
-    highest_known: NodeId,
+    highest: NodeId,
     others: &Others,
     (now_ns, silence_ns): (u64, u64),
 ) -> Result<(NodeId, Progress), ChangeRefused> {
     let members = *core.member.membership();
-    let highest = members.nodes().last().copied().unwrap_or_default();
-    let highest = highest.max(highest_known);
     // One that is to stay without a vote gets none by mistake, but an operator may name it.
     let is_expected = |node: &NodeId| members.standbys.contains(*node) == asked.is_standby;
     let learner = members.learners.iter().filter(is_expected);
     let learner = learner
         .filter(|node| !asked.is_standby || !core.member.has_filled(*node))
         .max();
-    let mut next_free = NodeId(highest.0.saturating_add(1));
-    if core.has_dismissed(next_free) {
-        next_free = NodeId(next_free.0.saturating_add(1));
-    }
+    let next_free = NodeId(highest.0.saturating_add(1));
     let new = asked.new.or(learner).unwrap_or(next_free);
     let left = asked.old.filter(|old| !members.voters.contains(*old));
     if core.is_changing() || members.is_joint() {
@@ -147,7 +142,7 @@ pub fn advance(
     }
     if !members.learners.contains(new) {
         if new <= highest {
-            return Err(ChangeRefused::Used(new));
+            return Err(ChangeRefused::Used { node: new, highest });
         }
         return begin(core, new, MembershipChange::AddLearner(new));
     }
@@ -200,7 +195,7 @@ fn add_standby(
     if new <= highest && !members.learners.contains(new) {
         return Err(match members.is_voter(new) {
             true => ChangeRefused::IsMember(new),
-            false => ChangeRefused::Used(new),
+            false => ChangeRefused::Used { node: new, highest },
         });
     }
     begin(core, new, MembershipChange::AddStandby(new))
@@ -212,10 +207,6 @@ fn begin(
     new: NodeId,
     change: MembershipChange,
 ) -> Result<(NodeId, Progress), ChangeRefused> {
-    // A learner that never connected leaves no other trace, so a command that still waits for it would undo its removal.
-    if core.has_dismissed(new) {
-        return Err(ChangeRefused::Removed(new));
-    }
     match core.change_members(change) {
         Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
         Err(refused) => Err(refused),

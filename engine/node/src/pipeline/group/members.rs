@@ -40,6 +40,7 @@ pub fn signed_record(
         leaving_stay: stored.leaving_stay.into(),
         _reserved: [0; 5],
         lineage: stored.lineage,
+        highest_node: stored.highest_node,
     };
     record(&body, parts, identity)
 }
@@ -70,6 +71,7 @@ pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable>
         standbys: body.standbys,
         leaving_stay: body.leaving_stay == 1,
         lineage: body.lineage,
+        highest_node: body.highest_node,
     });
     let membership = membership.filter(Membership::is_possible);
     membership.map(Some).ok_or(Unreadable)
@@ -91,6 +93,7 @@ pub fn to_stored(index: u64, membership: &Membership) -> GroupMembers {
         standbys: bits(membership),
         leaving_stay: membership.leaving_stay,
         lineage: membership.lineage,
+        highest_node: membership.highest_node.0,
         is_replicated: membership.policy == AcknowledgePolicy::Replicated,
     }
 }
@@ -117,6 +120,7 @@ pub fn of_stored(stored: &GroupMembers) -> Option<Membership> {
         leaving_stay: stored.leaving_stay,
         policy: policy(stored),
         lineage: stored.lineage,
+        highest_node: NodeId(stored.highest_node),
     };
     Some(membership).filter(|membership| !membership.voters.is_empty())
 }

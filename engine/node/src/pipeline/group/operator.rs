@@ -171,11 +171,12 @@ impl<D: Driver> GroupConsensus<D> {
         }
     }
 
-    /// The highest number that any node has had, as far as this one knows. After a restore, only the list of those that were cut off has it.
+    /// The highest id that any node has had. After a promotion, this node may have met nodes that its log does not name.
     fn highest_number(&self) -> NodeId {
         let cut_off = self.cut_off.iter().map(|known| known.node);
         let met = NodeId(self.peers.journals().highest());
-        cut_off.fold(met, NodeId::max)
+        let logged = self.core.member.membership().highest_node;
+        cut_off.fold(met.max(logged), NodeId::max)
     }
 
     fn switch_site(&mut self) -> Result<(), ChangeRefused> {

@@ -113,6 +113,7 @@ impl<S: Storage> Member<S> {
             return Err(BedError::Config("no member of a group".to_owned()).into());
         };
         let with_others = WithOthers {
+            logged_members: Vec::new(),
             digests,
             time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),
             logins: Arc::new(SharedLogins::new(0)),

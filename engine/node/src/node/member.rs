@@ -22,7 +22,7 @@ use lockstep_group::{
 };
 use lockstep_journal::filling::Offer;
 use lockstep_journal::folder::{AcknowledgementPolicy, HardStateLoad, MemberStart, read_meta};
-use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
 use lockstep_journal::{ClusterId, Lineage, LogTail};
@@ -60,6 +60,8 @@ pub struct WithOthers {
     pub counters: LinkCounters,
     /// Sets the clock that the whole node uses.
     pub time: ClusterTime,
+    /// The members according to the recovered state machine.
+    pub logged_members: Vec<NodeId>,
 }
 
 /// The ends of a member's log.
@@ -89,9 +91,24 @@ pub fn build<S: Storage, N: Network + 'static>(
         generation: member.hard_state.generation(),
         id,
     };
-    let (changed_at, membership) = membership(config, &member)?;
+    let logged = &with_others.logged_members;
+    let is_member_in_log = logged.contains(&NodeId(this.node));
+    let mut assumed = configured_membership(config);
+    // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
+    if is_member_in_log && !stored.group.is_group() && member.members.is_none() {
+        member.members = last_membership(ends, log).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.members` is used");
+            None
+        });
+        assumed.lineage = last_lineage(ends, log).map_err(|e| read_fatal(&e))?;
+        assumed.highest_node = logged
+            .iter()
+            .copied()
+            .fold(assumed.highest_node, NodeId::max);
+    }
+    let (changed_at, membership) = membership(assumed, &member)?;
     let lineage = log.meta.lineage.numbered(membership.lineage);
-    let foreign_after = match stored.group.is_group() {
+    let foreign_after = match stored.group.is_group() || is_member_in_log {
         true => foreign_after(changed_at, lineage, ends, log)?,
         false => None,
     };
@@ -147,6 +164,7 @@ pub fn build<S: Storage, N: Network + 'static>(
         first_lineage: log.meta.lineage,
         foreign_after,
         may_found,
+        is_member_in_log,
         was,
         may_forget: stored.policy != Some(AcknowledgementPolicy::Durable),
         is_volatile: !config.acknowledge.allow_volatile
@@ -220,11 +238,10 @@ pub fn refuse_to_run_alone<S: Storage>(data: &S) -> Result<(), Fatal> {
 /// Who belongs to the group, what it acknowledges by, and the batch that says so. The configuration counts only at the group's
 /// first start. Otherwise two nodes with different files could count two majorities that have no node in common.
 fn membership<S: Storage>(
-    config: &Config,
+    configured: Membership,
     member: &MemberLog<S>,
 ) -> Result<(u64, Membership), Fatal> {
     let stored = member.hard_state.state().group;
-    let configured = configured_membership(config);
     let (index, membership) = match (&member.members, members::of_stored(&stored)) {
         (Some((index, records)), _) if *index > stored.index => {
             let kind = BatchKind::Membership as u8;
@@ -251,6 +268,44 @@ fn membership<S: Storage>(
         );
     }
     Ok((index, membership))
+}
+
+/// Reads the committed log from batch `first` on.
+fn committed_from<S: Storage>(
+    first: u64,
+    ends: LogEnds,
+    log: &LogShare<S>,
+) -> Result<JournalReader<S>, ReadError> {
+    let read = ReadOptions {
+        until: Some(ends.committed.position),
+        ..ReadOptions::ALL
+    };
+    JournalReader::new(log.storage.clone(), &log.meta, read).seek_index(first)
+}
+
+/// Index and records of the last committed membership change in the journal.
+fn last_membership<S: Storage>(
+    ends: LogEnds,
+    log: &LogShare<S>,
+) -> Result<Option<(u64, Vec<u8>)>, ReadError> {
+    let Some(oldest) = oldest_index(&log.storage, &log.meta)? else {
+        return Ok(None);
+    };
+    let (mut reader, mut last) = (committed_from(oldest, ends, log)?, None);
+    while let Some(batch) = reader.next_batch()? {
+        if batch.header.kind == BatchKind::Membership as u8 {
+            last = Some((batch.header.index, batch.body().to_vec()));
+        }
+    }
+    // A later change may lie behind a gap.
+    Ok(last.filter(|_| reader.tail().index == ends.committed.index))
+}
+
+/// The timeline of the last committed batch. A journal that began with a state sync may lack the promotion that started it.
+fn last_lineage<S: Storage>(ends: LogEnds, log: &LogShare<S>) -> Result<u64, ReadError> {
+    let last = committed_from(ends.committed.index, ends, log)?.peek()?;
+    let [first, _] = halves(log.meta.lineage.0);
+    Ok(last.map_or(0, |header| halves(header.lineage.0)[0] ^ first))
 }
 
 /// What the configuration says of a new group.

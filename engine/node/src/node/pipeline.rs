@@ -42,6 +42,7 @@ use crate::storage::stream_agent::StreamAgent;
 use crate::storage::streams::EarlierStreams;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
+use lockstep_group::NodeId;
 use lockstep_journal::archive::{ArchiveError, note_archive};
 use lockstep_journal::recovery::Decides;
 use lockstep_journal::seal::SealKey;
@@ -213,6 +214,8 @@ impl<S: Storage> Pipeline<S> {
             committed: log.committed,
             tail: log.tail,
         };
+        let logged_members = machine.members().iter();
+        let logged_members = logged_members.map(|m| NodeId(m.report.node)).collect();
         let to_engine = waker.clone().filter(|_| is_of_engine);
         let (by_engine, by_consensus) = match is_of_engine {
             true => (None, waker.clone()),
@@ -246,6 +249,7 @@ impl<S: Storage> Pipeline<S> {
                         report: reports::of_this_program(config.cluster.node, &*platform),
                         operator: operator_waker.clone(),
                         counters: LinkCounters::new(counters),
+                        logged_members,
                     },
                     outside,
                 )?;

@@ -125,6 +125,8 @@ pub struct GroupParts {
     pub foreign_after: Option<LogIndex>,
     /// Whether this node may begin a new group. One that has come from a lost site may only join.
     pub may_found: bool,
+    /// The recovered log names this node as a member, even if the hard state does not: it was restored from a backup.
+    pub is_member_in_log: bool,
     /// The number that this machine had in a site which was cut off, if it comes from there.
     pub was: Option<NodeId>,
     /// Whether the disk says that others may rely on batches which only the log buffer has.
@@ -249,6 +251,7 @@ pub struct GroupConsensus<D> {
     had_standbys: bool,
     foreign_after: Option<LogIndex>,
     may_found: bool,
+    is_member_in_log: bool,
     was: Option<NodeId>,
     mark: superseded::Mark,
     /// When this node ends, because the group has gone on without it.
@@ -330,6 +333,7 @@ impl<D: Driver> GroupConsensus<D> {
             had_standbys: false,
             foreign_after: parts.foreign_after,
             may_found: parts.may_found,
+            is_member_in_log: parts.is_member_in_log,
             was: parts.was,
             mark: parts.mark,
             platform: Arc::clone(&parts.platform),

@@ -136,7 +136,7 @@ impl<D: Driver> GroupConsensus<D> {
 
     /// What this node knows when an operator wants it to go on alone.
     fn known(&self, now: Now) -> Known {
-        let is_member = members::is_member(&self.stored.group, self.node);
+        let is_member = self.is_member_in_log || members::is_member(&self.stored.group, self.node);
         let peers = &self.peers;
         let is_up = |node| peers.is_up(node);
         let membership = self.core.member.membership();

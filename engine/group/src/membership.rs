@@ -156,6 +156,8 @@ pub enum ChangeRefused {
         "node {0} is no member of the group, and the leader has never met it: `lockstep cluster status` shows the members"
     )]
     Unknown(NodeId),
+    #[error("this node is a drill, which no other node can join")]
+    Drill,
     #[error("no voter would be left")]
     NoVoter,
     #[error("the group has no standby: `lockstep cluster add --standby` brings one in")]

@@ -12,16 +12,17 @@ use lockstep_journal::archive::{
 };
 use lockstep_journal::batch::BATCH_MAGIC;
 use lockstep_journal::folder::{
-    AcknowledgementPolicy, HardStateError, JournalFolder, OpenOptions, begin_restore, end_restore,
-    remake as remake_folder,
+    AcknowledgementPolicy, HardStateError, HardStateLoad, JournalFolder, OpenOptions,
+    begin_restore, end_restore, read_meta, remake as remake_folder,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
 use lockstep_journal::segment::{SegmentSource, segment_number};
 use lockstep_journal::snapshot::snapshot_index;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
-use lockstep_journal::{BatchView, LogPosition};
+use lockstep_journal::{BatchView, ClusterId, LogPosition, random_id};
 use lockstep_node::pipeline::journal::{folder_fatal, storage_code};
 use lockstep_node::runtime::fatal::ExitCode;
+use lockstep_node::storage::drill::Drill;
 use serde_json::json;
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -50,8 +51,8 @@ pub struct RestoreArguments {
     /// The data directory, or the journal folder in it
     directory: PathBuf,
     /// The archive's folder
-    #[arg(long, value_name = "FOLDER")]
-    from: PathBuf,
+    #[arg(long, value_name = "FOLDER", required_unless_present = "drill")]
+    from: Option<PathBuf>,
     /// Only this segment; can be repeated; default: everything that the journal lacks
     #[arg(long, value_name = "NUMBER")]
     segment: Vec<u64>,
@@ -65,6 +66,10 @@ pub struct RestoreArguments {
     /// archive; also the folder itself. The log then ends where its segments end
     #[arg(long)]
     remake: bool,
+    /// Restore for a drill, with a new cluster identity: the node can never fence or join production, or write to its
+    /// archive. Implies --remake. Without --from, the directory must be a file-level copy that was never started
+    #[arg(long, conflicts_with_all = ["segment", "snapshot", "replace"])]
+    drill: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -94,6 +99,13 @@ fn hold(opened: &Opened) -> Result<JournalFolder<LayeredStorage>, Failure> {
 
 pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = folder::open(&arguments.directory, None)?;
+    if is_drill(opened.storage.journal())? {
+        let what = format!(
+            "{} is a drill, and its log must never reach an archive: nothing is archived",
+            opened.folder.display()
+        );
+        return Err(Failure::new(ExitCode::CheckFailed, what));
+    }
     let held = arguments.trim.then(|| hold(&opened)).transpose()?;
     let closed = closed_segments(&opened)?;
     refuse_broken(&opened, &closed)?;
@@ -260,16 +272,97 @@ fn trim(
 }
 
 pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let source = DirectStorage::open(&arguments.from).map_err(|e| storage_failure(&e))?;
-    let archive = Archive::open(source).map_err(|e| failure(&e))?;
-    let (made, mut restored) = match arguments.remake {
-        true => remake(arguments, &archive)?,
+    let open = |from: &PathBuf| {
+        let source = DirectStorage::open(from).map_err(|e| storage_failure(&e))?;
+        Archive::open(source).map_err(|e| failure(&e))
+    };
+    let archive = arguments.from.as_ref().map(open).transpose()?;
+    if arguments.drill {
+        begin_drill(&arguments.directory, archive.is_some())?;
+    }
+    let (made, restored) = match &archive {
+        Some(archive) => restore_files(arguments, archive)?,
+        None => Default::default(),
+    };
+    let drill = is_drill(&DirectStorage::at(&folder::locate(&arguments.directory)?))?;
+    if arguments.json {
+        let object = json!({ "restored": restored, "made": made, "drill": drill });
+        writeln!(out, "{object}")?;
+    } else {
+        for name in &made {
+            row(out, "made anew", name)?;
+        }
+        row(out, "restored", restored.len())?;
+        for name in &restored {
+            row(out, "", name)?;
+        }
+        if drill {
+            row(
+                out,
+                "drill",
+                "this journal is isolated from production and its archive",
+            )?;
+        }
+    }
+    Ok(())
+}
+
+fn is_drill(journal: &DirectStorage) -> Result<bool, Failure> {
+    let drill = Drill::read(journal).map_err(|e| storage_failure(&e))?;
+    Ok(drill.is_some())
+}
+
+/// Marks the journal as a drill. This comes first, so that a crash never leaves a part of the log without the marker.
+fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
+    let (folder, is_new) = match folder::locate(directory) {
+        Err(Failure::Fatal(fatal)) if may_create && fatal.code == ExitCode::JournalMissing => {
+            (new_folder(directory), true)
+        }
+        found => (found?, false),
+    };
+    let journal = DirectStorage::create(&folder).map_err(|e| storage_failure(&e))?;
+    if is_drill(&journal)? {
+        return Ok(());
+    }
+    let is_copy = || {
+        let meta = read_meta(&journal);
+        meta.is_ok_and(|meta| HardStateLoad::read(&journal, &meta).is_ok_and(|load| load.is_copy))
+    };
+    if !is_new && !is_copy() {
+        let what = format!(
+            "{} has a journal that may be production's: restore the drill into an empty directory, or use a copy (`cp -r`) that was \
+             never started; nothing was done",
+            folder.display()
+        );
+        return Err(Failure::new(ExitCode::CheckFailed, what));
+    }
+    let random =
+        random_id().map_err(|e| Failure::new(ExitCode::Setup, format!("random numbers: {e}")))?;
+    Drill::mark(&journal, ClusterId(random)).map_err(|e| storage_failure(&e))
+}
+
+/// Where the journal of a directory that has none yet is created.
+fn new_folder(directory: &Path) -> PathBuf {
+    match directory.file_name().is_some_and(|name| name == "journal") {
+        true => directory.to_owned(),
+        false => directory.join("journal"),
+    }
+}
+
+/// Returns the names of the files that were made anew, and of those that were restored.
+fn restore_files(
+    arguments: &RestoreArguments,
+    archive: &Archive<DirectStorage>,
+) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
+    let remakes = arguments.remake || arguments.drill;
+    let (made, mut restored) = match remakes {
+        true => remake(arguments, archive)?,
         false => (Vec::new(), Vec::new()),
     };
     let opened = folder::open(&arguments.directory, None)?;
     let _held = hold(&opened)?;
     let names = opened.storage.list().map_err(|e| storage_failure(&e))?;
-    for (kind, number) in wanted(arguments, &archive) {
+    for (kind, number) in wanted(arguments, archive) {
         let name = kind.name(number);
         let there = names.contains(&name);
         let named = !arguments.segment.is_empty() || !arguments.snapshot.is_empty();
@@ -280,31 +373,20 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
         if let (Err(ArchiveError::Storage(StorageError::Exists { .. })), true) =
             (&result, arguments.replace)
         {
-            put_aside(&opened.storage, &archive, kind, number)?;
+            put_aside(&opened.storage, archive, kind, number)?;
             result = archive.restore(&opened.storage, kind, number);
         }
         result.map_err(|error| failure(&error))?;
         restored.push(name);
     }
     if arguments.segment.is_empty() && arguments.snapshot.is_empty() {
-        let end = restore_end(&archive, opened.storage.journal());
+        let end = restore_end(archive, opened.storage.journal());
         restored.extend(end.map_err(|e| failure(&e))?);
     }
-    if arguments.remake {
+    if remakes {
         end_restore(opened.storage.journal()).map_err(|e| storage_failure(&e))?;
     }
-    if arguments.json {
-        writeln!(out, "{}", json!({ "restored": restored, "made": made }))?;
-    } else {
-        for name in &made {
-            row(out, "made anew", name)?;
-        }
-        row(out, "restored", restored.len())?;
-        for name in &restored {
-            row(out, "", name)?;
-        }
-    }
-    Ok(())
+    Ok((made, restored))
 }
 
 /// Makes the missing files of the folder again. Returns their names, and what it had to restore first.
@@ -339,12 +421,7 @@ fn begin_folder(
 ) -> Result<Vec<String>, Failure> {
     let is_segment = |entry: &&ArchiveEntry| entry.kind == ArchiveKind::Segment;
     let segments = archive.entries().iter().filter(is_segment);
-    let is_journal = directory.file_name().is_some_and(|name| name == "journal");
-    let folder = match is_journal {
-        true => directory.to_owned(),
-        false => directory.join("journal"),
-    };
-    let storage = DirectStorage::create(&folder).map_err(|e| storage_failure(&e))?;
+    let storage = DirectStorage::create(&new_folder(directory)).map_err(|e| storage_failure(&e))?;
     begin_restore(&storage).map_err(|e| storage_failure(&e))?;
     if let Some(first) = segments.min_by_key(|entry| entry.number) {
         let restored = archive.restore(&storage, first.kind, first.number);

@@ -16,6 +16,7 @@ use crate::pipeline::group::{Identity, PIECES_AHEAD_MAX, members};
 use crate::pipeline::journal::storage_fatal;
 use crate::runtime::fatal::{ExitCode, Fatal};
 use crate::runtime::platform::SharedPlatform;
+use crate::storage::drill::Drill;
 use link::{Caller, Link, Refusal, SharedCopied};
 use lockstep_group::NodeId;
 use lockstep_journal::filling::{Filling, Piece, PieceAt, is_begun};
@@ -64,6 +65,12 @@ pub fn fill(
     let Some((meta, journal)) = journal.filter(|_| !others.is_empty()) else {
         return Ok(());
     };
+    if Drill::read(&journal)
+        .map_err(|e| storage_fatal(&e))?
+        .is_some()
+    {
+        return Ok(());
+    }
     let _lock = match journal.lock(LOCK_NAME) {
         Err(StorageError::Locked { .. }) => return Ok(()),
         locked => locked.map_err(|e| storage_fatal(&e))?,

@@ -16,6 +16,7 @@ use crate::runtime::agent::Now;
 use crate::runtime::fatal::{ExitCode, Fatal};
 use crate::runtime::helper::Helper;
 use crate::runtime::platform::SharedPlatform;
+use crate::storage::drill::Drill;
 use crate::storage::recovery::MemberLog;
 use lockstep_group::{
     HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, TailBatch, Term,
@@ -85,6 +86,11 @@ pub fn build<S: Storage, N: Network + 'static>(
     let Some(this) = config.cluster.this_member() else {
         unreachable!("the configuration was checked");
     };
+    let drill = Drill::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let (cluster_id, key) = match drill.as_ref().map(|drill| drill.key(&key)) {
+        Some(key) => (ids(&key).0, key),
+        None => (log.meta.cluster_id, key),
+    };
     let stored = *member.hard_state.state();
     let [id, _] = halves(stored.log_buffer_id.0);
     let start = MemberStart {
@@ -143,7 +149,7 @@ pub fn build<S: Storage, N: Network + 'static>(
         },
         identity: Identity {
             node: NodeId(this.node),
-            cluster_id: log.meta.cluster_id,
+            cluster_id,
             journal_id: log.meta.journal_id,
             segment_data_length: log.meta.segment_data_length,
             ring_length: log.buffer.identity().ring_length,
@@ -165,6 +171,7 @@ pub fn build<S: Storage, N: Network + 'static>(
         foreign_after,
         may_found,
         is_member_in_log,
+        is_drill: drill.is_some(),
         was,
         may_forget: stored.policy != Some(AcknowledgementPolicy::Durable),
         is_volatile: !config.acknowledge.allow_volatile

@@ -4,7 +4,8 @@
 //! pauses, because it reads the disk that the journal writes to. An error never ends the node: it is reported, and that
 //! part of the work stops until the next start.
 
-use crate::config::Config;
+use super::drill::Drill;
+use crate::config::{Config, journal_folder};
 use crate::pipeline::journal::storage_fatal;
 use crate::runtime::agent::Now;
 use crate::runtime::fatal::{ExitCode, Fatal};
@@ -45,7 +46,14 @@ impl KeeperParts<DirectStorage> {
     pub fn open(config: &Config) -> Result<Self, Fatal> {
         let key_file = config.seal.key_file.as_ref();
         let key_file = key_file.filter(|_| config.seal.enabled);
-        let archive = config.archive.directory.as_deref();
+        let drill = Drill::read(&DirectStorage::at(&journal_folder(config)));
+        let is_drill = drill.map_err(|e| storage_fatal(&e))?.is_some();
+        if is_drill {
+            tracing::warn!(
+                "this journal is a drill: the node writes to no archive and connects to no other node"
+            );
+        }
+        let archive = config.archive.directory.as_deref().filter(|_| !is_drill);
         let archive = archive.map(DirectStorage::create).transpose();
         Ok(Self {
             key: key_file.map(|path| read_key(path)).transpose()?,

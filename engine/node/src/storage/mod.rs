@@ -1,5 +1,6 @@
 //! The node's data on disk: recovery, snapshots, stream files, removal of old files.
 
+pub mod drill;
 pub mod keeper;
 pub mod live_copy;
 pub mod recovery;

@@ -46,8 +46,13 @@ fn headline(view: &ClusterView) -> String {
         _ => "in the memory",
     };
     let majority = voters / 2 + 1;
+    let drill = if view.drill {
+        "DRILL, isolated from production: "
+    } else {
+        ""
+    };
     format!(
-        "{leads}\npolicy {}: an order is acknowledged when it is {place} of {majority} of {voters} nodes\n\
+        "{drill}{leads}\npolicy {}: an order is acknowledged when it is {place} of {majority} of {voters} nodes\n\
          committed up to batch {}, applied up to {}\n",
         view.policy, view.committed, view.applied
     )
@@ -282,6 +287,7 @@ mod tests {
             committed: 88,
             applied: 88,
             serves: false,
+            drill: false,
             promotion: None,
             switch_refused: None,
             members: vec![member(1, false), member(2, false), dead],
@@ -390,6 +396,7 @@ mod tests {
             committed: 0,
             applied: 0,
             serves: false,
+            drill: false,
             promotion: None,
             switch_refused: None,
             members,

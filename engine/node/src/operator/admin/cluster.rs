@@ -56,6 +56,7 @@ impl CommandContext {
             committed: consensus.committed.0,
             applied: applied.index.0,
             serves: self.status.is_serving(),
+            drill: status.is_drill,
             promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.outlook)),
             switch_refused: status.switch_refused.map(|why| why.to_string()),
             members: members

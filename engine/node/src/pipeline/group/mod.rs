@@ -127,6 +127,8 @@ pub struct GroupParts {
     pub may_found: bool,
     /// The recovered log names this node as a member, even if the hard state does not: it was restored from a backup.
     pub is_member_in_log: bool,
+    /// The journal was restored for a drill.
+    pub is_drill: bool,
     /// The number that this machine had in a site which was cut off, if it comes from there.
     pub was: Option<NodeId>,
     /// Whether the disk says that others may rely on batches which only the log buffer has.
@@ -359,6 +361,7 @@ impl<D: Driver> GroupConsensus<D> {
         };
         consensus.look_at_cut_off();
         consensus.peers.superseded_by = parts.superseded_by;
+        consensus.peers.is_drill = parts.is_drill;
         Ok(consensus)
     }
 

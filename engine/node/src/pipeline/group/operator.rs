@@ -50,7 +50,9 @@ impl<D: Driver> GroupConsensus<D> {
         };
         self.cut_off.forget_invalid(group.lineage);
         let begins = (lineage, outlook.sequence);
-        self.cut_off.add_group(&group, self.node, begins, address);
+        if !self.peers.is_drill {
+            self.cut_off.add_group(&group, self.node, begins, address);
+        }
         self.watch.time.handle_promotion();
         self.peers.begin_lineage(&mut self.driver);
         let id = self.first_lineage.numbered(lineage);
@@ -205,6 +207,7 @@ impl<D: Driver> GroupConsensus<D> {
                 lags: self.lags(),
                 cut_off: self.cut_off_nodes(),
                 switch_refused: self.switch_refused(),
+                is_drill: self.peers.is_drill,
                 now_ns: now.monotonic_ns,
                 silence_ns: self.silence_ns,
             })),
@@ -224,6 +227,7 @@ impl<D: Driver> GroupConsensus<D> {
                 let change = MembershipChange::SetPolicy(policy);
                 Answer::SetPolicy(self.core.propose_change(change).map(drop))
             }
+            Question::Join(_) if self.peers.is_drill => Answer::Join(Err(ChangeRefused::Drill)),
             Question::Join(asked) => {
                 let (now_ns, silence_ns) = (now.monotonic_ns, self.silence_ns);
                 let highest = self.highest_number();

@@ -179,6 +179,8 @@ pub struct Peers {
     dismissed_index: u64,
     /// The group has gone on without this node.
     pub superseded_by: Option<History>,
+    /// A drill connects to no node: the addresses that it knows are those of production.
+    pub is_drill: bool,
     /// This node goes on alone, and that is not on its disk yet. Until then nobody may hear of it: the others would end, and after a crash
     /// this node would know nothing of it.
     is_parting: bool,
@@ -236,6 +238,7 @@ impl Peers {
             heard_group_index: 0,
             dismissed_index: 0,
             superseded_by: None,
+            is_drill: false,
             is_parting: false,
             heard: Vec::new(),
             first: 0,
@@ -476,7 +479,7 @@ impl Peers {
             };
         // Without a history of its own, this node cannot prove anything to a node that was cut off.
         let may_speak = !self.is_parting && (!peer.is_cut_off || self.identity.lineage.is_some());
-        let Some(address) = peer.member.address.filter(|_| may_speak) else {
+        let Some(address) = peer.member.address.filter(|_| may_speak && !self.is_drill) else {
             return;
         };
         // There is no free descriptor or place: try again later.

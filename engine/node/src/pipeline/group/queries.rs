@@ -99,6 +99,8 @@ pub struct GroupStatus {
     pub cut_off: Vec<CutOffNode>,
     /// Why the group could not move to its standbys now.
     pub switch_refused: Option<ChangeRefused>,
+    /// The journal was restored for a drill.
+    pub is_drill: bool,
     /// The clock of `consensus.peers[].heard_ns`.
     pub now_ns: u64,
     /// A member that is silent for longer does not count as alive.

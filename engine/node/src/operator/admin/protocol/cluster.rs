@@ -175,6 +175,9 @@ pub struct ClusterView {
     /// Whether clients can log in at this node.
     #[serde(default)]
     pub serves: bool,
+    /// The node was restored for a drill, and is isolated from production.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub drill: bool,
     /// What would be lost if this node went on alone now. Absent on the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<PromotionView>,

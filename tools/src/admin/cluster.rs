@@ -9,8 +9,8 @@ use lockstep_journal::storage::DirectStorage;
 use lockstep_node::config::{self, Config};
 use lockstep_node::operator::admin::own_uid;
 use lockstep_node::operator::admin::protocol::{
-    AddNode, ClusterView, Command, GroupPolicy, JoinView, PolicyView, RemoveNode, ReplaceNode,
-    SetPolicy, SkipPoison, TransferLeadership, TransferView,
+    AcceptLoss, AcceptedLoss, AddNode, ClusterView, Command, GroupPolicy, JoinView, PolicyView,
+    RemoveNode, ReplaceNode, SetPolicy, SkipPoison, TransferLeadership, TransferView,
 };
 use lockstep_node::pipeline::journal::storage_code;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
@@ -33,9 +33,8 @@ enum ClusterCommand {
     Digest,
     /// Let a group go on in which too many nodes may have forgotten what they confirmed
     Recover {
-        /// What no connected node has is lost for good
-        #[arg(long, required = true)]
-        accept_loss: bool,
+        #[command(flatten)]
+        loss: LossLimit,
     },
     /// Put a new, empty node in the place of a dead one while the group trades; ask the leader, and repeat it if it was interrupted
     Replace {
@@ -67,9 +66,8 @@ enum ClusterCommand {
         /// How the others were cut off, so that they serve nobody any more; it is kept in the log [default: you are asked]
         #[arg(long, value_name = "TEXT")]
         cut_off: Option<String>,
-        /// Go on even if this node lacks so many records of which others have told
-        #[arg(long, value_name = "RECORDS", default_value_t = 0)]
-        accept_loss: u64,
+        #[command(flatten)]
+        loss: LossLimit,
         /// Confirm this host's clock, if no peer does and it moves venue time by more than 5 minutes
         #[arg(long)]
         accept_clock: bool,
@@ -92,6 +90,13 @@ enum ClusterCommand {
         /// The next leader [default: the fittest node]
         node: Option<u64>,
     },
+}
+
+#[derive(Args)]
+struct LossLimit {
+    /// The most records that may be lost. A loss whose size cannot be determined needs `unknown`
+    #[arg(long, value_name = "RECORDS|unknown", default_value = "0")]
+    accept_loss: AcceptedLoss,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
@@ -121,11 +126,13 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
             let view: ClusterView = read(&answer)?;
             table::cluster::check_digests(&view)
         }
-        ClusterCommand::Recover { .. } => {
+        ClusterCommand::Recover { loss } => {
+            let records = loss.accept_loss;
+            let command = Command::AcceptLoss(AcceptLoss { records });
             if !reach.yes {
-                confirm::confirm(&Command::AcceptLoss, &mut connection)?;
+                confirm::confirm(&command, &mut connection)?;
             }
-            let answer = connection.ask(Command::AcceptLoss)?;
+            let answer = connection.ask(command)?;
             print(reach, &answer, || {
                 Ok("the loss is accepted; `lockstep cluster status` shows who leads\n".to_owned())
             })
@@ -147,13 +154,13 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         ClusterCommand::SwitchSite => site::switch(reach, &mut connection),
         ClusterCommand::Promote {
             cut_off,
-            accept_loss,
+            loss,
             accept_clock,
             ..
         } => {
             let asked = Promotion {
                 cut_off: cut_off.as_deref(),
-                accept_loss: *accept_loss,
+                accept_loss: loss.accept_loss,
                 accept_clock: *accept_clock,
             };
             site::promote(reach, &mut connection, &asked)

@@ -51,7 +51,7 @@ fn is_irreversible(command: &Command) -> bool {
         | Command::ReplaceNode(_)
         | Command::RemoveNode(_)
         | Command::SkipPoison(_)
-        | Command::AcceptLoss => true,
+        | Command::AcceptLoss(_) => true,
         Command::SetEntry(set) => set.entry == Entry::Killed,
         _ => false,
     }
@@ -152,7 +152,7 @@ fn describe(command: &Command, connection: &mut NodeConnection<'_>) -> Result<St
              `lockstep admin enable`",
             asked.sequence
         ),
-        Command::AcceptLoss => {
+        Command::AcceptLoss(_) => {
             let view: ClusterView = connection.view(Command::ShowCluster)?;
             let ends = super::table::cluster::log_ends(&view);
             format!(

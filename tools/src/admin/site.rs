@@ -7,7 +7,7 @@ use super::{Reach, print, read};
 use crate::admin::confirm::is_terminal;
 use crate::journal::time::Utc;
 use lockstep_node::operator::admin::protocol::{
-    ClusterView, Command, PromoteNode, PromotionView, TransferView,
+    AcceptedLoss, ClusterView, Command, PromoteNode, PromotionView, TransferView,
 };
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
@@ -20,7 +20,7 @@ const PATIENCE: Duration = Duration::from_secs(30);
 /// What `promote` was given.
 pub struct Promotion<'a> {
     pub cut_off: Option<&'a str>,
-    pub accept_loss: u64,
+    pub accept_loss: AcceptedLoss,
     pub accept_clock: bool,
 }
 
@@ -42,15 +42,15 @@ pub fn promote(
     connection: &mut NodeConnection<'_>,
     asked: &Promotion<'_>,
 ) -> Result<(), Fatal> {
-    let (cut_off, accept_loss) = match (asked.cut_off, reach.yes) {
+    let cut_off = match (asked.cut_off, reach.yes) {
         // Nobody is asked, so every moment counts.
-        (Some(cut_off), true) => (cut_off.to_owned(), asked.accept_loss),
+        (Some(cut_off), true) => cut_off.to_owned(),
         _ => confirmed(reach, connection, asked)?,
     };
     let begun = Instant::now();
     let answer = connection.ask(Command::PromoteNode(PromoteNode {
         cut_off,
-        accept_loss,
+        accept_loss: asked.accept_loss,
         // Without `--yes`, the operator has read the time step and agreed.
         accept_clock: asked.accept_clock || !reach.yes,
         only_check: false,
@@ -93,6 +93,9 @@ fn loss(view: &PromotionView) -> String {
     let known = format!("{}. {known}", time_step(view));
     let end = Utc(view.timestamp);
     match view.silent_ms {
+        _ if view.loss_known => {
+            format!("{known}, and no acknowledged one. The last record here is of {end}")
+        }
         Some(ms) => format!(
             "{known}. The last record here is of {end}. Voters of the group were last heard {ms} ms ago; what they acknowledged after that is lost \
              too"
@@ -104,13 +107,14 @@ fn loss(view: &PromotionView) -> String {
     }
 }
 
-/// Says what would be lost, and asks how the others were cut off and whether to go on. Returns both answers.
+/// Says what would be lost, and asks how the others were cut off and whether to go on. Returns the first answer.
 fn confirmed(
     reach: &Reach,
     connection: &mut NodeConnection<'_>,
     asked: &Promotion<'_>,
-) -> Result<(String, u64), Fatal> {
+) -> Result<String, Fatal> {
     let check = PromoteNode {
+        accept_loss: asked.accept_loss,
         only_check: true,
         ..PromoteNode::default()
     };
@@ -141,10 +145,8 @@ fn confirmed(
     if cut_off.trim().is_empty() {
         return Err(Fatal::new(ExitCode::Usage, "cluster: nothing was done"));
     }
-    // The operator has read what is known, and that more may be lost.
-    let accepted = asked.accept_loss.max(view.lacks).max(1);
     if reach.yes || is_yes(&answer("Do it? [y/N] ")) {
-        return Ok((cut_off, accepted));
+        return Ok(cut_off);
     }
     Err(Fatal::new(ExitCode::Usage, "cluster: nothing was done"))
 }

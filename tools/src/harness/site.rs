@@ -4,7 +4,7 @@ use super::group::Group;
 use super::venue::VenueError;
 use lockstep_node::operator::admin::client::{AdminClient, ClientError};
 use lockstep_node::operator::admin::protocol::{
-    AddNode, ClusterView, Command, JoinView, PromoteNode, PromotionView, TransferView,
+    AcceptedLoss, AddNode, ClusterView, Command, JoinView, PromoteNode, PromotionView, TransferView,
 };
 use lockstep_node::runtime::counters::CounterId;
 use std::time::{Duration, Instant};
@@ -112,6 +112,7 @@ pub fn switch(operator: &mut AdminClient) -> Result<TransferView, SiteError> {
 pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, SiteError> {
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "their processes were killed".to_owned(),
+        accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
     match operator.ask(asked, None) {

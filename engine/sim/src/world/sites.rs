@@ -13,7 +13,7 @@ use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_node::operator::admin::protocol::{
-    AddNode, Command, JoinView, Outcome, PromoteNode, RemoveNode, TransferLeadership,
+    AcceptedLoss, AddNode, Command, JoinView, Outcome, PromoteNode, RemoveNode, TransferLeadership,
 };
 use lockstep_node::pipeline::status::AppliedDigest;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
@@ -26,6 +26,9 @@ const LOOK: Duration = Duration::from_millis(100);
 const JOINS_WITHIN_NS: u64 = 30_000_000_000;
 /// After this time without an event, the nodes know how far the others are.
 const SETTLED_NS: u64 = 1_000_000_000;
+
+/// Time until a connection attempt to a partitioned host is given up.
+const PROBE_NS: u64 = 1_000_000_000;
 
 /// What the operator is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -495,11 +498,18 @@ impl World {
         }
         let command = Command::PromoteNode(PromoteNode {
             cut_off: "the simulator says so".to_owned(),
-            accept_loss: 1_000_000,
+            accept_loss: AcceptedLoss::Unknown,
             accept_clock: true,
             only_check: false,
         });
+        let planned = self.sites.failure;
         self.command(at, command, &[at]);
+        // The failure is aimed at the promotion, which begins when the probes of the lost site have timed out.
+        if self.sites.failure != planned
+            && let Some((_, at_ns)) = &mut self.sites.failure
+        {
+            *at_ns += PROBE_NS;
+        }
     }
 
     /// Looks whether the node at `at` has gone on alone. Call this only when its hard state cannot be lost any more.

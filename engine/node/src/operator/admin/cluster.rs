@@ -2,8 +2,9 @@
 
 use super::commands::{Reply, json};
 use super::protocol::{
-    ClusterView, CopiedView, CutOffView, DigestView, GroupPolicy, JoinView, MemberView, PolicyView,
-    Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy, TransferLeadership, TransferView,
+    AcceptedLoss, ClusterView, CopiedView, CutOffView, DigestView, GroupPolicy, JoinView,
+    MemberView, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
+    TransferLeadership, TransferView,
 };
 use super::server::CommandContext;
 use super::views::timed_out;
@@ -22,6 +23,8 @@ use std::time::Duration;
 const TRANSFER_PAUSE: Duration = Duration::from_millis(1);
 /// In election timeouts: a successor that needs longer does not come.
 const TRANSFER_TIMEOUTS: u64 = 10;
+/// Limit for probing other nodes. A dead connection, a pending attempt and two new attempts can take a second each.
+const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
 
 impl CommandContext {
     pub(super) async fn group_status(&mut self) -> Result<GroupStatus, Problem> {
@@ -76,10 +79,10 @@ impl CommandContext {
     }
 
     /// Only where no node leads, and this one has the longest log.
-    pub(super) async fn accept_loss(&mut self, identity: &str) -> Reply {
+    pub(super) async fn accept_loss(&mut self, accepted: AcceptedLoss, identity: &str) -> Reply {
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        match group.ask(Question::AcceptLoss).await {
+        match group.ask(Question::AcceptLoss(accepted)).await {
             Some(Answer::AcceptLoss(Ok(()))) => {
                 tracing::warn!(identity, "cluster: a loss was accepted");
                 json(&())
@@ -163,22 +166,28 @@ impl CommandContext {
 
     /// Makes this node go on alone, because its group is lost.
     pub(super) async fn promote(&mut self, asked: &PromoteNode, identity: &str) -> Reply {
-        self.group_status().await?;
+        let status = self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let demand = PromotionDemand {
             cut_off: asked.cut_off.clone(),
             identity: identity.to_owned(),
-            loss_max: asked.accept_loss,
             accept_clock: asked.accept_clock,
+            accepted_loss: asked.accept_loss,
+            since_ns: status.now_ns,
             only_judge: asked.only_check,
         };
-        match group.ask(Question::Promote(demand)).await {
-            Some(Answer::Promote(Ok(outlook))) => json(&promotion_view(&outlook)),
-            Some(Answer::Promote(Err(refused))) => {
+        let until_ns = group.steps().now_ns() + PROBE_TIMEOUT_NS;
+        loop {
+            let refused = match group.ask(Question::Promote(demand.clone())).await {
+                Some(Answer::Promote(Ok(outlook))) => return json(&promotion_view(&outlook)),
+                Some(Answer::Promote(Err(refused))) => refused,
+                _ => return Err(timed_out()),
+            };
+            if !refused.is_pending() || group.steps().now_ns() >= until_ns {
                 let what = format!("{refused}; nothing was done");
-                Err(Problem::new(ProblemCode::Refused, what))
+                return Err(Problem::new(ProblemCode::Refused, what));
             }
-            _ => Err(timed_out()),
+            group.steps().pause(TRANSFER_PAUSE).await;
         }
     }
 
@@ -314,6 +323,7 @@ fn promotion_view(outlook: &Outlook) -> PromotionView {
         clock_skew_ns: outlook.time_step.skew_ns,
         lacks: outlook.lacks,
         lacks_ms: outlook.lacks_ns / 1_000_000,
+        loss_known: outlook.is_loss_known,
         away: outlook.away.iter().map(|node| node.0).collect(),
         silent_ms: outlook.silent_ns.map(|ns| ns / 1_000_000),
         unapplied: outlook.unapplied,

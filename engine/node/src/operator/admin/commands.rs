@@ -83,7 +83,7 @@ impl CommandContext {
             Command::SetBypass(set) => self.set_bypass(*set, identity).await,
             Command::CapturePackets => self.capture_packets(identity).await,
             Command::ShowCluster => self.show_cluster().await,
-            Command::AcceptLoss => self.accept_loss(identity).await,
+            Command::AcceptLoss(asked) => self.accept_loss(asked.records, identity).await,
             Command::TransferLeadership(asked) => self.transfer_leadership(asked, identity).await,
             Command::SwitchSite => self.switch_site(identity).await,
             Command::PromoteNode(asked) => self.promote(asked, identity).await,

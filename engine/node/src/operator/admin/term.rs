@@ -233,7 +233,7 @@ impl CommandContext {
         let is_local = command.is_view()
             || matches!(
                 command,
-                Command::TakeSnapshot | Command::AcceptLoss | Command::PromoteNode(_)
+                Command::TakeSnapshot | Command::AcceptLoss(_) | Command::PromoteNode(_)
             );
         if !cluster.is_group() || is_local || self.status.is_serving() {
             return Ok(());

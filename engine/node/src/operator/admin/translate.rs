@@ -58,7 +58,7 @@ pub async fn records(
         | Command::SwitchSite
         | Command::PromoteNode(_)
         | Command::SkipPoison(_)
-        | Command::AcceptLoss => return Ok(None),
+        | Command::AcceptLoss(_) => return Ok(None),
         Command::SetState(set) => return set_state(set, known).await.map(Some),
         Command::StartAuction(start) => auction::start_auction(start, known).await?,
         Command::SetSchedule(set) => auction::set_schedule(set, known).await?,

@@ -7,6 +7,7 @@
 //! members     the list of members, in the log and on the disk; joining: adds a new node
 //! hard_state  term and vote on the disk; requests: how an agent asks a helper
 //! promotion   a node that goes on alone; cut_off: the nodes that hear of it; superseded: a node that has heard
+//! loss        how many records a forced recovery loses
 //! operator    what operators ask and demand; news: what members tell each other beside consensus
 //! queries     the questions of operators; logins: passwords that another node has verified
 //! cluster_time  where the node's time comes from, and whether its host clock is skewed
@@ -25,6 +26,7 @@ pub mod greeting;
 mod hard_state;
 mod joining;
 mod logins;
+mod loss;
 pub mod members;
 mod news;
 pub mod notice;
@@ -66,6 +68,7 @@ use lockstep_net::{Driver, Limits, Waker};
 use lockstep_record::Term;
 use lockstep_record::command::ReportMember;
 pub use logins::SharedLogins;
+pub use loss::AcceptedLoss;
 use notice::Notice;
 pub use notice::Place;
 pub use others::Other;

@@ -3,7 +3,7 @@
 
 use super::cut_off::{CutOffNode, Knows};
 use super::greeting::History;
-use super::notice::{Notice, ToldAddress};
+use super::notice::{Notice, Place, ToldAddress};
 use super::peers::{Callbacks, Heard};
 use super::{FAREWELL_NS, GroupConsensus, lost_journal, members};
 use crate::runtime::agent::Now;
@@ -25,6 +25,18 @@ impl<D: Driver> GroupConsensus<D> {
         for proof in self.logins.all() {
             let to_it = |other| (other == node).then_some(Notice::Proof(proof));
             self.peers.notify(connections, to_it);
+        }
+    }
+
+    fn respond_to_ping(&mut self, node: NodeId, number: u64) {
+        let place = Notice::Place(Place {
+            known_start: self.stored.journals.start(node.0).id,
+            ..self.watch.place(&self.core)
+        });
+        let connections = self.driver.connections();
+        for notice in [place, Notice::Pong(number)] {
+            self.peers
+                .notify(connections, |to| (to == node).then_some(notice));
         }
     }
 
@@ -143,6 +155,8 @@ impl<D: Driver> GroupConsensus<D> {
                     tracing::warn!(%node, "cluster: an operator accepts the loss of what this node may have forgotten");
                     self.core.member.accept_loss();
                 }
+                Heard::Notice(node, Notice::Ping(number)) => self.respond_to_ping(node, number),
+                Heard::Notice(node, Notice::Pong(number)) => self.peers.handle_pong(node, number),
                 Heard::Notice(_, Notice::Proof(proof)) => self.logins.handle(proof),
                 Heard::Notice(node, Notice::Report(report)) => self.peers.set_report(node, report),
                 Heard::Connection(node) => {

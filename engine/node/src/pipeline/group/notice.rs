@@ -51,6 +51,9 @@ pub enum Notice {
     CutOff(CutOffNode),
     /// The sender has heard that the group has gone on without it, and so without the receiver.
     Superseded(History),
+    /// Requests a [`Place`] and then a [`Self::Pong`] with the same number.
+    Ping(u64),
+    Pong(u64),
 }
 
 /// An address as nodes tell it.
@@ -217,6 +220,8 @@ impl Notice {
             Self::OtherJournal => (131, 0, 0, [0; WORDS]),
             Self::AcceptLoss => (132, 0, 0, [0; WORDS]),
             Self::WantPiece(at) => (133, 0, 0, [at.list, at.file, at.offset, 0, 0, 0, 0]),
+            Self::Ping(number) => (150, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
+            Self::Pong(number) => (151, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
             Self::Unmet(nodes) => (137, 0, 0, *nodes),
             Self::Copied(Copied { done, all }) => (138, 0, 0, [*done, *all, 0, 0, 0, 0, 0]),
             Self::Address(told) => {
@@ -310,6 +315,8 @@ impl Notice {
             131 => Self::OtherJournal,
             132 => Self::AcceptLoss,
             137 => Self::Unmet(words),
+            150 => Self::Ping(words[0]),
+            151 => Self::Pong(words[0]),
             138 => Self::Copied(Copied {
                 done: words[0],
                 all: words[1],
@@ -390,7 +397,7 @@ fn word_of(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn notices() -> [Notice; 16] {
+    fn notices() -> [Notice; 18] {
         let address = |link: &str| {
             let known = NodeAddress {
                 node: 4,
@@ -452,6 +459,8 @@ mod tests {
             }),
             Notice::Unmet([1, 2, 3, 4, 5, 6, 7]),
             Notice::Copied(Copied { done: 1, all: 2 }),
+            Notice::Ping(1),
+            Notice::Pong(2),
             Notice::OtherJournal,
             Notice::AcceptLoss,
             address("10.0.0.4:9100"),

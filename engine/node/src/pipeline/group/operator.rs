@@ -3,18 +3,21 @@
 use super::core::Lag;
 use super::cut_off::{CutOffNode, Knows};
 use super::joining::{self, Progress};
+use super::loss::AcceptedLoss;
 use super::notice::Notice;
+use super::peers::Contact;
 use super::promotion::{Demand, Known, Outlook, Promotion, PromotionRefused};
-use super::queries::{Answer, GroupStatus, LinkStatus, LossRefused, Question};
-use super::{GreetingRefused, GroupConsensus, LAG_MS_MAX, greeting, members};
+use super::queries::{Answer, GroupStatus, LossRefused, Question};
+use super::{GroupConsensus, LAG_MS_MAX, greeting, members};
 use crate::runtime::agent::Now;
 use lockstep_group::{ChangeRefused, MembershipChange, NodeId, PeerStatus};
 use lockstep_net::Driver;
 
 impl<D: Driver> GroupConsensus<D> {
     /// Too many nodes may have forgotten what they confirmed. An operator says that the group goes on with what is left.
-    fn accept_loss(&mut self) -> Result<(), LossRefused> {
+    fn accept_loss(&mut self, accepted: AcceptedLoss, now: Now) -> Result<(), LossRefused> {
         self.watch.check_loss(&self.core)?;
+        accepted.check(&self.known(now).outlook())?;
         tracing::warn!(
             "cluster: an operator accepts the loss of what this group may have forgotten"
         );
@@ -26,8 +29,8 @@ impl<D: Driver> GroupConsensus<D> {
 
     /// Goes on without the others, if an operator may demand it.
     fn promote(&mut self, demand: Demand, now: Now) -> Result<Outlook, PromotionRefused> {
-        let known = self.known(now);
-        let outlook = known.judge(&self.core, &demand)?;
+        let contacts = self.probe_members(demand.since_ns);
+        let outlook = self.known(now).judge(&self.core, &demand, &contacts)?;
         if demand.only_judge {
             return Ok(outlook);
         }
@@ -59,6 +62,18 @@ impl<D: Driver> GroupConsensus<D> {
         self.core.go_on_alone(lineage, id);
         self.promotion = Some(Promotion::new(lineage, demand));
         Ok(outlook)
+    }
+
+    /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log ends.
+    fn probe_members(&mut self, since_ns: u64) -> Vec<(NodeId, Contact)> {
+        if self.peers.is_drill {
+            return Vec::new();
+        }
+        let mut nodes = self.core.member.membership().nodes();
+        // A node in state sync runs no consensus yet, and responds to no ping.
+        nodes.retain(|node| *node != self.node && self.watch.others.copied(*node).is_none());
+        let probe = |node| (node, self.peers.probe(node, since_ns, &mut self.driver));
+        nodes.into_iter().map(probe).collect()
     }
 
     /// Nodes that were cut off and not brought back yet, for people.
@@ -139,19 +154,8 @@ impl<D: Driver> GroupConsensus<D> {
     /// What this node knows when an operator wants it to go on alone.
     fn known(&self, now: Now) -> Known {
         let is_member = self.is_member_in_log || members::is_member(&self.stored.group, self.node);
-        let peers = &self.peers;
-        let is_up = |node| peers.is_up(node);
-        let membership = self.core.member.membership();
-        let refusal = |link: LinkStatus| {
-            // Another service at a lost voter's address is no sign of that voter.
-            let why = link.trouble.filter(|why| *why != GreetingRefused::NotANode);
-            let why = why.filter(|_| membership.is_voter(link.node))?;
-            Some((link.node, why.to_string()))
-        };
-        Known {
-            refuses: peers.links().into_iter().find_map(refusal),
-            ..self.watch.known(&self.core, now, is_member, is_up)
-        }
+        let is_up = |node| self.peers.is_up(node);
+        self.watch.known(&self.core, now, is_member, is_up)
     }
 
     /// Whether the group could move to its standbys now. Standbys that have never reached each other would not count as voters.
@@ -196,7 +200,7 @@ impl<D: Driver> GroupConsensus<D> {
     #[cold]
     pub(super) fn answer(&mut self, question: Question, now: Now) -> Answer {
         match question {
-            Question::AcceptLoss => Answer::AcceptLoss(self.accept_loss()),
+            Question::AcceptLoss(accepted) => Answer::AcceptLoss(self.accept_loss(accepted, now)),
             Question::Status => Answer::Status(Box::new(GroupStatus {
                 consensus: self.core.member.status(),
                 links: self.peers.links(),

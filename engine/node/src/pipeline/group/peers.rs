@@ -27,6 +27,9 @@ use std::fmt::Display;
 use std::net::SocketAddr;
 
 mod meeting;
+mod probe;
+
+pub use probe::Contact;
 
 const MS: u64 = 1_000_000;
 /// Time between two attempts to connect.
@@ -130,6 +133,7 @@ struct Peer {
     report: Option<ReportMember>,
     /// Why the last greeting failed, and when.
     trouble: Option<(GreetingRefused, u64)>,
+    probe: probe::Probe,
 }
 
 /// How many connections to members are up, and how many greetings and messages were refused.
@@ -216,6 +220,7 @@ impl Peer {
             version: None,
             report: None,
             trouble: None,
+            probe: probe::Probe::default(),
         }
     }
 }
@@ -706,6 +711,9 @@ impl Peers {
             return;
         }
         peer.connection = None;
+        if matches!(ended.stage, Stage::Greeting { .. }) {
+            peer.probe.abandoned_ns = Some(ended.since_ns);
+        }
         let is_hung_up = matches!(ended.stage, Stage::Greeting { .. }) && why != CloseReason::Local;
         if peer.is_cut_off && is_hung_up {
             // Something accepts connections there, and does not know this protocol.

@@ -6,7 +6,9 @@
 
 use super::cluster_time::TimeStep;
 use super::core::Core;
+use super::loss::{AcceptedLoss, LossExceeded};
 use super::notice::Place;
+use super::peers::Contact;
 use crate::runtime::clock::signed_span;
 use lockstep_group::{Membership, NodeId, NodeSet};
 use lockstep_record::PartTag;
@@ -22,10 +24,11 @@ pub struct Demand {
     /// How the other nodes were cut off, so that none of them acknowledges anything.
     pub cut_off: String,
     pub identity: String,
-    /// So many records may be lost.
-    pub loss_max: u64,
     /// The host's clock is right, however far it moves venue time.
     pub accept_clock: bool,
+    pub accepted_loss: AcceptedLoss,
+    /// When the command was given, on the clock of consensus. Each other member must be probed after that.
+    pub since_ns: u64,
     /// Only say what would be lost.
     pub only_judge: bool,
 }
@@ -40,6 +43,8 @@ pub struct Outlook {
     /// How many records other nodes have told of that this one lacks, and how much later their last one is.
     pub lacks: u64,
     pub lacks_ns: u64,
+    /// False: any number of further records may be lost.
+    pub is_loss_known: bool,
     /// Since another voter has told where its log ends. In this time it may have acknowledged more. `None`: none has since this
     /// node's start.
     pub silent_ns: Option<u64>,
@@ -102,28 +107,11 @@ pub enum PromotionRefused {
         "the text that says how the other nodes were cut off is longer than {CUT_OFF_LENGTH_MAX} bytes"
     )]
     LongFence,
+    #[error("{0}{1}")]
+    Loss(MayTrade, LossExceeded),
     #[error(
-        "{first}This node lags: it lacks {lacks} records which other nodes had, of {lacks_ms} ms, and they would be lost. If no node that has \
-         them can be started, accept it with `--accept-loss {lacks}`"
-    )]
-    Lags {
-        first: MayTrade,
-        lacks: u64,
-        lacks_ms: u64,
-    },
-    #[error(
-        "{0}This node may have forgotten records that it had confirmed, and nobody can say how many: a power cut took its memory, or an \
-         older copy of its folder was put in place. If no other node can be started, accept it with `--accept-loss 1`"
-    )]
-    MayHaveForgotten(MayTrade),
-    #[error(
-        "{0}No voter was heard since this node's start, so it cannot know how many records it lacks, which would be lost. If no other \
-         node can be started, accept it with `--accept-loss 1`"
-    )]
-    Unheard(MayTrade),
-    #[error(
-        "node {node} is alive and does not accept this one, so the group may be well: {why}. Correct that first. If that node is lost since \
-         then, repeat the command in a minute"
+        "node {node} is alive and does not accept this one, so the group may be well: {why}. Correct that first. Only if the \
+         cluster is really lost, stop node {node} and repeat the command"
     )]
     Refused { node: NodeId, why: String },
     #[error(
@@ -133,8 +121,32 @@ pub enum PromotionRefused {
         signed_span(*.limit_ns)
     )]
     TimeStep { step_ns: i64, limit_ns: i64 },
+    #[error(
+        "node {node} is alive and reports that node {leader} leads the group: nothing need be lost. If node {leader} has just failed, \
+         repeat the command"
+    )]
+    LeaderElsewhere { node: NodeId, leader: NodeId },
+    #[error(
+        "node {0} is alive and may be serving clients, but does not connect to this node: check `lockstep cluster status` there. If the \
+         cluster is lost, stop node {0} first"
+    )]
+    Alive(NodeId),
+    #[error("node {0} is neither responding nor known to be unreachable: repeat the command")]
+    Probing(NodeId),
+    #[error(
+        "the voters {0:?} are a quorum, and this node has no address to check whether they are alive: add them to `cluster.members` and \
+         restart this node"
+    )]
+    NoAddress(NodeSet),
     #[error("this node has just stopped leading: try again")]
     Busy,
+}
+
+impl PromotionRefused {
+    /// Whether a probe is still in progress, so that the same request may succeed later.
+    pub fn is_pending(&self) -> bool {
+        matches!(self, Self::Probing(_) | Self::Alive(_))
+    }
 }
 
 /// A promotion on its way into the log and into the hard state.
@@ -164,8 +176,7 @@ pub struct Known {
     pub away: NodeSet,
     /// The other nodes that are connected, and where their logs end.
     pub connected: Vec<(NodeId, Place)>,
-    /// A node that answers and does not accept this one, and why.
-    pub refuses: Option<(NodeId, String)>,
+    pub is_loss_known: bool,
     pub unapplied: u64,
     pub is_filled: bool,
     pub now_ns: u64,
@@ -184,6 +195,7 @@ impl Known {
             time_step: self.time_step,
             lacks: lacks(|place| place.sequence),
             lacks_ns: lacks(|place| place.timestamp),
+            is_loss_known: self.is_loss_known,
             silent_ns: self.voter_heard_ns.map(silent),
             away: self.away,
             unapplied: self.unapplied,
@@ -191,8 +203,50 @@ impl Known {
         }
     }
 
-    /// Whether the node may go on alone.
-    pub fn judge(&self, core: &Core, demand: &Demand) -> Result<Outlook, PromotionRefused> {
+    /// Refuses unless each other member is unreachable, or has confirmed that it knows no leader.
+    fn check_contacts(
+        &self,
+        voters: NodeSet,
+        contacts: &[(NodeId, Contact)],
+    ) -> Result<(), PromotionRefused> {
+        let (mut pending, mut without_address) = (None, voters);
+        for (node, contact) in contacts.iter().copied() {
+            let place = self.connected.iter().find(|(other, _)| *other == node);
+            let leader = place.map(|(_, place)| NodeId(place.leader));
+            match (contact, leader) {
+                // A wrong key, or a stray copy of a node's folder, looks like the loss of all others.
+                (Contact::Refused(why), _) => {
+                    let why = why.to_string();
+                    return Err(PromotionRefused::Refused { node, why });
+                }
+                (Contact::Responded, Some(leader)) if leader.0 != 0 => {
+                    return Err(PromotionRefused::LeaderElsewhere { node, leader });
+                }
+                (Contact::Responded, Some(_)) | (Contact::Unreachable | Contact::NoAddress, _) => {}
+                (Contact::Alive, _) => pending = Some(PromotionRefused::Alive(node)),
+                (Contact::Pending | Contact::Responded, _) => {
+                    pending.get_or_insert(PromotionRefused::Probing(node));
+                }
+            }
+        }
+        for voter in voters.iter() {
+            if !contacts.contains(&(voter, Contact::NoAddress)) {
+                without_address.remove(voter);
+            }
+        }
+        if without_address.len() > voters.len() / 2 {
+            return Err(PromotionRefused::NoAddress(without_address));
+        }
+        pending.map_or(Ok(()), Err)
+    }
+
+    /// Whether the node may go on alone. `contacts`: the probes of the other members.
+    pub fn judge(
+        &self,
+        core: &Core,
+        demand: &Demand,
+        contacts: &[(NodeId, Contact)],
+    ) -> Result<Outlook, PromotionRefused> {
         let member = &core.member;
         if member.is_leader() {
             return Err(PromotionRefused::Leads);
@@ -213,6 +267,7 @@ impl Known {
         {
             return Err(PromotionRefused::HasMajority { reached, voters });
         }
+        self.check_contacts(group.voters, contacts)?;
         if !self.is_filled || member.health().is_being_filled {
             return Err(PromotionRefused::NotFilled);
         }
@@ -224,12 +279,9 @@ impl Known {
                 records,
             });
         }
-        // A wrong key, or a stray copy of a node's folder, looks like the loss of all others.
-        if let Some((node, why)) = self.refuses.clone().filter(|_| self.furthest.is_none()) {
-            return Err(PromotionRefused::Refused { node, why });
-        }
         let outlook = self.outlook();
-        let lacks = outlook.lacks;
+        let accepted = demand.accepted_loss.check(&outlook);
+        accepted.map_err(|exceeded| PromotionRefused::Loss(MayTrade(self.away), exceeded))?;
         if demand.only_judge {
             return Ok(outlook);
         }
@@ -238,22 +290,6 @@ impl Known {
         }
         if demand.cut_off.len() > CUT_OFF_LENGTH_MAX {
             return Err(PromotionRefused::LongFence);
-        }
-        let first = MayTrade(self.away);
-        if lacks > demand.loss_max {
-            let lacks_ms = outlook.lacks_ns / 1_000_000;
-            return Err(PromotionRefused::Lags {
-                first,
-                lacks,
-                lacks_ms,
-            });
-        }
-        // Only voters know what was acknowledged. Another standby may know less than this node.
-        if self.voter_heard_ns.is_none() && demand.loss_max == 0 {
-            return Err(PromotionRefused::Unheard(first));
-        }
-        if self.own.may_have_forgotten && demand.loss_max == 0 {
-            return Err(PromotionRefused::MayHaveForgotten(first));
         }
         if let Some(limit_ns) = self.time_step.exceeded_limit_ns()
             && !demand.accept_clock
@@ -291,20 +327,20 @@ mod tests {
     /// The only voter of a group had forgotten records. Its refusal began with "first ask … on the nodes : they may be trading".
     #[test]
     fn a_refusal_names_other_nodes_only_if_there_are_some() {
-        let alone = PromotionRefused::MayHaveForgotten(MayTrade(NodeSet::default()));
-        assert!(
-            alone
-                .to_string()
-                .starts_with("This node may have forgotten")
-        );
+        let exceeded = LossExceeded::Unknown {
+            lacks: 0,
+            lacks_ms: 0,
+        };
+        let alone = PromotionRefused::Loss(MayTrade(NodeSet::default()), exceeded);
+        assert!(alone.to_string().starts_with("The loss is unknown"));
         let away = NodeSet::new(&[NodeId(2), NodeId(3)]).unwrap();
-        let refused = PromotionRefused::Unheard(MayTrade(away)).to_string();
+        let refused = PromotionRefused::Loss(MayTrade(away), exceeded).to_string();
         assert!(
             refused.contains("on the nodes 2, 3: they may be trading"),
             "{refused}"
         );
         assert!(
-            refused.contains("nothing is lost. No voter was heard"),
+            refused.contains("nothing is lost. The loss is unknown"),
             "{refused}"
         );
     }

@@ -5,6 +5,7 @@ use super::core::Lag;
 use super::cut_off::CutOffNode;
 use super::greeting::{BuildVersion, GreetingRefused};
 use super::joining::{Joining, Progress};
+use super::loss::{AcceptedLoss, LossExceeded};
 use super::notice::Place;
 use super::others::Other;
 use super::promotion::{Demand, Outlook, PromotionRefused};
@@ -33,7 +34,7 @@ pub enum Question {
     /// Take the next step to bring a new node into the group.
     Join(Joining),
     /// Go on with what is left, although too many nodes may have forgotten what they confirmed.
-    AcceptLoss,
+    AcceptLoss(AcceptedLoss),
     /// Make the standbys the voters, and the voters standbys.
     SwitchSite,
     /// Go on alone, because the group is lost.
@@ -78,6 +79,8 @@ pub enum LossRefused {
     StandbyHasMore(NodeId),
     #[error("this node has no vote: give the command to a voter")]
     NoVote,
+    #[error(transparent)]
+    Exceeded(#[from] LossExceeded),
 }
 
 /// The group as this node knows it.

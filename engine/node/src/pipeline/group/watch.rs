@@ -6,6 +6,7 @@
 use super::checkup::{Checkup, Seen};
 use super::cluster_time::ClusterTime;
 use super::core::Core;
+use super::loss;
 use super::notice::{Notice, Place};
 use super::others::{Others, Verdict};
 use super::peers::{Heard, Peers};
@@ -446,7 +447,7 @@ impl Watch {
                 .collect();
             tracing::error!(
                 "cluster: too many nodes may have forgotten what they confirmed, so the group stands still. {}. If a node that has \
-                 forgotten nothing can be started, start it. Otherwise `lockstep cluster recover --accept-loss` goes on with the \
+                 forgotten nothing can be started, start it. Otherwise `lockstep cluster recover --accept-loss unknown` goes on with the \
                  longest of these logs",
                 ends.join("; ")
             );
@@ -470,6 +471,8 @@ impl Watch {
         is_up: impl Fn(NodeId) -> bool,
     ) -> Known {
         let connected = self.others.iter().filter(|other| is_up(other.node));
+        let connected = connected.filter_map(|other| Some((other.node, other.place?)));
+        let connected: Vec<_> = connected.collect();
         let committed = self.status.commit_index().0;
         let own = self.place(core);
         let voters = core.member.membership().voters;
@@ -485,10 +488,8 @@ impl Watch {
             furthest: self.furthest,
             voter_heard_ns: self.voter_heard_ns,
             away,
-            connected: connected
-                .filter_map(|other| Some((other.node, other.place?)))
-                .collect(),
-            refuses: None,
+            is_loss_known: loss::is_known(&core.member, &connected),
+            connected,
             time_step: self.time.step(own.timestamp),
             unapplied: committed.saturating_sub(self.status.applied_index().0),
             is_filled: is_member && own.sequence > 0,

@@ -1,5 +1,6 @@
 //! Commands and answers about the group of nodes.
 
+pub use crate::pipeline::group::AcceptedLoss;
 use serde::{Deserialize, Serialize};
 
 /// Hands leadership to another node. Clients reconnect there.
@@ -41,19 +42,20 @@ pub struct AddNode {
 pub struct PromoteNode {
     /// How the others were cut off, so that they acknowledge nothing any more. It is kept in the log.
     pub cut_off: String,
-    /// So many records of which others have told may be lost.
-    #[serde(skip_serializing_if = "is_zero")]
-    pub accept_loss: u64,
+    pub accept_loss: AcceptedLoss,
     /// Confirms the host's clock, if the node has no cluster time and `time_step_ns` is beyond the limit.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub accept_clock: bool,
-    /// Only answer what would be lost.
+    /// Only answer what would be lost, or why the promotion would be refused.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub only_check: bool,
 }
 
-fn is_zero(number: &u64) -> bool {
-    *number == 0
+/// The cluster continues with the longest available log, although a quorum may have lost acknowledged records.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
+#[serde(deny_unknown_fields, default)]
+pub struct AcceptLoss {
+    pub records: AcceptedLoss,
 }
 
 /// The answer to `promote_node`, and what a promotion of the node that answers would mean now.
@@ -70,6 +72,8 @@ pub struct PromotionView {
     /// Records of which other nodes have told and which this one lacks; and how much later the last of them is.
     pub lacks: u64,
     pub lacks_ms: u64,
+    /// False: any number of further records may be lost.
+    pub loss_known: bool,
     /// The other voters that this node does not reach. They may be trading without it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub away: Vec<u64>,

@@ -4,8 +4,8 @@
 //! says so.
 
 use super::{
-    AddNode, ConfirmFeature, FeatureValue, FinaliseFeature, PromoteNode, RemoveNode, ReplaceNode,
-    RevertFeature, SetFeatureOperators, SetPolicy, ShowFeatureOrders, SkipPoison,
+    AcceptLoss, AddNode, ConfirmFeature, FeatureValue, FinaliseFeature, PromoteNode, RemoveNode,
+    ReplaceNode, RevertFeature, SetFeatureOperators, SetPolicy, ShowFeatureOrders, SkipPoison,
     TransferLeadership,
 };
 use crate::config::{AllocationConfig, CollarActionConfig, SelfTradeModeConfig};
@@ -87,7 +87,7 @@ pub enum Command {
     /// Takes a record out of the log, because applying it aborts every node.
     SkipPoison(SkipPoison),
     /// The group goes on although too many nodes may have forgotten what they confirmed.
-    AcceptLoss,
+    AcceptLoss(AcceptLoss),
     /// The standbys become the voters, and the voters standbys.
     SwitchSite,
     PromoteNode(PromoteNode),

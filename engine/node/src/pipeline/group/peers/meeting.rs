@@ -269,6 +269,9 @@ impl Peers {
         self.identity
             .check_proof(Side::Listening, ours, &theirs, proof)?;
         checked?;
+        if let Some(at) = connection.peer {
+            self.peers[at].probe.authenticated_ns = Some(self.now_ns);
+        }
         if connection.asks {
             // It does not refuse this node, and will connect.
             to.close(connection.id, Close::AfterFlush);

@@ -167,10 +167,23 @@ pub enum ChangeRefused {
     )]
     Volatile(NodeId),
     #[error(
-        "node {new} has never reached node {missing}, so its vote would not count, and the group could stand still: start node \
-         {missing}, or replace it first"
+        "node {new} has never reached node {missing}, so its vote would not count, and the group could stand still: check that node \
+         {missing} runs, that each of the two has the other's address in `cluster.members`, and that no firewall separates them. If node \
+         {missing} is lost, remove or replace it first"
     )]
     NotMet { new: NodeId, missing: NodeId },
+    #[error(
+        "node {0} is neither a standby nor a voter: `lockstep cluster status` shows the standbys"
+    )]
+    NotStandby(NodeId),
+    #[error(
+        "standby {0} does not respond: start it or repair the network to it. If it is lost: `lockstep cluster remove {0}`"
+    )]
+    Unresponsive(NodeId),
+    #[error(
+        "with one voter, `replicated` would keep acknowledged orders in the memory of one machine: add voters first (`lockstep cluster add`)"
+    )]
+    QuorumOfOne,
     #[error("no standby is fit to lead, `lockstep cluster status` says why: correct that first")]
     NoneFit,
     #[error("the group has this policy already")]
@@ -297,6 +310,11 @@ impl Membership {
             MembershipChange::SetPolicy(policy) if policy == self.policy => {
                 return Err(ChangeRefused::HasPolicy);
             }
+            MembershipChange::SetPolicy(AcknowledgePolicy::Replicated)
+                if self.voters.len() == 1 =>
+            {
+                return Err(ChangeRefused::QuorumOfOne);
+            }
             MembershipChange::SetPolicy(policy) => return Ok(self.with_policy(policy)),
             MembershipChange::Promote(node) => next.promote(node)?,
             MembershipChange::RemoveVoter(node) => next.remove_voter(node)?,
@@ -308,6 +326,10 @@ impl Membership {
         }
         if next.voters.is_empty() {
             return Err(NoVoter);
+        }
+        if next.voters.len() == 1 {
+            // `replicated` would mean the memory of one machine. The same entry changes both, so no crash can separate them.
+            next.policy = AcknowledgePolicy::Durable;
         }
         next.leaving_voters = self.voters;
         Ok(next)
@@ -404,6 +426,26 @@ mod tests {
         assert_eq!(back.completed(), both);
         let voter = both.with(MembershipChange::Promote(NodeId(4))).unwrap();
         assert_eq!(voter.completed().standbys.as_slice(), nodes(&[5]));
+    }
+
+    /// Story: after a switch to a site with one node, `replicated` meant the memory of that node. A power cut lost acknowledged orders.
+    #[test]
+    fn no_change_leaves_replicated_with_a_quorum_of_one() {
+        use MembershipChange::{AddStandby, RemoveVoter, SetPolicy, SwitchSite};
+        let replicated = AcknowledgePolicy::Replicated;
+        let three = group().with_policy(replicated);
+        let two = three.with(RemoveVoter(NodeId(3))).unwrap().completed();
+        assert_eq!(two.policy, replicated);
+        let with_standby = three.with(AddStandby(NodeId(4))).unwrap();
+        for joint in [
+            two.with(RemoveVoter(NodeId(2))),
+            with_standby.with(SwitchSite),
+        ] {
+            let joint = joint.unwrap();
+            assert_eq!(joint.policy, AcknowledgePolicy::Durable);
+            let weakened = joint.completed().with(SetPolicy(replicated));
+            assert_eq!(weakened, Err(ChangeRefused::QuorumOfOne));
+        }
     }
 
     #[test]

@@ -56,8 +56,11 @@ enum ClusterCommand {
     Loss(LossArguments),
     /// Set the journal of an old site's node aside, and prepare an empty one for its return under a new number; the node must not run
     Rejoin,
-    /// Move the group to its standbys, which then vote and lead; nothing is lost. Ask the leader
-    SwitchSite,
+    /// Move the group to its standbys, which then vote and lead; nothing is lost. Ask the leader. It is safe to repeat
+    SwitchSite {
+        /// Any node of the site that is to vote
+        node: u64,
+    },
     /// Let this node go on alone, because the other nodes are lost or cut off
     Promote {
         /// What only they have is lost
@@ -151,7 +154,7 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
         }
         ClusterCommand::Loss(asked) => journal::cluster_loss(asked, reach.json),
         ClusterCommand::Rejoin => rejoin::rejoin(reach),
-        ClusterCommand::SwitchSite => site::switch(reach, &mut connection),
+        ClusterCommand::SwitchSite { node } => site::switch(reach, &mut connection, *node),
         ClusterCommand::Promote {
             cut_off,
             loss,
@@ -176,7 +179,15 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
                 let answer = connection.ask(remove.clone())?;
                 let view: JoinView = read(&answer)?;
                 if view.state == "done" {
-                    return print(reach, &answer, || Ok(format!("node {node} {has_left}\n")));
+                    // The removal is complete even if this query fails.
+                    let after = connection.view::<ClusterView>(Command::ShowCluster);
+                    let note = after.map_or("", |view| {
+                        let voters = view.members.iter().filter(|member| member.votes);
+                        site::policy_note(voters.count(), view.policy == "durable")
+                    });
+                    return print(reach, &answer, || {
+                        Ok(format!("node {node} {has_left}\n{note}"))
+                    });
                 }
                 has_left = "is no member any more. Stop it, and take it out of `cluster.members` of the other files.";
                 std::thread::sleep(STEP_PAUSE);

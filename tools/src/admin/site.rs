@@ -7,7 +7,8 @@ use super::{Reach, print, read};
 use crate::admin::confirm::is_terminal;
 use crate::journal::time::Utc;
 use lockstep_node::operator::admin::protocol::{
-    AcceptedLoss, ClusterView, Command, PromoteNode, PromotionView, TransferView,
+    AcceptedLoss, ClusterView, Command, GroupPolicy, PromoteNode, PromotionView, SwitchSite,
+    SwitchView,
 };
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
@@ -24,16 +25,39 @@ pub struct Promotion<'a> {
     pub accept_clock: bool,
 }
 
-/// Moves the group to its standbys.
-pub fn switch(reach: &Reach, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    let answer = connection.ask(Command::SwitchSite)?;
+/// Moves the votes to the site of node `to`.
+pub fn switch(reach: &Reach, connection: &mut NodeConnection<'_>, to: u64) -> Result<(), Fatal> {
+    let answer = connection.ask(Command::SwitchSite(SwitchSite { to }))?;
     print(reach, &answer, || {
-        let TransferView { from, to, after_ms } = read(&answer)?;
-        Ok(format!(
-            "node {to} leads, {after_ms} ms after node {from} was asked. Nothing was lost. The nodes of the other site are standbys now; \
-             `lockstep cluster switch-site` on node {to} moves the group back\n"
-        ))
+        let view: SwitchView = read(&answer)?;
+        let SwitchView {
+            from,
+            to: leader,
+            after_ms,
+            ..
+        } = view;
+        let result = if view.moved {
+            format!(
+                "node {leader} leads, {after_ms} ms after node {from} was asked. Nothing was lost. The nodes of the other site are standbys \
+                 now; `lockstep cluster switch-site {from}` on node {leader} moves the group back"
+            )
+        } else {
+            format!("node {to} votes already, and node {leader} leads: nothing was changed")
+        };
+        let note = policy_note(view.voters.len(), view.policy == GroupPolicy::Durable);
+        Ok(format!("{result}\n{note}"))
     })
+}
+
+/// States the policy after a change of the voters, which may have made it `durable`.
+pub fn policy_note(voters: usize, is_durable: bool) -> &'static str {
+    match (voters, is_durable) {
+        (1, true) => {
+            "The policy is `durable`: with one voter, `replicated` would rely on the memory of one machine.\n"
+        }
+        (_, true) => "The policy is `durable`.\n",
+        (_, false) => "The policy is `replicated`.\n",
+    }
 }
 
 /// Makes the node go on alone, and waits until clients can log in there.

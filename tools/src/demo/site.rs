@@ -85,7 +85,7 @@ impl ClusterDemo {
         self.trade(self.load / 5)?;
         self.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
         let mut operator = site::operator(&self.group, standby)?;
-        let moved = site::switch(&mut operator)?;
+        let moved = site::switch(&mut operator, back as u64 + 1)?;
         self.flow
             .wait_down(PATIENCE)
             .map_err(DemoError::of_clients)?;

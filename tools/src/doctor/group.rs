@@ -136,7 +136,7 @@ fn standby(view: &ClusterView, member: &MemberView) -> Finding {
 
 /// `at`: when the group last moved between its sites, if it has since its members changed.
 fn rehearsal(at: Option<u64>, now_ns: u64) -> Finding {
-    let remedy = "in a quiet hour, move the group to its standbys and back: `lockstep cluster switch-site` (docs/disaster.md)";
+    let remedy = "in a quiet hour, move the group to its standbys and back: `lockstep cluster switch-site NODE` (docs/disaster.md)";
     let Some(at) = at else {
         let what = "the group has never moved between its sites with its present members: nobody knows whether clients, \
                     firewalls and people are ready for it";

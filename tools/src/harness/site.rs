@@ -4,7 +4,8 @@ use super::group::Group;
 use super::venue::VenueError;
 use lockstep_node::operator::admin::client::{AdminClient, ClientError};
 use lockstep_node::operator::admin::protocol::{
-    AcceptedLoss, AddNode, ClusterView, Command, JoinView, PromoteNode, PromotionView, TransferView,
+    AcceptedLoss, AddNode, ClusterView, Command, JoinView, PromoteNode, PromotionView, SwitchSite,
+    SwitchView,
 };
 use lockstep_node::runtime::counters::CounterId;
 use std::time::{Duration, Instant};
@@ -93,11 +94,11 @@ pub fn await_alike(group: &Group, leader: usize, other: usize) -> Result<(), Sit
     Ok(())
 }
 
-/// Moves the group to its standbys, as soon as they have the whole log.
-pub fn switch(operator: &mut AdminClient) -> Result<TransferView, SiteError> {
+/// Moves the cluster to the site of standby `to`, as soon as it has the whole log.
+pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, SiteError> {
     let until = Instant::now() + PATIENCE;
     loop {
-        match operator.ask(Command::SwitchSite, None) {
+        match operator.ask(Command::SwitchSite(SwitchSite { to }), None) {
             Err(ClientError::Problem(problem))
                 if problem.message.contains("the whole log") && Instant::now() < until =>
             {

@@ -26,15 +26,18 @@ impl Member {
         {
             return Err(ChangeRefused::NotFilled(lagging));
         }
+        if next.policy == AcknowledgePolicy::Durable
+            && self.membership.policy != next.policy
+            && let Some(node) = self.volatile_voter(&next.voters)
+        {
+            return Err(ChangeRefused::Volatile(node));
+        }
         match change {
             MembershipChange::Promote(new) | MembershipChange::Replace { new, .. }
                 if !self.peer_is_filled(new) =>
             {
                 Err(ChangeRefused::NotFilled(new))
             }
-            MembershipChange::SetPolicy(AcknowledgePolicy::Durable) => self
-                .volatile_voter()
-                .map_or(Ok(next), |node| Err(ChangeRefused::Volatile(node))),
             // The second batch of the change could never be committed.
             _ if next.is_joint() && !self.is_majority_up(&next.voters) => {
                 Err(ChangeRefused::NoMajority(self.silent_of(next.voters)))

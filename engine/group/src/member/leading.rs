@@ -560,11 +560,11 @@ impl Member {
     }
 
     /// A voter on whose disk nothing is durable.
-    pub(super) fn volatile_voter(&self) -> Option<NodeId> {
+    pub(super) fn volatile_voter(&self, voters: &NodeSet) -> Option<NodeId> {
         let others = self.peers.iter().filter(|peer| peer.state.is_volatile);
         let this = self.is_volatile.then_some(self.config.node);
         let mut all = this.into_iter().chain(others.map(|peer| peer.node));
-        all.find(|node| self.membership.voters.contains(*node))
+        all.find(|node| voters.contains(*node))
     }
 
     /// Whether a majority of `voters` answers and counts.

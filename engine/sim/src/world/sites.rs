@@ -13,7 +13,8 @@ use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_node::operator::admin::protocol::{
-    AcceptedLoss, AddNode, Command, JoinView, Outcome, PromoteNode, RemoveNode, TransferLeadership,
+    AcceptedLoss, AddNode, Command, JoinView, Outcome, PromoteNode, RemoveNode, SwitchSite,
+    TransferLeadership,
 };
 use lockstep_node::pipeline::status::AppliedDigest;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
@@ -146,7 +147,9 @@ impl World {
         if random.happens(40) {
             if let Some(node) = &self.machines[leader].node {
                 let fault = Some(Trouble::Sites);
-                (self.operator).give_as(fault, &node.commands, Command::SwitchSite, &self.diary);
+                let to = self.machines[self.others(&voters)[0]].config.cluster.node;
+                let command = Command::SwitchSite(SwitchSite { to });
+                (self.operator).give_as(fault, &node.commands, command, &self.diary);
             }
             let other = random.below(self.machines.len() as u64) as usize;
             self.plan_failure(&[leader, other]);

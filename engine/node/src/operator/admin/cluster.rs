@@ -4,13 +4,14 @@ use super::commands::{Reply, json};
 use super::protocol::{
     AcceptedLoss, ClusterView, CopiedView, CutOffView, DigestView, GroupPolicy, JoinView,
     MemberView, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
-    TransferLeadership, TransferView,
+    SwitchView, TransferLeadership, TransferView,
 };
 use super::server::CommandContext;
 use super::views::timed_out;
 use crate::pipeline::group::cut_off::{CutOffNode, Knows};
 use crate::pipeline::group::{
-    Answer, BuildVersion, GroupStatus, Joining, Outlook, Place, Progress, PromotionDemand, Question,
+    Answer, BuildVersion, GroupStatus, Joining, Outlook, Place, Progress, PromotionDemand,
+    Question, SwitchProgress, SwitchRequest,
 };
 use crate::pipeline::status::AppliedDigest;
 use lockstep_group::{
@@ -191,18 +192,63 @@ impl CommandContext {
         }
     }
 
-    /// Moves the group to its standbys. Returns when one of them leads.
-    pub(super) async fn switch_site(&mut self, identity: &str) -> Reply {
+    /// Moves the votes to the site of node `to`. Returns when a node of that site leads.
+    pub(super) async fn switch_site(&mut self, to: u64, identity: &str) -> Reply {
         let status = self.group_status().await?;
+        let mut request = SwitchRequest {
+            to: NodeId(to),
+            since_ns: status.now_ns,
+            committed: status.consensus.committed,
+            may_begin: self.status.is_serving(),
+        };
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let begun_ns = group.steps().now_ns();
-        match group.ask(Question::SwitchSite).await {
-            Some(Answer::SwitchSite(Ok(()))) => {}
-            Some(Answer::SwitchSite(Err(refused))) => return Err(change_problem(refused)),
-            _ => return Err(timed_out()),
+        let asked_ns = group.steps().now_ns();
+        let (mut changing_ns, mut moved) = (None, false);
+        loop {
+            let Some(Answer::SwitchSite(progress)) = group.ask(Question::SwitchSite(request)).await
+            else {
+                return Err(switch_unconfirmed(to));
+            };
+            let now_ns = group.steps().now_ns();
+            match progress {
+                Ok(SwitchProgress::Done {
+                    leader,
+                    voters,
+                    policy,
+                }) => {
+                    return json(&SwitchView {
+                        from: status.consensus.node.0,
+                        to: leader.0,
+                        after_ms: (now_ns - asked_ns) / 1_000_000,
+                        moved,
+                        voters: voters.iter().map(|node| node.0).collect(),
+                        policy: match policy {
+                            AcknowledgePolicy::Durable => GroupPolicy::Durable,
+                            AcknowledgePolicy::Replicated => GroupPolicy::Replicated,
+                        },
+                    });
+                }
+                Ok(SwitchProgress::Begun) => {
+                    tracing::info!(to, identity, "cluster: the group moves to its standbys");
+                    (changing_ns, moved) = (Some(now_ns), true);
+                }
+                Ok(SwitchProgress::Changing) => changing_ns = changing_ns.or(Some(now_ns)),
+                // The entry may still be committed, even if this node has dropped it. So this is no refusal any more.
+                _ if changing_ns.is_some() => {}
+                Ok(SwitchProgress::Waiting(_)) if now_ns < asked_ns + PROBE_TIMEOUT_NS => {}
+                Err(ChangeRefused::NotLeader) => return Err(self.not_leader()),
+                Ok(SwitchProgress::Waiting(refused)) | Err(refused) => {
+                    return Err(change_problem(refused));
+                }
+            }
+            request.may_begin &= changing_ns.is_none();
+            if changing_ns
+                .is_some_and(|at_ns| now_ns >= at_ns + TRANSFER_TIMEOUTS * status.silence_ns)
+            {
+                return Err(switch_unconfirmed(to));
+            }
+            group.steps().pause(TRANSFER_PAUSE).await;
         }
-        tracing::info!(identity, "cluster: the group moves to its standbys");
-        self.successor(&status, begun_ns).await
     }
 
     /// Returns when another node leads.
@@ -247,6 +293,14 @@ impl CommandContext {
     }
 }
 
+fn switch_unconfirmed(to: u64) -> Problem {
+    let what = format!(
+        "the switch to the site of node {to} may have begun, and no leader there is confirmed yet: `lockstep cluster status` shows who \
+         leads. It is safe to repeat `lockstep cluster switch-site {to}`"
+    );
+    Problem::new(ProblemCode::TimedOut, what)
+}
+
 fn problem(refused: TransferRefused) -> Problem {
     let code = match refused {
         TransferRefused::NotLeader => ProblemCode::NotLeader,
@@ -261,7 +315,9 @@ fn problem(refused: TransferRefused) -> Problem {
 fn change_problem(refused: ChangeRefused) -> Problem {
     let code = match refused {
         ChangeRefused::NotLeader => ProblemCode::NotLeader,
-        ChangeRefused::NotVoter(_) | ChangeRefused::Unknown(_) => ProblemCode::NotFound,
+        ChangeRefused::NotVoter(_) | ChangeRefused::NotStandby(_) | ChangeRefused::Unknown(_) => {
+            ProblemCode::NotFound
+        }
         _ => ProblemCode::Refused,
     };
     Problem::new(code, format!("{refused}; nothing was done"))

@@ -85,7 +85,7 @@ impl CommandContext {
             Command::ShowCluster => self.show_cluster().await,
             Command::AcceptLoss(asked) => self.accept_loss(asked.records, identity).await,
             Command::TransferLeadership(asked) => self.transfer_leadership(asked, identity).await,
-            Command::SwitchSite => self.switch_site(identity).await,
+            Command::SwitchSite(asked) => self.switch_site(asked.to, identity).await,
             Command::PromoteNode(asked) => self.promote(asked, identity).await,
             Command::ReplaceNode(asked) => self.join(Some(asked.node), asked.by, false).await,
             Command::AddNode(asked) => self.join(None, asked.node, asked.standby).await,

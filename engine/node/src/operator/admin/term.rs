@@ -233,7 +233,10 @@ impl CommandContext {
         let is_local = command.is_view()
             || matches!(
                 command,
-                Command::TakeSnapshot | Command::AcceptLoss(_) | Command::PromoteNode(_)
+                Command::TakeSnapshot
+                    | Command::AcceptLoss(_)
+                    | Command::PromoteNode(_)
+                    | Command::SwitchSite(_)
             );
         if !cluster.is_group() || is_local || self.status.is_serving() {
             return Ok(());
@@ -243,8 +246,12 @@ impl CommandContext {
         if decides && self.status.leading().is_some() {
             return Ok(());
         }
-        let leader = self.status.leader();
-        let mut what = match cluster.members.iter().find(|member| member.node == leader) {
+        Err(self.not_leader())
+    }
+
+    pub(super) fn not_leader(&self) -> Problem {
+        let (cluster, leader) = (&self.config.cluster, self.status.leader());
+        let what = match cluster.members.iter().find(|member| member.node == leader) {
             Some(member) if leader != cluster.node => format!(
                 "node {leader} leads the group: give the command there, with that node's configuration (clients reach it at {})",
                 member.clients
@@ -254,9 +261,6 @@ impl CommandContext {
             }
             _ => "no node leads the group at the moment; try again".to_owned(),
         };
-        if matches!(command, Command::SwitchSite) && leader != 0 {
-            what += ". If it belongs to the other site, the group has moved already, and the command would move it back";
-        }
-        Err(Problem::new(ProblemCode::NotLeader, what))
+        Problem::new(ProblemCode::NotLeader, what)
     }
 }

@@ -55,7 +55,7 @@ pub async fn records(
         | Command::AddNode(_)
         | Command::RemoveNode(_)
         | Command::SetPolicy(_)
-        | Command::SwitchSite
+        | Command::SwitchSite(_)
         | Command::PromoteNode(_)
         | Command::SkipPoison(_)
         | Command::AcceptLoss(_) => return Ok(None),

@@ -7,7 +7,7 @@
 //! members     the list of members, in the log and on the disk; joining: adds a new node
 //! hard_state  term and vote on the disk; requests: how an agent asks a helper
 //! promotion   a node that goes on alone; cut_off: the nodes that hear of it; superseded: a node that has heard
-//! loss        how many records a forced recovery loses
+//! loss        how many records a forced recovery loses; switch: moves the votes to another site
 //! operator    what operators ask and demand; news: what members tell each other beside consensus
 //! queries     the questions of operators; logins: passwords that another node has verified
 //! cluster_time  where the node's time comes from, and whether its host clock is skewed
@@ -40,6 +40,7 @@ pub mod reports;
 mod requests;
 mod sending;
 pub mod superseded;
+mod switch;
 mod watch;
 mod window;
 
@@ -69,8 +70,8 @@ use lockstep_record::Term;
 use lockstep_record::command::ReportMember;
 pub use logins::SharedLogins;
 pub use loss::AcceptedLoss;
-use notice::Notice;
 pub use notice::Place;
+use notice::{Notice, ToldAddress};
 pub use others::Other;
 pub use past::PastHelper;
 use past::{Found, PastAnswer, PastRequest};
@@ -86,6 +87,7 @@ pub use sending::{PIECES_AHEAD_MAX, checksum};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
+pub use switch::{SwitchProgress, SwitchRequest};
 use watch::{Watch, WatchParts};
 use window::Window;
 
@@ -262,6 +264,8 @@ pub struct GroupConsensus<D> {
     /// When this node ends, because the group has gone on without it.
     farewell_until_ns: Option<u64>,
     cut_off: CutOff,
+    /// Addresses that peers sent before this node's log named their nodes as members. They are not sent again.
+    early_addresses: Vec<ToldAddress>,
     /// Until then this node waits for other members, if it leads. `None`: no longer.
     awaits_others_until_ns: Option<u64>,
 }
@@ -361,6 +365,7 @@ impl<D: Driver> GroupConsensus<D> {
             operator_waker: parts.operator_waker,
             leading: None,
             removed_ns: None,
+            early_addresses: Vec::new(),
         };
         consensus.look_at_cut_off();
         consensus.peers.superseded_by = parts.superseded_by;
@@ -397,6 +402,9 @@ impl<D: Driver> GroupConsensus<D> {
             self.look_at_cut_off();
             // A node that has just come in may have missed it.
             self.introduce_cut_off(None);
+            for told in std::mem::take(&mut self.early_addresses) {
+                self.learn_address(told);
+            }
         }
         let member = &mut self.core.member;
         member.set_memory_counts(self.stored.may_forget);

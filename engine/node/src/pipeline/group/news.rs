@@ -4,7 +4,7 @@
 use super::cut_off::{CutOffNode, Knows};
 use super::greeting::History;
 use super::notice::{Notice, Place, ToldAddress};
-use super::peers::{Callbacks, Heard};
+use super::peers::{Callbacks, Heard, PEERS_MAX};
 use super::{FAREWELL_NS, GroupConsensus, lost_journal, members};
 use crate::runtime::agent::Now;
 use crate::runtime::fatal::Fatal;
@@ -51,10 +51,14 @@ impl<D: Driver> GroupConsensus<D> {
         }
     }
 
-    fn learn_address(&mut self, told: ToldAddress) {
+    pub(super) fn learn_address(&mut self, told: ToldAddress) {
         let node = NodeId(told.node);
-        let is_member = self.core.member.membership().is_member(node);
-        if is_member && node != self.node && self.status.addresses.learn(told.into()) {
+        if !self.core.member.membership().is_member(node) {
+            self.early_addresses.retain(|early| early.node != told.node);
+            if self.early_addresses.len() < PEERS_MAX {
+                self.early_addresses.push(told);
+            }
+        } else if node != self.node && self.status.addresses.learn(told.into()) {
             self.peers.set_address(node, told.link);
             self.look_at_cut_off();
             self.tell_addresses(None);

@@ -158,43 +158,12 @@ impl<D: Driver> GroupConsensus<D> {
         self.watch.known(&self.core, now, is_member, is_up)
     }
 
-    /// Whether the group could move to its standbys now. Standbys that have never reached each other would not count as voters.
-    fn check_switch(&self) -> Result<(), ChangeRefused> {
-        let standbys = self.core.member.membership().standbys;
-        for new in standbys.iter().filter(|_| standbys.len() > 1) {
-            let unmet = self.watch.others.unmet(new);
-            let unmet = unmet.ok_or(ChangeRefused::NotFilled(new))?;
-            if let Some(missing) = standbys.iter().find(|node| unmet.contains(&node.0)) {
-                return Err(ChangeRefused::NotMet { new, missing });
-            }
-        }
-        self.core.propose_change(MembershipChange::SwitchSite)?;
-        // Its clock would become the venue's, for example.
-        let peers = self.core.member.status().peers;
-        match standbys.iter().any(|standby| is_fit(&peers, standby)) {
-            true => Ok(()),
-            false => Err(ChangeRefused::NoneFit),
-        }
-    }
-
     /// The highest id that any node has had. After a promotion, this node may have met nodes that its log does not name.
     fn highest_number(&self) -> NodeId {
         let cut_off = self.cut_off.iter().map(|known| known.node);
         let met = NodeId(self.peers.journals().highest());
         let logged = self.core.member.membership().highest_node;
         cut_off.fold(met.max(logged), NodeId::max)
-    }
-
-    fn switch_site(&mut self) -> Result<(), ChangeRefused> {
-        self.check_switch()?;
-        self.core.change_members(MembershipChange::SwitchSite)
-    }
-
-    /// Why the group could not move to its standbys now. Only the leader knows.
-    fn switch_refused(&self) -> Option<ChangeRefused> {
-        let member = &self.core.member;
-        let has_standby = member.is_leader() && !member.membership().standbys.is_empty();
-        has_standby.then(|| self.check_switch().err()).flatten()
     }
 
     #[cold]
@@ -222,7 +191,7 @@ impl<D: Driver> GroupConsensus<D> {
                 Answer::Remove(joining::remove(&mut self.core, self.node, node, highest))
             }
             Question::Promote(demand) => Answer::Promote(self.promote(demand, now)),
-            Question::SwitchSite => Answer::SwitchSite(self.switch_site()),
+            Question::SwitchSite(request) => Answer::SwitchSite(self.switch_site(request)),
             Question::SetPolicy(policy) => {
                 let change = MembershipChange::SetPolicy(policy);
                 Answer::SetPolicy(self.core.change_members(change))
@@ -249,7 +218,7 @@ impl<D: Driver> GroupConsensus<D> {
     }
 }
 
-fn is_fit(peers: &[PeerStatus], node: NodeId) -> bool {
+pub(super) fn is_fit(peers: &[PeerStatus], node: NodeId) -> bool {
     let mut peers = peers.iter();
     peers.any(|peer| peer.node == node && peer.health.is_fit())
 }

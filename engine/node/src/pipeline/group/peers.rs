@@ -54,7 +54,7 @@ const SILENCE_NS_MAX: u64 = 1_000 * MS;
 /// So many connections may be open whose sender is not known yet.
 pub const UNKNOWN_MAX: usize = 16;
 /// Members, and those that were members while this process runs.
-const PEERS_MAX: usize = 64;
+pub const PEERS_MAX: usize = 64;
 /// Longest frame, without its header.
 pub const FRAME_LENGTH_MAX: u32 = (MESSAGE_LENGTH as u64 + BATCH_LENGTH_MAX) as u32;
 

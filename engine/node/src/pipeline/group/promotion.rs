@@ -79,7 +79,7 @@ impl fmt::Display for MayTrade {
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum PromotionRefused {
     #[error(
-        "node {0} leads the group, and this node reaches it: nothing need be lost. `lockstep cluster switch-site` on node {0} moves \
+        "node {0} leads the group, and this node reaches it: nothing need be lost. `lockstep cluster switch-site STANDBY` on node {0} moves \
          the group to its standbys"
     )]
     HasLeader(NodeId),

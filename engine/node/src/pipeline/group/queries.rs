@@ -9,6 +9,7 @@ use super::loss::{AcceptedLoss, LossExceeded};
 use super::notice::Place;
 use super::others::Other;
 use super::promotion::{Demand, Outlook, PromotionRefused};
+use super::switch::{SwitchProgress, SwitchRequest};
 use crate::runtime::task::Steps;
 use lockstep_group::{AcknowledgePolicy, ChangeRefused, NodeId, Status, TransferRefused};
 use lockstep_record::command::ReportMember;
@@ -36,7 +37,7 @@ pub enum Question {
     /// Go on with what is left, although too many nodes may have forgotten what they confirmed.
     AcceptLoss(AcceptedLoss),
     /// Make the standbys the voters, and the voters standbys.
-    SwitchSite,
+    SwitchSite(SwitchRequest),
     /// Go on alone, because the group is lost.
     Promote(Demand),
 }
@@ -51,8 +52,7 @@ pub enum Answer {
     /// Whether the change has begun. It is complete when the next question is refused with
     /// [`ChangeRefused::HasPolicy`].
     SetPolicy(Result<(), ChangeRefused>),
-    /// Whether the change has begun. It is complete when another node leads.
-    SwitchSite(Result<(), ChangeRefused>),
+    SwitchSite(Result<SwitchProgress, ChangeRefused>),
     /// What it means. The node leads a moment later.
     Promote(Result<Outlook, PromotionRefused>),
     /// The new node, and how far it is.

@@ -35,6 +35,28 @@ pub struct AddNode {
     pub standby: bool,
 }
 
+/// Moves the votes to another site. Repeating it never moves them back.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[serde(deny_unknown_fields)]
+pub struct SwitchSite {
+    /// Any node of the site that is to vote.
+    pub to: u64,
+}
+
+/// The answer to `switch_site`.
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+pub struct SwitchView {
+    /// The node that answers, and the leader.
+    pub from: u64,
+    pub to: u64,
+    pub after_ms: u64,
+    /// False: the site had the votes already, or an earlier request has moved them.
+    pub moved: bool,
+    pub voters: Vec<u64>,
+    /// Always `durable` after a move to a single voter.
+    pub policy: GroupPolicy,
+}
+
 /// The node goes on alone, because the others are lost. It answers before it leads: `serves` in [`ClusterView`] says when clients
 /// can log in.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]

@@ -6,7 +6,7 @@
 use super::{
     AcceptLoss, AddNode, ConfirmFeature, FeatureValue, FinaliseFeature, PromoteNode, RemoveNode,
     ReplaceNode, RevertFeature, SetFeatureOperators, SetPolicy, ShowFeatureOrders, SkipPoison,
-    TransferLeadership,
+    SwitchSite, TransferLeadership,
 };
 use crate::config::{AllocationConfig, CollarActionConfig, SelfTradeModeConfig};
 use lockstep_core::inspect::Schedule;
@@ -89,7 +89,7 @@ pub enum Command {
     /// The group goes on although too many nodes may have forgotten what they confirmed.
     AcceptLoss(AcceptLoss),
     /// The standbys become the voters, and the voters standbys.
-    SwitchSite,
+    SwitchSite(SwitchSite),
     PromoteNode(PromoteNode),
 }
 

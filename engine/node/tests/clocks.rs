@@ -3,7 +3,7 @@
 use super::by_hand::TEN_O_CLOCK_NS;
 use super::group::Group;
 use super::site::{STANDBY, Venue};
-use lockstep_node::operator::admin::protocol::{Command, Outcome, PromoteNode};
+use lockstep_node::operator::admin::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
 use lockstep_node::runtime::platform::Platform;
 use std::time::Duration;
 
@@ -123,7 +123,7 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
         let mut promote = |accept_clock| {
             let asked = PromoteNode {
                 cut_off: "the power of site A is off".to_owned(),
-                accept_loss: 1_000,
+                accept_loss: AcceptedLoss::Unknown,
                 accept_clock,
                 ..PromoteNode::default()
             };

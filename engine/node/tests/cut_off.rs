@@ -4,7 +4,8 @@ use super::group::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_node::operator::admin::protocol::{
-    AddNode, Command, CutOffView, Outcome, PromoteNode, RemoveNode, ReplaceNode, TransferLeadership,
+    AcceptedLoss, AddNode, Command, CutOffView, Outcome, PromoteNode, RemoveNode, ReplaceNode,
+    TransferLeadership,
 };
 use lockstep_node::pipeline::status::Status;
 use lockstep_node::runtime::counters::CounterId;
@@ -155,7 +156,7 @@ fn the_nodes_of_two_lost_sites_are_told() {
     group.run_for(Duration::from_secs(2));
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "node 5 burned".to_owned(),
-        accept_loss: 1_000,
+        accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         only_check: false,
     });

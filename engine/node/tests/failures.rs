@@ -2,12 +2,15 @@
 
 use super::by_hand::formatted;
 use super::group::Group;
+use super::recovery::ACCEPT_ANY_LOSS;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder;
 use lockstep_journal::storage::Storage;
 use lockstep_node::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER, ThreadConfig};
-use lockstep_node::operator::admin::protocol::{Command, Outcome, ProblemCode};
+use lockstep_node::operator::admin::protocol::{
+    AcceptLoss, AcceptedLoss, Command, Outcome, ProblemCode,
+};
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_node::runtime::fatal::ExitCode;
 use lockstep_node::storage::snapshot::Shadow;
@@ -104,17 +107,23 @@ fn a_group_that_forgot_stands_still_until_an_operator_accepts_the_loss() {
     let last = |at: usize| view.members[at].last.unwrap();
     let longest = (0..3).max_by_key(|at| last(*at)).unwrap();
     for shorter in (0..3).filter(|at| last(*at) < last(longest)) {
-        let Outcome::Error(refused) = group.command(shorter, Command::AcceptLoss) else {
+        let Outcome::Error(refused) = group.command(shorter, ACCEPT_ANY_LOSS) else {
             panic!("more was lost than necessary");
         };
         assert_eq!(refused.code, ProblemCode::Refused);
     }
-    let accepted = group.command(longest, Command::AcceptLoss);
+    // Story: the flag was a switch here, and accepted any loss.
+    let records = AcceptedLoss::Records(u64::MAX);
+    let limited = group.command(longest, Command::AcceptLoss(AcceptLoss { records }));
+    let is_refused =
+        matches!(&limited, Outcome::Error(why) if why.message.contains("--accept-loss unknown"));
+    assert!(is_refused, "{limited:?}");
+    let accepted = group.command(longest, ACCEPT_ANY_LOSS);
     assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
     let mut clients = group.log_in(clients.map(|client| client.told));
     group.trade(&mut clients, 3);
     group.agree();
-    let Outcome::Error(refused) = group.command(0, Command::AcceptLoss) else {
+    let Outcome::Error(refused) = group.command(0, ACCEPT_ANY_LOSS) else {
         panic!("a loss was accepted without need");
     };
     assert_eq!(refused.code, ProblemCode::Refused);

@@ -2,8 +2,9 @@
 //! order.
 
 use super::group::Group;
+use super::recovery::ACCEPT_ANY_LOSS;
 use lockstep_node::config::{AcknowledgePolicy, AgentName};
-use lockstep_node::operator::admin::protocol::{Command, Outcome};
+use lockstep_node::operator::admin::protocol::Outcome;
 use std::time::Duration;
 
 /// Longer than any election.
@@ -66,7 +67,7 @@ fn a_group_whose_folders_were_all_copied_goes_on_at_an_operators_word() {
     }
     group.run_for(LONG);
     assert_eq!(group.leader(), None);
-    let accepts = |at| matches!(group.command(at, Command::AcceptLoss), Outcome::Ok(_));
+    let accepts = |at| matches!(group.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
     assert!(
         (0..3).any(accepts),
         "one of them has the longest log, or all are equal"

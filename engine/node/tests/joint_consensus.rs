@@ -1,6 +1,7 @@
 //! Crashes in the middle of a change of the voters (decision 0053).
 
 use super::group::Group;
+use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
 use super::site::{STANDBY, Venue};
 use lockstep_journal::storage::Storage;
@@ -36,7 +37,8 @@ fn begin_switch(group: &mut Group, leader: usize, batches: u64) {
     let appended = |group: &Group| group.nodes[leader].counter(CounterId::Batches);
     let before = appended(group);
     let node = group.nodes[leader].running.as_ref().unwrap();
-    drop(node.commands.give(Command::SwitchSite, "a test"));
+    let to = if leader == STANDBY { 1 } else { 4 };
+    drop(node.commands.give(switch_to(to), "a test"));
     group.run("membership batches", |group| {
         appended(group) == before + batches
     });

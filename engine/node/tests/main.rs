@@ -19,6 +19,7 @@ mod policy;
 mod pressure;
 mod promotion;
 mod quick_close;
+mod recovery;
 mod replacement;
 mod site;
 mod terms;

@@ -6,7 +6,9 @@ use super::site::{STANDBY, Venue};
 use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_node::config::JOURNAL_FOLDER;
-use lockstep_node::operator::admin::protocol::{AddNode, Command, Outcome, PromoteNode};
+use lockstep_node::operator::admin::protocol::{
+    AcceptedLoss, AddNode, Command, Outcome, PromoteNode,
+};
 use lockstep_node::runtime::platform::Platform;
 use std::time::Duration;
 
@@ -17,7 +19,7 @@ const LONG: Duration = Duration::from_secs(2);
 fn promote(group: &mut Group, at: usize) -> Option<String> {
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "the others are silent".to_owned(),
-        accept_loss: 1_000_000,
+        accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         only_check: false,
     });

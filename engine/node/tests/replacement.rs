@@ -356,7 +356,7 @@ fn a_further_node_gets_no_vote_while_it_could_stop_the_group() {
             break;
         }
     }
-    let missing = format!("start node {}", group.nodes[away].number);
+    let missing = format!("check that node {} runs", group.nodes[away].number);
     assert!(
         refused.as_ref().is_some_and(|why| why.contains(&missing)),
         "{refused:?}"

@@ -2,9 +2,10 @@
 
 use super::by_hand::Client;
 use super::group::Group;
+use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
 use lockstep_node::operator::admin::protocol::{
-    AddNode, Command, Outcome, PromoteNode, PromotionView, RemoveNode, TransferView,
+    AcceptedLoss, AddNode, Command, Outcome, PromoteNode, PromotionView, RemoveNode, TransferView,
 };
 use lockstep_node::runtime::counters::CounterId;
 use std::net::IpAddr;
@@ -62,6 +63,7 @@ impl Venue {
     pub fn promote(&mut self, cut_off: &str) -> Result<PromotionView, String> {
         let asked = Command::PromoteNode(PromoteNode {
             cut_off: cut_off.to_owned(),
+            accept_loss: AcceptedLoss::Unknown,
             ..PromoteNode::default()
         });
         match self.group.command(STANDBY, asked) {
@@ -136,7 +138,7 @@ fn a_standby_has_everything_and_delays_nobody() {
 fn an_only_voter_that_has_forgotten_does_not_lead_while_standbys_know_more() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
-    let moved = venue.group.command(leader, Command::SwitchSite);
+    let moved = venue.group.command(leader, switch_to(4));
     assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
     let trade = |venue: &mut Venue| {
         venue.await_standby();
@@ -155,7 +157,7 @@ fn an_only_voter_that_has_forgotten_does_not_lead_while_standbys_know_more() {
     venue.group.nodes[STANDBY].start();
     venue.group.run_for(LONG);
     assert_eq!(venue.group.leader(), None);
-    let Outcome::Error(refused) = venue.group.command(STANDBY, Command::AcceptLoss) else {
+    let Outcome::Error(refused) = venue.group.command(STANDBY, ACCEPT_ANY_LOSS) else {
         panic!("more was lost than necessary");
     };
     assert!(refused.message.contains("promote --force"), "{refused:?}");
@@ -165,6 +167,7 @@ fn an_only_voter_that_has_forgotten_does_not_lead_while_standbys_know_more() {
     venue.group.run_for(LONG);
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "it is stopped".to_owned(),
+        accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
     let promoted = venue.group.command(0, asked);
@@ -296,6 +299,7 @@ fn nobody_hears_of_a_promotion_before_it_is_certain() {
     standby.hanging_helper = Some("votes");
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "the others burned".to_owned(),
+        accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
     let _ = (standby.running.as_ref().unwrap().commands).give(asked, "a test");
@@ -320,7 +324,7 @@ fn an_empty_node_never_goes_on_alone() {
     group.run_for(LONG);
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "x".to_owned(),
-        accept_loss: 1_000,
+        accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
         only_check: false,
     });
@@ -349,7 +353,7 @@ fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
         venue.group.run_for(LONG);
         let asked = Command::PromoteNode(PromoteNode {
             cut_off: "x".to_owned(),
-            accept_loss: 1_000,
+            accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
             only_check: false,
         });
@@ -381,11 +385,11 @@ fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
 fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
-    let moved = |venue: &mut Venue, at| match venue.group.command(at, Command::SwitchSite) {
+    let moved = |venue: &mut Venue, at, to| match venue.group.command(at, switch_to(to)) {
         Outcome::Ok(view) => serde_json::from_value::<TransferView>(view).unwrap(),
         Outcome::Error(problem) => panic!("{problem:?}"),
     };
-    assert_eq!(moved(&mut venue, leader).to, 4);
+    assert_eq!(moved(&mut venue, leader, 4).to, 4);
     venue.await_standby();
     venue.log_in_at(STANDBY);
     venue.trade();
@@ -395,7 +399,7 @@ fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
     (0..STANDBY).for_each(|at| venue.group.nodes[at].start());
     venue.group.agree();
 
-    assert!(moved(&mut venue, STANDBY).to < 4);
+    assert!(moved(&mut venue, STANDBY, 1).to < 4);
     let leader = venue.group.await_leader();
     venue.log_in_at(leader);
     venue.group.nodes[STANDBY].running = None;
@@ -418,7 +422,7 @@ fn a_promotion_that_is_cut_off_changes_nothing_or_everything() {
         let command = Command::PromoteNode(PromoteNode {
             cut_off: "the power is off".to_owned(),
             // After a power cut the node cannot know whether it has forgotten anything.
-            accept_loss: 1,
+            accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
             only_check: false,
         });
@@ -454,10 +458,11 @@ fn a_promotion_that_is_cut_off_changes_nothing_or_everything() {
 #[test]
 fn a_leader_that_fails_while_the_group_moves_costs_no_order() {
     let mut venue = Venue::with_standby();
-    for steps in [0, 1, 2, 3, 4, 5, 6, 8, 10, 13, 17, 25] {
+    for steps in [0, 4, 6, 7, 8, 9, 10, 11, 12, 14, 17, 21, 30] {
         let leader = venue.group.await_leader();
         let node = venue.group.nodes[leader].running.as_ref().unwrap();
-        let _ = node.commands.give(Command::SwitchSite, "a test");
+        let to = if leader == STANDBY { 1 } else { 4 };
+        let _ = node.commands.give(switch_to(to), "a test");
         (0..steps).for_each(|_| venue.group.step());
         venue.group.nodes[leader].running = None;
         venue.group.run_for(Duration::from_millis(200));
@@ -497,9 +502,10 @@ fn the_node_with_the_longest_log_is_the_one_that_goes_on() {
 
     // It hears that the group has gone on without it, and ends.
     venue.group.nodes[STANDBY].may_end = true;
-    venue
-        .group
-        .tell(survivor, r#"{"promote_node":{"cut_off":"they burned"}}"#);
+    venue.group.tell(
+        survivor,
+        r#"{"promote_node":{"cut_off":"they burned","accept_loss":"unknown"}}"#,
+    );
     venue
         .group
         .run("the survivor", |group| group.leader() == Some(survivor));
@@ -510,7 +516,7 @@ fn the_node_with_the_longest_log_is_the_one_that_goes_on() {
 /// Story: a group was to move to its other site, where the standby had been down for a day. Nobody had looked.
 #[test]
 fn a_group_moves_only_to_standbys_that_can_take_over_and_says_so_before() {
-    let refused = |group: &mut Group, at: usize| match group.command(at, Command::SwitchSite) {
+    let refused = |group: &mut Group, at: usize| match group.command(at, switch_to(4)) {
         Outcome::Ok(view) => panic!("it moved: {view}"),
         Outcome::Error(problem) => problem.message,
     };
@@ -564,24 +570,17 @@ fn a_standby_that_lags_says_what_its_promotion_would_lose() {
     venue.trade();
     venue.group.run_for(LONG);
     venue.lose_site();
-    let refused = venue.promote("it burned").unwrap_err();
-    let lacks = refused.split_once("it lacks ").expect("a number").1;
+    let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::default()).unwrap_err();
+    let lacks = refused.split_once("this node lacks ").expect("a number").1;
     let lacks: u64 = lacks.split(' ').next().unwrap().parse().unwrap();
-    assert!(lacks > 0 && refused.contains("would be lost"), "{refused}");
+    assert!(lacks > 0, "{refused}");
     // Story: a node had only lost its links. It was promoted while the others traded, because the refusal said what to type.
     let first = "First ask `lockstep cluster status` on the nodes 1, 2, 3";
     assert!(refused.starts_with(first), "{refused}");
-    let promote = |accept_loss| {
-        Command::PromoteNode(PromoteNode {
-            cut_off: "it burned".to_owned(),
-            accept_loss,
-            accept_clock: false,
-            only_check: false,
-        })
-    };
-    let fewer = venue.group.command(STANDBY, promote(lacks - 1));
-    assert!(matches!(fewer, Outcome::Error(_)), "{fewer:?}");
-    let all = venue.group.command(STANDBY, promote(lacks));
-    assert!(matches!(all, Outcome::Ok(_)), "{all:?}");
+    // Story: `--accept-loss N` took the last report of a lost voter for the end of its log, and more than N records were lost.
+    let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::Records(lacks)).unwrap_err();
+    assert!(refused.contains("--accept-loss unknown"), "{refused}");
+    let view = venue.promote("it burned").unwrap();
+    assert_eq!((view.lacks, view.loss_known), (lacks, false));
     venue.await_standby();
 }

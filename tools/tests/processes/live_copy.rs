@@ -1,15 +1,20 @@
 //! `archive.live`: a folder that has the whole log, from which a venue can start when everything else is lost.
 
+use crate::admin::good;
 use crate::common::{
     Fixture, LAYOUT, PATIENCE, Page, binary, plan, run_page, stop_in_order, succeed, wait_until,
 };
 use crate::flow::Flow;
-use crate::group::Group;
+use crate::group::{Group, GroupNode};
+use crate::proofs::take;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::venue::VenuePlan;
+use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_tools::harness::child::WithDeadline;
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Story: a fire took the only machine. Its archive was on another one, and had everything but the open segment: the whole day.
@@ -54,32 +59,140 @@ fn a_venue_starts_from_its_cold_copy_alone() {
 }
 
 /// Story: the document said to start the restored venue alone, and then as the first node of a group. It waited for the members that its log
-/// names, for ever.
+/// names, for ever. Later the page worked only for a cluster whose members or policy had changed.
 #[test]
 fn a_group_goes_on_from_the_cold_copy_of_one_node() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    restore_cluster(false);
+}
+
+#[test]
+fn a_group_goes_on_from_a_cold_copy_with_a_snapshot() {
+    restore_cluster(true);
+}
+
+/// Three nodes as they were first set up, with a continuous backup. Returns them and the leader's place.
+fn backed_up_cluster(path: &Path) -> (Group, usize) {
     let plan = VenuePlan {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\nlive = true\n"),
         ..plan()
     };
-    let group = Group::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
+    let group = Group::create(binary(), path, NODES, &plan, CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let mut flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
-    let leader = flow.find_leader(&group.addresses(), PATIENCE);
-    let leader = group.node_at(leader.expect("a leader")).expect("its place");
-    // From now on the log names the members.
-    let folder = group.nodes[leader].folder.clone();
-    succeed(&mut cluster(&folder, &["policy", "replicated"]));
-    let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
+    let serving = |group: &Group| (0..NODES).find(|at| status(&group.nodes[*at].folder).serves);
+    let mut leader = None;
+    wait_until("a leader", || {
+        leader = serving(&group);
+        leader.is_some()
+    });
+    (group, leader.expect("a leader"))
+}
+
+/// Enters the orders 1 to 50, and waits until the backup has them.
+fn trade_and_back_up(node: &GroupNode) {
+    let mut client = Raw::logged_in(node.clients, &node.folder, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
         client.hear_of(b'A', user_ref);
     }
-    let applied = group.nodes[leader].counter(CounterId::AppliedSequence);
+    let applied = node.counter(CounterId::AppliedSequence);
     wait_until("the copy has all", || {
-        group.nodes[leader].counter(CounterId::CopiedSequence) >= applied
+        node.counter(CounterId::CopiedSequence) >= applied
     });
+}
+
+/// Names and contents of the files in a directory.
+fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
+    let paths = std::fs::read_dir(directory).expect("a directory");
+    let paths = paths.map(|entry| entry.expect("an entry").path());
+    let read = |path: PathBuf| Some((path.clone(), std::fs::read(path).ok()?));
+    paths.filter_map(read).collect()
+}
+
+/// Story: a restore was rehearsed with production's configuration and key. All three healthy nodes were fenced.
+#[test]
+fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
+    let temporary = tempfile::tempdir().expect("temporary folder");
+    let (mut group, leader) = backed_up_cluster(temporary.path());
+    trade_and_back_up(&group.nodes[leader]);
+    // The drill takes the place of a node: its file, its key, its addresses and its archive.
+    group.stop(leader).expect("its end");
+    let folder = group.nodes[leader].folder.clone();
+    let journal = |arguments: &[&str]| {
+        let mut command = Command::new(binary());
+        command
+            .arg("journal")
+            .args(arguments)
+            .current_dir(&folder.path);
+        command.output_in_time().expect("the binary runs")
+    };
+    let assert_refused = |arguments: &[&str], why: &str| {
+        let output = journal(arguments);
+        let error = String::from_utf8_lossy(&output.stderr);
+        assert!(
+            !output.status.success() && error.contains(why),
+            "{output:?}"
+        );
+    };
+    assert_refused(
+        &["restore", "data", "--from", "copy", "--drill"],
+        "may be production's",
+    );
+    succeed(
+        Command::new("cp")
+            .args(["-r", "data", "copied"])
+            .current_dir(&folder.path),
+    );
+    assert!(journal(&["restore", "copied", "--drill"]).status.success());
+    assert_refused(&["archive", "copied", "--to", "copy"], "is a drill");
+    std::fs::remove_dir_all(folder.data()).expect("a new machine");
+    let backup = files(&folder.path.join("copy"));
+
+    let mut page = Page::open("Rehearse a restore");
+    succeed(&mut page.next("the drill machine", &folder));
+    group.start(leader).expect("it listens");
+    let said = succeed(&mut page.next("the drill machine", &folder));
+    page.close();
+    assert!(said.contains("DRILL, isolated from production"), "{said}");
+    let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 0);
+    client.message(&bid(51));
+    client.hear_of(b'A', 51);
+    let production = || {
+        (0..NODES)
+            .filter(|at| *at != leader)
+            .map(|at| &group.nodes[at])
+    };
+    wait_until("production to reach the drill and refuse it", || {
+        let is_refused = |node: &GroupNode| node.counter(CounterId::MembersRefused) > 0;
+        production().all(is_refused)
+    });
+    wait_until("production to serve", || {
+        production().any(|node| status(&node.folder).serves)
+    });
+    group.stop(leader).expect("its end");
+    assert!(
+        files(&folder.path.join("copy")) == backup,
+        "the drill has changed the backup"
+    );
+}
+
+fn restore_cluster(has_snapshot: bool) {
+    let temporary = tempfile::tempdir().expect("temporary folder");
+    let (mut group, leader) = backed_up_cluster(temporary.path());
+    let folder = group.nodes[leader].folder.clone();
+    let mut flow = Flow::new(&folder, 7).expect("clients");
+    if has_snapshot {
+        // A start without stream files can use only a snapshot from before the present trading day.
+        good(&folder, &["--yes", "close-day"]);
+        let (code, _, said) = take(&folder, &["--here"]);
+        assert_eq!(code, 0, "{said}");
+        good(&folder, &["reopen-day"]);
+        wait_until("the snapshot in the backup", || {
+            let manifest = std::fs::read_to_string(folder.path.join("copy").join(MANIFEST_NAME));
+            manifest.is_ok_and(|manifest| manifest.contains("snapshot"))
+        });
+    }
+    trade_and_back_up(&group.nodes[leader]);
     // Story: a node that had lost its group told old rules as the present ones.
     let features = || {
         let mut list = Command::new(binary());

@@ -136,6 +136,8 @@ impl Sites {
         self.flow.wait_down(PATIENCE).expect("the old leader's end");
         self.find_leader();
         assert_eq!(self.leader, STANDBY);
+        let repeated = succeed(&mut cluster(&self.folder(STANDBY), &["switch-site", "4"]));
+        assert!(repeated.contains("nothing was changed"), "{repeated}");
         for at in 0..NODES {
             self.group.stop(at).expect("its end");
         }

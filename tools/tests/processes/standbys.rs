@@ -23,7 +23,15 @@ pub fn three_nodes(path: &Path) -> (Group, usize) {
 /// The node at `at` goes on alone.
 fn promote(group: &Group, at: usize) {
     let folder = &group.nodes[at].folder;
-    let arguments = ["promote", "--force", "--yes", "--cut-off", "it burned"];
+    let arguments = [
+        "promote",
+        "--force",
+        "--yes",
+        "--cut-off",
+        "it burned",
+        "--accept-loss",
+        "unknown",
+    ];
     wait_until("its promotion", || {
         let promoted = cluster(folder, &arguments).output_in_time();
         promoted.expect("the binary runs").status.success()

@@ -12,7 +12,8 @@ use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
 use lockstep_journal::folder::GroupMembers;
 use lockstep_node::operator::admin::protocol::{
-    AddNode, Command, GroupPolicy, Outcome, RemoveNode, ReplaceNode, SetPolicy, TransferLeadership,
+    self, AddNode, Command, GroupPolicy, Outcome, RemoveNode, ReplaceNode, SetPolicy,
+    TransferLeadership,
 };
 use lockstep_node::pipeline::group::members;
 use std::sync::mpsc::{Receiver, TryRecvError};
@@ -81,7 +82,7 @@ impl ClusterOperator {
             ClusterCommand::RemoveStandby if standbys > 0 && can_shrink => standbys,
             ClusterCommand::Replace if has_free_host && voters >= 3 => 8,
             ClusterCommand::Policy if group.is_replicated => 16,
-            ClusterCommand::Policy => 1,
+            ClusterCommand::Policy if voters > 1 => 1,
             ClusterCommand::SwitchSite if standbys > voters => 16,
             ClusterCommand::SwitchSite if standbys > 0 => 5,
             ClusterCommand::Transfer if voters > 1 => 1,
@@ -241,7 +242,9 @@ impl World {
                 },
                 only_check: false,
             }),
-            SwitchSite => Command::SwitchSite,
+            SwitchSite => Command::SwitchSite(protocol::SwitchSite {
+                to: group.learners[0],
+            }),
             Transfer => Command::TransferLeadership(TransferLeadership::default()),
         };
         Operation {
@@ -287,8 +290,6 @@ impl World {
     fn request(&self, operation: &Operation) -> Option<Receiver<Outcome>> {
         let leader = self.leader()?;
         let command = match operation.kind {
-            // The new site leads, and completes the change by itself.
-            ClusterCommand::SwitchSite if operation.standbys.contains(&leader) => return None,
             ClusterCommand::Remove if operation.leaving == Some(leader) => {
                 Command::TransferLeadership(TransferLeadership::default())
             }

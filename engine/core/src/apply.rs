@@ -1,7 +1,8 @@
 //! Applies committed batches to the state machine.
 //!
 //! A batch first triggers everything that is due at its timestamp, such as expiries. Then its records are applied one
-//! by one. All consequences of a record are complete before the next record begins.
+//! by one. All consequences of a record are complete before the next record begins, unless they exceed the work limit
+//! (`rules/settle.rs`).
 
 mod look_ahead;
 mod records;
@@ -9,6 +10,7 @@ mod records;
 use crate::error::ApplyError;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::work::Work;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::EventSink;
 use lockstep_record::{BatchInfo, LogIndex, Record, Sequence, Timestamp};
@@ -73,6 +75,7 @@ impl StateMachine {
         self.position.term = batch.term;
         self.position.index = batch.index;
         self.position.timestamp = batch.timestamp;
+        self.work = Work::default();
         if self.active.next <= batch.timestamp {
             self.change_due_features(false, &mut out);
         }
@@ -93,6 +96,7 @@ impl StateMachine {
             let (record, after) =
                 parsed.map_err(|error| ApplyError::Malformed { sequence, error })?;
             self.position.sequence = sequence;
+            self.work = Work::default();
             out.sink.record(sequence, &record);
             self.apply_record(&record, &mut out)?;
             self.finish(&mut out);
@@ -110,14 +114,14 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Completes the consequences of a record before the next one.
+    /// Completes the consequences of a record before the next one, up to the work limit.
     #[inline(always)]
     fn finish<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         if self.touched.any() {
             self.settle_all(out);
         }
         self.pull_if_tripped(out);
-        while self.touched.any() {
+        while self.touched.any() && self.has_work_left() {
             // Orders were cancelled, so the quote may have changed.
             self.settle_all(out);
             self.pull_if_tripped(out);
@@ -188,11 +192,11 @@ impl StateMachine {
 
     /// The time at which the next batch is needed, even if no record arrives: an idle leader then makes an empty one.
     ///
-    /// While a cancel of many orders or a migration is in progress this is now, because each batch continues it by one
-    /// slice.
+    /// While a cancel of many orders, a migration or a backlog of triggered orders is in progress this is now, because
+    /// each batch continues it by one slice.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let sweeps = (self.day.open && self.sessions.sweeps.any()) || self.is_migrating();
-        let slice = sweeps.then_some(self.position.timestamp);
+        let slice = (sweeps || self.has_backlog()).then_some(self.position.timestamp);
         let due = || [self.next_due(), self.active.next_change()];
         slice.or_else(|| due().into_iter().flatten().min())
     }

@@ -5,6 +5,7 @@
 //! failure shrinks to a short stream. `each_planted_fault_is_seen` proves that the comparison can fail: it plants one
 //! wrong line at a time in the naive venue, and expects a difference.
 
+use crate::common::activate;
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault};
 use crate::common::pair::{BOUNDS, Done, Pair};
@@ -26,13 +27,27 @@ fn operations() -> usize {
 
 /// Plays the steps in batches of these sizes, again and again.
 fn run(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Done, String> {
+    play(pair_for(steps, mix, fault), steps, sizes, mix)
+}
+
+/// The same with a work limit of 1 to 4. No order of a small venue reaches the default.
+fn run_limited(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Done, String> {
+    let mut pair = pair_for(steps, mix, fault);
+    pair.tell(&activate("work_max", u64::from(1 + steps[2].pick % 4)))?;
+    play(pair, steps, sizes, mix)
+}
+
+fn pair_for(steps: &[Step], mix: Mix, fault: Fault) -> Pair {
     let bounds = BOUNDS[usize::from(steps[0].pick % 2)];
     let allocation = match mix {
         Mix::All => steps[1].pick % 14,
         Mix::Shares => steps[1].pick % 5,
         Mix::Stops | Mix::Auctions | Mix::Pegs => 7,
     };
-    let mut pair = Pair::new(fault, bounds, allocation);
+    Pair::new(fault, bounds, allocation)
+}
+
+fn play(mut pair: Pair, steps: &[Step], sizes: &[usize], mix: Mix) -> Result<Done, String> {
     let mut sizes = sizes.iter().cycle();
     let (mut at, mut compared) = (0, 0);
     while at < steps.len() {
@@ -162,6 +177,37 @@ fn compare(mix: Mix) {
     );
 }
 
+#[test]
+fn the_machine_agrees_with_the_naive_venue_under_small_work_limits() {
+    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Shares, Mix::Pegs] {
+        let cases = operations().div_ceil(STREAM_LENGTH * 2) as u32;
+        let done = std::cell::RefCell::new(Done::default());
+        let outcome = runner(cases, b"lockstep differential stream 007").run(
+            &batched(3),
+            |(steps, sizes)| {
+                let one =
+                    run_limited(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
+                done.borrow_mut().add(&one);
+                Ok(())
+            },
+        );
+        if let Err(error) = outcome {
+            panic!("{mix:?}: {error}");
+        }
+        let done = done.into_inner();
+        println!("{mix:?} with a work limit: {done:?}");
+        let backlogged = match mix {
+            Mix::Stops => done.commands / 500,
+            Mix::Shares => 0,
+            _ => done.commands / 10_000,
+        };
+        assert!(
+            done.limited >= done.commands / 500 && done.backlogged >= backlogged,
+            "{mix:?}: the work limit was hardly reached"
+        );
+    }
+}
+
 /// Each fault is a change of one line in the naive venue. If the comparison did not detect one, it would not detect the
 /// same mistake in the machine either.
 #[test]
@@ -175,6 +221,12 @@ fn each_planted_fault_is_seen() {
             | Fault::NoTopShare
             | Fault::TopShareRoundedDown => Mix::Shares,
             _ => Mix::All,
+        };
+        let run = match fault {
+            Fault::WorkLimitOffByOne | Fault::NoBacklog | Fault::MinimumIgnoresWorkLimit => {
+                run_limited
+            }
+            _ => run,
         };
         let steps = proptest::collection::vec(step(), STREAM_LENGTH);
         let config = Config {

@@ -615,6 +615,7 @@ fn released_features_never_change() {
         "8 reprice_ticks_max: N 1 to 1999999900, 1999999900 without it, needs 5; I00 0.1.0",
         "9 professional_customers: F 0 to 1, 0 without it; V01 0.1.0",
         "10 attribution: F 0 to 1, 0 without it; V00 0.1.0",
+        "11 work_max: N 1 to 1000000, 10000 without it; V00 0.1.0",
     ];
     let entry = |feature: &Feature| {
         let body = feature.activation(feature.default);

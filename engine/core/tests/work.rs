@@ -5,6 +5,8 @@
 //! allocation, visited all orders at a price; a mass cancel without any matching order visited all orders of the
 //! session. These tests do not measure time. They count steps: the orders, price levels and tree nodes that are
 //! visited. Only debug builds count them.
+//!
+//! What a request executes is bounded too, by the feature `work_max`.
 #![cfg(debug_assertions)]
 
 mod common;
@@ -237,4 +239,179 @@ fn cancels_of_many(count: u32) {
     let (steps, said) = venue.mass_cancel("    ", any, &[]);
     assert!(steps < 8 * STEPS_MAX, "{count}: {steps}");
     assert!((1_000..2_000).contains(&said.len()), "{}", said.len());
+}
+
+/// The default of `work_max`.
+const WORK_MAX: u32 = 10_000;
+/// A few searches for each execution.
+const WORK_STEPS_MAX: u64 = 200 * WORK_MAX as u64;
+
+/// An order that displays one share at a time.
+fn iceberg(order: Command) -> Command {
+    order.option(PartTag::MAX_FLOOR, 1u32.to_le_bytes())
+}
+
+fn count(said: &[String], text: &str) -> u32 {
+    said.iter().filter(|line| line.contains(text)).count() as u32
+}
+
+impl Venue {
+    /// Checks that the last event cancels this many shares because of the work limit, and that no book is crossed.
+    #[track_caller]
+    fn assert_limited(&self, said: &[String], shares: u32) {
+        let last = said.last().unwrap();
+        let is_limited = last.contains("canceled") && last.ends_with(&format!(" {shares} L"));
+        assert!(is_limited, "{last}, after {} events", said.len());
+        self.driver.machine.check_invariants().unwrap();
+    }
+
+    /// Applies the empty batches that the machine asks for, each after a reload. Returns the events of each.
+    fn drain(&mut self) -> Vec<Vec<String>> {
+        let mut batches = Vec::new();
+        while self.driver.machine.next_deadline().is_some() {
+            self.driver.reload().unwrap();
+            batches.push(lines(&self.driver.tell(&[])));
+        }
+        batches
+    }
+}
+
+/// Story: one legal order against 9,900 iceberg orders caused 990,000 executions. Every node was busy for up to half a
+/// second, the leader changed up to four times, and all other participants were disconnected.
+#[test]
+fn an_order_against_icebergs_is_cancelled_at_the_work_limit() {
+    for allocation in *b"FP" {
+        let mut venue = Venue::new(allocation);
+        venue.rest(990, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
+        let order = venue.order(2, b'B', 99_000, 10_000);
+        let (steps, said) = venue.steps(order);
+        assert_eq!(count(&said, "2: executed"), WORK_MAX);
+        assert!(steps < WORK_STEPS_MAX, "{steps}");
+        venue.assert_limited(&said, 99_000 - WORK_MAX);
+
+        let order = venue.order(2, b'B', 50_000, 9_000);
+        let replacement = command(2, 1, replace(2, 3, 50_000, 10_000));
+        venue.driver.tell(&[order]);
+        let (_, said) = venue.steps(replacement);
+        venue.assert_limited(&said, 50_000 - WORK_MAX);
+
+        // Self-trade prevention trades nothing, and costs as much.
+        let order = venue.order(1, b'B', 50_000, 10_000);
+        let (_, said) = venue.steps(order.option(PartTag::SELF_TRADE_PREVENTION, "D"));
+        venue.assert_limited(&said, 50_000 - WORK_MAX);
+
+        venue.driver.tell(&[activate("work_max", 7)]);
+        let order = venue.order(3, b'B', 10, 10_000);
+        let (_, said) = venue.steps(order);
+        venue.assert_limited(&said, 3);
+    }
+}
+
+/// The displayed quantity is enough, so the search by price levels succeeds. But the reserves at the better price trade
+/// first, and the work limit would stop the order half filled.
+#[test]
+fn fill_or_kill_trades_all_or_nothing_under_the_work_limit() {
+    for allocation in *b"FP" {
+        let mut venue = Venue::new(allocation);
+        venue.rest(200, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
+        venue.rest(1, |venue, _| venue.order(1, b'S', 500_000, 10_100));
+        let order = fill_or_kill(venue.order(2, b'B', 30_000, 10_100), 30_000);
+        let (steps, said) = venue.steps(order);
+        assert!(said.len() == 2, "{} events", said.len());
+        assert!(steps < 2 * u64::from(WORK_MAX) + STEPS_MAX, "{steps}");
+        venue.assert_limited(&said, 30_000);
+
+        venue.driver.tell(&[activate("work_max", 25_000)]);
+        let order = fill_or_kill(venue.order(2, b'B', 30_000, 10_100), 30_000);
+        let (_, said) = venue.steps(order);
+        assert_eq!(count(&said, "2: executed"), 20_001);
+        assert_eq!(count(&said, "canceled"), 0);
+    }
+}
+
+/// The remainder from rounding is known only after a visit to every order that has a share.
+#[test]
+fn a_pro_rata_round_beyond_the_work_limit_does_not_visit_all_orders() {
+    let mut venue = Venue::new(b'P');
+    venue.driver.tell(&[activate("work_max", 10)]);
+    venue.rest(20_000, |venue, _| venue.order(1, b'S', 4, 10_000));
+    let order = venue.order(2, b'B', 50_000, 10_000);
+    let (steps, said) = venue.steps(order);
+    assert!(steps < STEPS_MAX, "{steps}");
+    venue.assert_limited(&said, 50_000 - 10 * 2);
+}
+
+/// One share can trigger every stop of an instrument. Their owners have done nothing wrong, so none loses its order.
+#[test]
+fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
+    let mut venue = Venue::new(b'F');
+    venue.rest(12_000, |venue, _| {
+        let order = venue.order(1, b'B', 1, 10_000);
+        order.option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
+    });
+    let offer = venue.order(3, b'S', 20_000, 10_000);
+    venue.driver.tell(&[offer]);
+    let order = venue.order(2, b'B', 1, 10_000);
+    let (_, first) = venue.steps(order);
+    // A stop counts when it is triggered, when it acts, and for its execution. The order has triggered 10,000.
+    assert_eq!(count(&first, "1: active"), 0);
+    let later = venue.drain();
+    let acted: Vec<_> = later.iter().map(|said| count(said, "1: active")).collect();
+    assert_eq!(acted, [4_000, 5_000, 3_000]);
+    let said = first.iter().chain(later.iter().flatten());
+    let executed = said.filter(|line| line.starts_with("1: executed"));
+    let in_order = (1..=12_000).map(|number| format!("#{number}"));
+    assert!(
+        executed
+            .map(|line| line.split(' ').nth(2).unwrap())
+            .eq(in_order)
+    );
+}
+
+/// Finding the stops that a trade reaches is work, too.
+#[test]
+fn a_trade_triggers_no_more_stops_than_the_work_limit() {
+    let script = |moves_back: bool| {
+        let mut venue = Venue::new(b'F');
+        venue.rest(5, |venue, _| {
+            let order = venue.order(1, b'B', 1, 5_000);
+            order.option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
+        });
+        let mut batch = vec![
+            activate("work_max", 3),
+            venue.order(3, b'B', 1, 9_000),
+            venue.order(3, b'S', 1, 10_000),
+            venue.order(2, b'B', 1, 10_000),
+        ];
+        batch.extend(moves_back.then(|| venue.order(2, b'S', 1, 9_000)));
+        let said = [lines(&venue.driver.tell(&batch)), venue.drain().concat()].concat();
+        assert_eq!(count(&said, "canceled"), 0);
+        count(&said, "1: active")
+    };
+    assert_eq!(script(false), 5);
+    // The price no longer reaches the other two, so they keep waiting.
+    assert_eq!(script(true), 3);
+}
+
+/// One better quote can make any number of pegged orders cross.
+#[test]
+fn pegged_orders_beyond_the_work_limit_trade_later() {
+    let mut venue = Venue::new(b'F');
+    let quote = [
+        venue.order(3, b'B', 1, 10_000),
+        venue.order(3, b'S', 1, 10_300),
+    ];
+    venue.driver.tell(&quote);
+    venue.rest(24_000, |venue, at| {
+        let (session, side, limit) = [(1, b'B', 20_000), (2, b'S', 100)][at as usize % 2];
+        let mut order = pegged(venue.order(session, side, 1, limit));
+        order.parts.clear();
+        order.option(PartTag::PRICE_TYPE, "M")
+    });
+    let order = venue.order(3, b'S', 1, 10_200);
+    let (_, said) = venue.steps(order);
+    // A pegged order counts when it acts, and for its execution.
+    assert_eq!(count(&said, "1: executed"), WORK_MAX / 2);
+    assert_eq!(count(&venue.drain().concat(), "1: executed"), 7_000);
+    assert_eq!(venue.driver.machine.open_order_count(), 3);
 }

@@ -80,6 +80,8 @@ pub enum CancelReason {
     Halted = b'H',
     ImmediateOrCancel = b'I',
     MarketCollar = b'K',
+    /// *Ours*: the order needs more executions than the feature `work_max` allows.
+    WorkLimit = b'L',
     /// *Ours*: executing the order would exceed a notional limit of its session or firm.
     NotionalLimit = b'N',
     SelfMatch = b'Q',

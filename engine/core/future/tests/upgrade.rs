@@ -168,7 +168,7 @@ fn after_the_activation_todays_build_refuses_by_name() {
     let batch = today.batch(BatchKind::Commands, activates.count);
     let refused = activates.with(|bytes| today.machine.apply(&batch, bytes, &mut NullSink));
     let refused = refused.unwrap_err();
-    assert!(matches!(refused, ApplyError::Feature { number: 11, .. }));
+    assert!(matches!(refused, ApplyError::Feature { number: 12, .. }));
     let since = batch.first_sequence.0 + 1;
     for part in ["orders_max", "release 99.1.0", &format!("record {since}")] {
         assert!(refused.to_string().contains(part), "{refused}");
@@ -179,7 +179,7 @@ fn after_the_activation_todays_build_refuses_by_name() {
     let Err(error) = load(&image(&later)) else {
         panic!("today's build cannot have read this image");
     };
-    assert!(matches!(error, LoadError::Feature { number: 11, .. }));
+    assert!(matches!(error, LoadError::Feature { number: 12, .. }));
     for part in [
         "orders_max",
         "release 99.1.0",
@@ -190,7 +190,7 @@ fn after_the_activation_todays_build_refuses_by_name() {
 
     // After a revert, today's build can go on where the later one was.
     let reverts = records(&[operator(RevertFeature {
-        feature: 11,
+        feature: 12,
         instrument: 0,
     })]);
     let batch = today_batch(&later, batch.timestamp.0 + 1, reverts.count);

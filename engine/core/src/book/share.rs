@@ -97,7 +97,7 @@ impl OrderPool {
     ) -> u32 {
         let against = side.opposite();
         let limit = limit.key(against);
-        while open != 0 {
+        while open != 0 && sink.executions_left() != 0 {
             let lane = book.next_lane(against);
             if book.best[lane].key > limit {
                 break;
@@ -170,7 +170,7 @@ impl OrderPool {
         loop {
             let next = self.orders[slot as usize].next;
             open = self.give(level, slot, lane, tick, open, open, sink);
-            if slot == last || open == 0 {
+            if slot == last || open == 0 || sink.executions_left() == 0 {
                 return open;
             }
             slot = next;
@@ -203,7 +203,7 @@ impl OrderPool {
             let next = self.orders[slot as usize].next;
             open = self.give(level, slot, lane, tick, open, gives, sink);
             left -= gives;
-            if left == 0 || open == 0 {
+            if left == 0 || open == 0 || sink.executions_left() == 0 {
                 return open;
             }
             slot = next;
@@ -235,13 +235,20 @@ impl OrderPool {
         let first = self.sizes.first(self.order(head), open_min);
         let mut over = wanted;
         let mut slot = first;
+        let mut executions = sink.executions_left();
         while slot != NONE {
+            if executions == 0 {
+                // The round cannot be completed, and its remainder is unknown without a visit to all other orders.
+                over = 0;
+                break;
+            }
+            executions -= 1;
             over -= round.share(self.order(slot).open);
             slot = self.sizes.next(slot, open_min);
         }
         let (mut open, mut left) = (wanted, wanted);
         slot = if over == 0 { first } else { head };
-        while left != 0 && open != 0 {
+        while left != 0 && open != 0 && sink.executions_left() != 0 {
             let order = self.orders[slot as usize];
             let share = round.share(order.open);
             let more = over.min(order.open - share);

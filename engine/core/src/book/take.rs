@@ -78,6 +78,12 @@ pub(crate) trait FillSink {
         Meeting::Trade
     }
 
+    /// How many more orders the aggressor may meet. At 0 matching stops, even if the aggressor could trade on.
+    #[inline(always)]
+    fn executions_left(&self) -> u32 {
+        u32::MAX
+    }
+
     /// Announces the order which may be met next; it may be `NONE`. The sink can prefetch its data. This changes no
     /// result.
     #[inline(always)]
@@ -111,7 +117,7 @@ impl OrderPool {
     ) -> u32 {
         let against = side.opposite();
         let limit = limit.key(against);
-        while open != 0 {
+        while open != 0 && sink.executions_left() != 0 {
             let lane = book.next_lane(against);
             // The best key of an empty ladder is worse than every limit.
             if book.best[lane].key > limit {
@@ -133,7 +139,7 @@ impl OrderPool {
         let tick = key.tick(side_of(lane));
         let mut lost = 0;
         let mut slot = self.levels.level(level).head;
-        while slot != NONE && open != 0 {
+        while slot != NONE && open != 0 && sink.executions_left() != 0 {
             let next = self.orders[slot as usize].next;
             prefetch(&self.orders, next as usize);
             sink.comes(next);

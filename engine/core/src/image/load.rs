@@ -95,6 +95,7 @@ impl StateMachine {
         references.sort_unstable();
         self.link_sessions(&references);
         self.count_loaded(reader)?;
+        self.restore_backlog();
         Ok(references)
     }
 

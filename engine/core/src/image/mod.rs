@@ -194,7 +194,8 @@ impl StateMachine {
             random,
             stops: _,   // written by write_waiting
             pegs: _,    // written order by order
-            touched: _, // empty between records
+            touched: _, // calculated from the triggered stops and the pegged orders
+            work: _,    // used only within a record
             risk: _,    // written by write_risk (image/risk.rs)
             ticks: _,   // written book by book
             random_seed,
@@ -479,6 +480,7 @@ fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         reprice_ticks_max: _,
         professional_customers: _,
         attribution: _,
+        work_max: _,
         #[cfg(feature = "future")]
             orders_max: _,
         quantity_passes: _, // calculated

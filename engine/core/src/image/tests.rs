@@ -495,8 +495,8 @@ fn every_field_moves_the_hash() {
         |m| peg(m).kind = PegKind::Midpoint,
         |m| peg(m).offset += 1,
         |m| peg(m).price += 1,
-        |m| m.stops.traded(1, 9_500),
-        |m| m.stops.traded(1, 11_000),
+        |m| _ = m.stops.traded(1, 9_500, u32::MAX),
+        |m| _ = m.stops.traded(1, 11_000, u32::MAX),
     ];
     let mut hashes = alloc::vec![busy().state_hash()];
     for (at, mutate) in mutations.iter().enumerate() {
@@ -690,7 +690,7 @@ fn triggered() -> StateMachine {
     let mut machine = varied();
     set_state(&mut machine, b'H');
     instrument(&mut machine).last_price = 11_000;
-    machine.stops.traded(1, 11_000);
+    machine.stops.traded(1, 11_000, u32::MAX);
     machine.check_invariants().unwrap();
     assert!(machine.stops.any_triggered());
     machine

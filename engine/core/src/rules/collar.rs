@@ -81,7 +81,8 @@ impl StateMachine {
         };
         let outcome = self.execute(&bounded, detail, out);
         let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
-        let stopped = outcome.left != 0 && !minimum_missed && self.would_take(order);
+        let stopped =
+            outcome.left != 0 && !minimum_missed && !outcome.limited && self.would_take(order);
         let left = match (stopped, volatility) {
             (false, _) => Left::Usual,
             (true, false) => Left::Canceled(CancelReason::MarketCollar),

@@ -77,7 +77,7 @@ impl StateMachine {
         out.after_outage = false;
         for id in (1..self.instruments.id_end()).map(InstrumentId) {
             self.touch(id);
-            if self.stops.first_triggered(id.0).is_some() {
+            if self.is_unsettled(id) {
                 // The instrument began to trade between the days, when stops cannot act.
                 self.touched.add(id.0);
             }

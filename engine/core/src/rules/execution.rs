@@ -78,6 +78,20 @@ pub(crate) struct Aggressor {
 pub(crate) struct Outcome {
     pub left: u32,
     pub traded: u32,
+    /// True if the work limit kept the order from trading. What is left must not rest, because it would cross the book.
+    pub limited: bool,
+}
+
+impl Outcome {
+    /// The outcome of an order that met no other.
+    #[inline(always)]
+    pub fn untraded(order: &Aggressor) -> Self {
+        Self {
+            left: order.open,
+            traded: 0,
+            limited: false,
+        }
+    }
 }
 
 /// What happens when two orders of one party meet, for a self-trade prevention mode.
@@ -113,6 +127,7 @@ struct Executions<'a, 'b, S> {
     number: u32,
     self_trade: u8,
     traded: u32,
+    executions_left: u32,
     /// Ticks of the first and the last trade.
     first_tick: u32,
     last_tick: u32,
@@ -128,12 +143,18 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
     }
 
     #[inline(always)]
+    fn executions_left(&self) -> u32 {
+        self.executions_left
+    }
+
+    #[inline(always)]
     fn comes(&mut self, slot: u32) {
         prefetch(self.details, slot as usize);
     }
 
     #[inline(always)]
     fn filled(&mut self, fill: &Fill) -> u32 {
+        self.executions_left -= 1;
         if fill.meeting == Meeting::Trade {
             self.trade(fill);
         } else {
@@ -205,6 +226,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
         if price <= live_cap(self.risk, &counted, &order, limit) {
             return false;
         }
+        self.executions_left -= 1;
         pool.remove_held(turn.slot);
         self.sessions
             .unlink(self.details, counted.session, self.instrument, turn.slot);
@@ -364,7 +386,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
 }
 
 impl StateMachine {
-    /// Lets an order trade as much as it can.
+    /// Lets an order trade as much as it can, in at most `work_max` executions.
     #[inline(always)]
     pub(crate) fn execute<S: EventSink>(
         &mut self,
@@ -378,21 +400,17 @@ impl StateMachine {
         {
             return self.execute_capped(order, cap, detail, out);
         }
-        if order.min_quantity != 0 && !self.can_take_minimum(order) {
-            return Outcome {
-                left: order.open,
-                traded: 0,
-            };
+        if order.min_quantity != 0
+            && let Some(outcome) = self.miss_minimum(order)
+        {
+            return outcome;
         }
         let Admitted { side, limit, .. } = order.admitted;
         let pegged = self.pegs.any() && self.pegs.any_of(order.instrument.0);
         let following = pegged.then(|| self.following(order.instrument, side.opposite()));
         let instrument = self.instruments.get_mut(order.instrument);
         if !pegged && !instrument.book.would_meet(side, limit) {
-            return Outcome {
-                left: order.open,
-                traded: 0,
-            };
+            return Outcome::untraded(order);
         }
         let first_match = self.last_match;
         let mut executions = Executions {
@@ -414,6 +432,7 @@ impl StateMachine {
             number: order.number,
             self_trade: order.self_trade,
             traded: 0,
+            executions_left: self.features.work_max,
             first_tick: 0,
             last_tick: 0,
         };
@@ -437,7 +456,7 @@ impl StateMachine {
                 pool.take_shared(book, side, until, open, &sharing, &mut executions)
             };
             match peg {
-                Some(turn) if open != 0 => {
+                Some(turn) if open != 0 && executions.executions_left != 0 => {
                     if executions.risk.tracking && executions.cancel_over_notional(pool, &turn) {
                         continue;
                     }
@@ -451,6 +470,8 @@ impl StateMachine {
             executions.first_tick,
             executions.last_tick,
         );
+        let executions_left = executions.executions_left;
+        self.work.done += self.features.work_max - executions_left;
         if traded != 0 {
             let trades = (self.last_match - first_match) as u32;
             let tick_size = instrument.tick_size;
@@ -463,7 +484,12 @@ impl StateMachine {
                 self.count_for_guards(Guarded::TradesThrough, 0);
             }
         }
-        Outcome { left, traded }
+        let limited = executions_left == 0 && left != 0 && self.would_take(order);
+        Outcome {
+            left,
+            traded,
+            limited,
+        }
     }
 
     /// Records that an order traded from one tick to another: this sets the last trade price and triggers stops.
@@ -477,11 +503,11 @@ impl StateMachine {
         if self.stops.any() {
             // The prices of one order's trades move in one direction. So the trades in between trigger nothing that
             // these two do not.
-            self.stops.traded(instrument.0, first);
+            self.trigger_stops(instrument, first);
             if last != first {
-                self.stops.traded(instrument.0, last);
+                self.trigger_stops(instrument, last);
             }
-            if self.stops.any_triggered() {
+            if self.stops.any_triggered() || !self.has_work_left() {
                 self.touched.add(instrument.0);
             }
         }

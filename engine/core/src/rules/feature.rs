@@ -532,7 +532,7 @@ impl StateMachine {
     pub(crate) fn revert_exceeded<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         loop {
             self.pull_if_tripped(out);
-            let Some(id) = self.touched.take() else {
+            let Some(id) = self.next_touched() else {
                 break;
             };
             self.settle(InstrumentId(id), out);

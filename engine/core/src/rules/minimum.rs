@@ -2,6 +2,9 @@
 //!
 //! The search is limited by `Features::looks_max`. If it reaches the limit, the order counts as one that cannot have
 //! its minimum. So an order that does not trade is cheap, however many orders rest.
+//!
+//! An order that has begun to trade must reach its minimum before the work limit stops it. A second search, limited by
+//! `Features::work_max`, proves this: it visits an order at least once for each execution.
 
 use crate::book::Limit;
 use crate::book::ladder::Key;
@@ -9,7 +12,7 @@ use crate::book::pool::{Book, lane};
 use crate::book::share::Allocation;
 use crate::book::take::Meeting;
 use crate::rules::admission::Admitted;
-use crate::rules::execution::{Aggressor, meeting};
+use crate::rules::execution::{Aggressor, Outcome, meeting};
 use crate::state::extension::Draw;
 use crate::state::machine::StateMachine;
 use crate::state::peg::{PegWalk, Turn};
@@ -107,15 +110,35 @@ struct Look<'a> {
 }
 
 impl StateMachine {
-    /// Returns whether an order could trade its minimum quantity now.
+    /// The outcome of an order that must not trade, because it would miss its minimum quantity. `None` if it may trade.
     #[cold]
-    pub(crate) fn can_take_minimum(&self, order: &Aggressor) -> bool {
+    pub(crate) fn miss_minimum(&self, order: &Aggressor) -> Option<Outcome> {
+        let is_available = self.can_take_minimum(order);
+        let limited = is_available && !self.fits_work_limit(order);
+        (limited || !is_available).then(|| Outcome {
+            limited,
+            ..Outcome::untraded(order)
+        })
+    }
+
+    /// Returns whether an order whose minimum is available reaches it within the work limit.
+    fn fits_work_limit(&self, order: &Aggressor) -> bool {
+        let work_max = self.features.work_max;
+        // Each execution trades at least one share, unless it is prevented or cancels a pegged order.
+        let always_trades = order.self_trade == 0 && !self.pegs.any_of(order.instrument.0);
+        (always_trades && order.min_quantity <= work_max)
+            || self.looks_enough(order, work_max, Look::pass_rounds)
+    }
+
+    /// Returns whether an order could trade its minimum quantity now, if there were no work limit.
+    fn can_take_minimum(&self, order: &Aggressor) -> bool {
         // Without self-trade prevention everything that rests may trade, so whole levels can be counted. Reserves are
         // counted only if this is not enough.
         let enough = order.self_trade == 0 && self.counts_enough(order);
         let counts_orders =
             order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
-        enough || (counts_orders && self.looks_enough(order))
+        let looks = self.value_for(LOOKS_MAX, order.instrument) as u32;
+        enough || (counts_orders && self.looks_enough(order, looks, Look::pass_shared))
     }
 
     fn counts_enough(&self, order: &Aggressor) -> bool {
@@ -134,19 +157,25 @@ impl StateMachine {
         false
     }
 
-    /// Visits each order in the sequence in which the aggressor would meet it.
-    fn looks_enough(&self, order: &Aggressor) -> bool {
+    /// Visits each order in the sequence in which the aggressor would meet it, with at most `looks` visits.
+    /// `pass_shared` visits the displayed orders at a price if the allocation is not price-time.
+    fn looks_enough<'a>(
+        &'a self,
+        order: &'a Aggressor,
+        looks: u32,
+        pass_shared: fn(&mut Look<'a>, u32),
+    ) -> bool {
         let shared = self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
         let mut look = Look {
             machine: self,
             order,
             open: order.open,
             found: 0,
-            left: self.value_for(LOOKS_MAX, order.instrument) as u32,
+            left: looks,
         };
         for next in Prospect::new(self, order) {
             match next {
-                Next::Level(level, true) if shared => look.pass_shared(level),
+                Next::Level(level, true) if shared => pass_shared(&mut look, level),
                 Next::Level(level, _) => look.pass_level(level),
                 Next::Pegged(turn) => {
                     let pegged = self.pool.order(turn.slot);
@@ -200,10 +229,7 @@ impl Look<'_> {
             let mut anything = false;
             for slot in self.machine.pool.level_orders(level) {
                 let order = self.machine.pool.order(slot);
-                let shown = match round {
-                    0 => order.open,
-                    round => self.displays(slot, round),
-                };
+                let shown = self.displays(slot, order.open, round);
                 anything |= shown != 0;
                 self.meet(order.owner, shown);
                 if self.open == 0 || self.left == 0 {
@@ -236,8 +262,33 @@ impl Look<'_> {
         self.open -= traded as u32;
     }
 
-    /// Shares that a reserve order displays when it is refreshed for the `round`-th time, counted from 1.
-    fn displays(&self, slot: u32, round: u32) -> u32 {
+    /// Counts a price with a shared allocation round by round. Each order may execute once in a round, so a round counts
+    /// only if all orders were visited. `pass_shared` has shown that the minimum is reached before the own party's price.
+    fn pass_rounds(&mut self, level: u32) {
+        for round in 0.. {
+            let mut displayed = 0;
+            for slot in self.machine.pool.level_orders(level) {
+                if self.left == 0 {
+                    return;
+                }
+                self.left -= 1;
+                let open = self.machine.pool.order(slot).open;
+                displayed += u64::from(self.displays(slot, open, round));
+            }
+            let traded = displayed.min(u64::from(self.open));
+            self.found += traded;
+            self.open -= traded as u32;
+            if displayed == 0 || self.open == 0 {
+                return;
+            }
+        }
+    }
+
+    /// Shares that an order displays when it is refreshed for the `round`-th time; for 0, the `open` ones.
+    fn displays(&self, slot: u32, open: u32, round: u32) -> u32 {
+        if round == 0 {
+            return open;
+        }
         let detail = &self.machine.details[slot as usize];
         let extension = self.machine.extensions.of(detail.extension);
         let draw = Draw {

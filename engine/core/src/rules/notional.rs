@@ -123,10 +123,7 @@ impl StateMachine {
         detail: &Detail,
         out: &mut Outbox<'_, S>,
     ) -> Outcome {
-        let mut outcome = Outcome {
-            left: order.open,
-            traded: 0,
-        };
+        let mut outcome = Outcome::untraded(order);
         if order.admitted.side == Side::Buy {
             let mut capped = *order;
             capped.admitted.limit = Limit::Tick(cap);

@@ -17,7 +17,7 @@ use crate::state::order::Detail;
 use crate::state::peg::{Peg, PegKind, Quote};
 use crate::state::session::owner_session;
 use crate::table::NONE;
-use lockstep_record::event::{EventSink, RejectReason};
+use lockstep_record::event::{CancelReason, EventSink, RejectReason};
 use lockstep_record::{InstrumentId, PartTag, Side};
 
 impl Instrument {
@@ -111,6 +111,9 @@ impl StateMachine {
             let mut order = *order;
             order.admitted.limit = Limit::Tick(tick);
             let outcome = self.execute(&order, detail, out);
+            if outcome.limited {
+                return self.cancel_entering(&order, outcome.left, CancelReason::WorkLimit, out);
+            }
             left = outcome.left;
             executed += outcome.traded;
         }

@@ -40,10 +40,7 @@ impl StateMachine {
         let mut order = *order;
         order.admitted.limit = Limit::Tick(tick);
         order.admitted.rests_at = Some(tick);
-        let whole = Outcome {
-            left: order.open,
-            traded: 0,
-        };
+        let whole = Outcome::untraded(&order);
         self.come_to_rest(&order, whole, reason, detail, out);
     }
 

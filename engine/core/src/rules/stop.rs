@@ -2,7 +2,7 @@
 //!
 //! A trade triggers stops. They act after the record that triggered them and before the next record, in the order in
 //! which they were triggered. If a stop trades and triggers others, these join the end of the list, so there is no
-//! recursion.
+//! recursion. The work limit spreads a long list over several records (`settle.rs`).
 
 use crate::book::Limit;
 use crate::book::pool::{NewOrder, Order};
@@ -125,6 +125,15 @@ impl StateMachine {
         if self.risk.tracking {
             self.risk.opened(&self.counted(slot), order.open);
         }
+    }
+
+    /// Triggers the stops that a trade at this price reaches, but at most `work_max` in one record. The others keep
+    /// waiting, and `settle` triggers them later if the last trade price still reaches them.
+    pub(crate) fn trigger_stops(&mut self, instrument: InstrumentId, price: u32) {
+        let count_max = self.features.work_max.saturating_sub(self.work.triggered);
+        let count = self.stops.traded(instrument.0, price, count_max);
+        self.work.triggered += count;
+        self.work.done += count;
     }
 
     /// Turns a triggered stop into a normal order with a new order reference.

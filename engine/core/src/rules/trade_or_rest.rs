@@ -25,10 +25,7 @@ impl StateMachine {
     ) {
         self.touch(order.instrument);
         if !order.admitted.takes {
-            let whole = Outcome {
-                left: order.open,
-                traded: 0,
-            };
+            let whole = Outcome::untraded(order);
             return self.come_to_rest(order, whole, CancelReason::ImmediateOrCancel, detail, out);
         }
         if order.admitted.post_only && self.would_take(order) {
@@ -80,9 +77,16 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let session = owner_session(order.owner);
-        let Outcome { left, traded } = outcome;
+        let Outcome {
+            left,
+            traded,
+            limited,
+        } = outcome;
         if left == 0 {
             return;
+        }
+        if limited {
+            return self.cancel_entering(order, left, CancelReason::WorkLimit, out);
         }
         let Some(tick) = order.admitted.rests_at else {
             return self.cancel_entering(order, left, reason, out);

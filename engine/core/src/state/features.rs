@@ -44,6 +44,9 @@ pub struct Features {
     pub professional_customers: bool,
     /// Orders can show their firm to the other side of a trade, and sessions can have a protocol level above 0.
     pub attribution: bool,
+    /// Most executions of one aggressor, including those that self-trade prevention replaces. Also the work after which
+    /// a record starts no further triggered order (`rules/settle.rs`).
+    pub work_max: u32,
     #[cfg(feature = "future")]
     pub orders_max: u32,
     /// Quantities and prices up to these are below the highest values of the venue and of all instruments. So an order needs
@@ -72,6 +75,7 @@ impl Default for Features {
             reprice_ticks_max: PRICE_CEILING as u32,
             professional_customers: false,
             attribution: false,
+            work_max: 10_000,
             #[cfg(feature = "future")]
             orders_max: u32::MAX,
             quantity_passes: QUANTITY_CEILING,

@@ -21,6 +21,7 @@ use crate::state::stop::Stops;
 use crate::state::tick::TickTables;
 use crate::state::timers::Timers;
 use crate::state::touched::Touched;
+use crate::state::work::Work;
 use crate::table::{NONE, grown};
 use alloc::vec::Vec;
 use lockstep_random::Random;
@@ -119,8 +120,9 @@ pub struct StateMachine {
     pub(crate) random: Random,
     pub(crate) stops: Stops,
     pub(crate) pegs: Pegs,
-    /// Instruments that have to be settled before the next record; see `rules/settle.rs`.
+    /// Instruments that have to be settled; see `rules/settle.rs`.
     pub(crate) touched: Touched,
+    pub(crate) work: Work,
     pub(crate) risk: Risk,
     pub(crate) ticks: TickTables,
     /// Seed for the sizes of random displays. It comes from the record that opens the day.
@@ -171,6 +173,7 @@ impl StateMachine {
             stops: Stops::new(),
             pegs: Pegs::new(),
             touched: Touched::new(),
+            work: Work::default(),
             risk: Risk::new(),
             ticks: TickTables::new(),
             random_seed: 0,

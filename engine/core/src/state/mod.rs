@@ -31,3 +31,4 @@ pub(crate) mod tick;
 pub(crate) mod timers;
 pub(crate) mod touched;
 pub(crate) mod trading_state;
+pub(crate) mod work;

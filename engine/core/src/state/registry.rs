@@ -71,13 +71,14 @@ pub(crate) const REDUCED_PERCENT_MIN: u32 = 7;
 pub(crate) const REPRICE_TICKS_MAX: u32 = 8;
 pub(crate) const PROFESSIONAL_CUSTOMERS: u32 = 9;
 pub(crate) const ATTRIBUTION: u32 = 10;
+pub(crate) const WORK_MAX: u32 = 11;
 
 /// The values of features up to this number are among the rules that every image has. Those of later ones are only in the
 /// list of active features.
 pub(crate) const LAST_IN_RULES: u32 = LOOKS_MAX;
 
 /// All features, by number.
-pub const REGISTRY: [Feature; 10 + cfg!(feature = "future") as usize] = [
+pub const REGISTRY: [Feature; 11 + cfg!(feature = "future") as usize] = [
     Feature {
         number: QUANTITY_MAX,
         name: "quantity_max",
@@ -168,10 +169,20 @@ pub const REGISTRY: [Feature; 10 + cfg!(feature = "future") as usize] = [
         text: "orders can show their firm to the other side of a trade; sessions of protocol level 1 are told",
         ..PLAIN
     },
+    Feature {
+        number: WORK_MAX,
+        name: "work_max",
+        text: "most executions of one order; after this much work, triggered orders continue with the next record",
+        value_type: FeatureType::Number,
+        lowest: 1,
+        highest: 1_000_000,
+        default: 10_000,
+        ..PLAIN
+    },
     // No release has it: see `engine/core/future`.
     #[cfg(feature = "future")]
     Feature {
-        number: 11,
+        number: 12,
         name: "orders_max",
         text: "most orders that the venue takes after the activation",
         value_type: FeatureType::Number,
@@ -270,8 +281,9 @@ impl Features {
             REPRICE_TICKS_MAX => u64::from(self.reprice_ticks_max),
             PROFESSIONAL_CUSTOMERS => u64::from(self.professional_customers),
             ATTRIBUTION => u64::from(self.attribution),
+            WORK_MAX => u64::from(self.work_max),
             #[cfg(feature = "future")]
-            11 => u64::from(self.orders_max),
+            12 => u64::from(self.orders_max),
             _ => unreachable!("the registry has no other feature"),
         }
     }
@@ -292,8 +304,9 @@ impl Features {
             REPRICE_TICKS_MAX => self.reprice_ticks_max = small,
             PROFESSIONAL_CUSTOMERS => self.professional_customers = value == 1,
             ATTRIBUTION => self.attribution = value == 1,
+            WORK_MAX => self.work_max = small,
             #[cfg(feature = "future")]
-            11 => self.orders_max = small,
+            12 => self.orders_max = small,
             _ => unreachable!("the registry has no other feature"),
         }
     }

@@ -308,8 +308,9 @@ impl Stops {
     }
 
     /// Handles a trade at this price. Trailing stops follow it. The stops that it reaches are triggered, highest reach
-    /// first, then lowest order reference.
-    pub fn traded(&mut self, instrument: u32, price: u32) {
+    /// first, then lowest order reference, but at most `count_max` of them. Returns how many were triggered.
+    pub fn traded(&mut self, instrument: u32, price: u32, count_max: u32) -> u32 {
+        let mut count = 0;
         for side in [Side::Buy, Side::Sell] {
             let root = self.root(instrument, side);
             if root == NONE {
@@ -317,14 +318,25 @@ impl Stops {
             }
             let reach = reach(side, price);
             self.follow(instrument, side, reach);
-            loop {
-                let root = self.root(instrument, side);
-                if root == NONE || self.nodes[root as usize].next_level < reach {
-                    break;
-                }
-                self.pull_trigger(self.nodes[root as usize].next, instrument);
+            while count < count_max
+                && let Some(index) = self.next_reached(instrument, side, price)
+            {
+                self.pull_trigger(index, instrument);
+                count += 1;
             }
         }
+        count
+    }
+
+    /// Returns whether a trade at this price would trigger a stop; 0 = no price.
+    pub fn any_reached(&self, instrument: u32, price: u32) -> bool {
+        let reached = |side| self.next_reached(instrument, side, price).is_some();
+        price != 0 && (reached(Side::Buy) || reached(Side::Sell))
+    }
+
+    fn next_reached(&self, instrument: u32, side: Side, price: u32) -> Option<u32> {
+        let root = self.nodes.get(self.root(instrument, side) as usize)?;
+        (root.next_level >= reach(side, price)).then_some(root.next)
     }
 
     /// Triggers one waiting stop.

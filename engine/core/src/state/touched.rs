@@ -1,4 +1,5 @@
-//! The instruments that `rules/settle.rs` must process before the next record.
+//! The instruments that `rules/settle.rs` must process. They stay here from one record to the next only if the
+//! work limit was reached.
 
 use crate::table::grown;
 use alloc::vec::Vec;
@@ -26,6 +27,15 @@ impl Touched {
     #[inline(always)]
     pub fn any(&self) -> bool {
         !self.ids.is_empty()
+    }
+
+    pub fn has(&self, instrument: u32) -> bool {
+        self.marked[instrument as usize]
+    }
+
+    /// The ids, in no particular order.
+    pub fn iter(&self) -> impl Iterator<Item = u32> + '_ {
+        self.ids.iter().copied()
     }
 
     pub fn add(&mut self, instrument: u32) {

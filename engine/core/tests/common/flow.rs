@@ -391,7 +391,13 @@ impl Step {
             true => !self.pick.is_multiple_of(4),
             false => self.pick % 8 == 5,
         };
-        if of_level {
+        let is_work_limit = self.pick % 16 == 13 && !oracle.has_feature("attribution");
+        let (name, value) = if is_work_limit {
+            ("work_max", 1 + few % 4)
+        } else {
+            (name, value)
+        };
+        if of_level && !is_work_limit {
             return set_protocol_level(u32::from(self.session) + 1, self.side.min(2));
         }
         if self.pick % 64 == 7 {

@@ -21,6 +21,9 @@ pub struct Done {
     /// Auctions that traded, and orders that a collar stopped.
     pub uncrossed: usize,
     pub stopped: usize,
+    /// Orders that the work limit cancelled, and records after which triggered orders waited because of it.
+    pub limited: usize,
+    pub backlogged: usize,
     pub reloads: usize,
     /// Stops that were triggered, and of these the second and later ones of one record.
     pub triggered: usize,
@@ -50,6 +53,8 @@ impl Done {
         self.live_max = self.live_max.max(one.live_max);
         self.uncrossed += one.uncrossed;
         self.stopped += one.stopped;
+        self.limited += one.limited;
+        self.backlogged += one.backlogged;
         self.reloads += one.reloads;
         self.triggered += one.triggered;
         self.chained += one.chained;
@@ -74,6 +79,9 @@ impl Done {
                 Said::Event { what, .. } => match what {
                     What::Canceled(canceled) if canceled.reason == CancelReason::MarketCollar => {
                         self.stopped += 1;
+                    }
+                    What::Canceled(canceled) if canceled.reason == CancelReason::WorkLimit => {
+                        self.limited += 1;
                     }
                     What::PriorityUpdate(_) => triggered += 1,
                     _ => {}
@@ -163,8 +171,9 @@ impl Pair {
     pub fn add(&mut self, command: &Command) {
         let now = self.oracle.now();
         let is_due = self.oracle.next_deadline().is_some_and(|at| at <= now);
-        self.done.before_due += usize::from(is_due);
+        self.done.before_due += usize::from(is_due && !self.oracle.has_backlog());
         self.wanted.push(self.oracle.tell_next(command));
+        self.done.backlogged += usize::from(self.oracle.has_backlog());
         self.batch.push(command.clone());
         self.done.live_max = self.done.live_max.max(self.oracle.live());
     }
@@ -226,6 +235,10 @@ impl Pair {
         let (mut changed, mut same) = (self.driver.copy(), self.driver.copy());
         let said = changed.tell(&[activate(feature.name, value), revert(feature.name)]);
         same.tell(&[]);
+        // Each record continues a backlog, so the two copies differ for another reason.
+        if same.machine.next_deadline() == Some(same.machine.last_timestamp()) {
+            return Ok(());
+        }
         let is_change = |said: &Said| matches!(said, Said::Control(Control::FeatureChanged { feature: number, .. }) if *number == feature.number);
         // Both may be refused: another feature may need it, or it may need another one.
         if said.iter().filter(|said| is_change(said)).count() != 2 {

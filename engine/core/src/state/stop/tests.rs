@@ -104,7 +104,7 @@ proptest! {
                 }
                 Step::Trade(price) => {
                     last = price;
-                    stops.traded(1, price);
+                    stops.traded(1, price, u32::MAX);
                     let wanted = trade(&mut list, i64::from(price));
                     let triggered: Vec<u32> = stops.triggered(1).collect();
                     prop_assert_eq!(&triggered, &wanted);
@@ -141,11 +141,11 @@ fn a_trade_does_not_visit_every_stop() {
         stops.add(index, 1, trigger, waiting);
     }
     for price in 0..100_000 {
-        stops.traded(1, 1_000_001 + price);
+        stops.traded(1, 1_000_001 + price, u32::MAX);
     }
     assert!(!stops.any_triggered());
     assert_eq!(stops.trigger(0).price(Side::Sell), 1_100_000 - 500_000);
-    stops.traded(1, 600_000);
+    stops.traded(1, 600_000, u32::MAX);
     // With equal offsets, the hundred stops trigger by reference.
     let triggered: Vec<u32> = stops.triggered(1).collect();
     let wanted: Vec<u32> = (0..count).step_by(1_000).collect();

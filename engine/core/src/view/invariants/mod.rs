@@ -72,7 +72,7 @@ impl StateMachine {
         orders += self.stops.check().map_err(state)?;
         self.pegs.check().map_err(state)?;
         orders += self.pegs.live();
-        if self.touched.any() {
+        if self.touched.any() && self.has_work_left() {
             return Err(state("what a record left to do has not been done"));
         }
         if orders != self.pool.live() {
@@ -124,7 +124,7 @@ impl StateMachine {
             return Err(wrong("a retired instrument has live orders"));
         }
         self.check_phase(id).map_err(wrong)?;
-        self.check_pegs(id).map_err(wrong)?;
+        self.check_settled(id).map_err(wrong)?;
         if self.instruments.find(instrument.symbol) != Some(id) {
             return Err(wrong("the symbol does not lead to the instrument"));
         }

@@ -3,7 +3,6 @@
 use crate::error::InvariantError;
 use crate::state::machine::StateMachine;
 use crate::state::registry::PRICE_CEILING;
-use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::{InstrumentId, Price, Side, Timestamp};
 
@@ -30,11 +29,10 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Checks that no pegged order could trade with another order now.
-    pub(crate) fn check_pegs(&self, id: InstrumentId) -> Result<(), &'static str> {
-        let trades = self.day.open && self.instruments.get(id).state == TradingState::Trading;
-        if trades && self.pegs.any_of(id.0) && self.meeting_peg(id).is_some() {
-            return Err("a pegged order could trade with another order, but has not");
+    /// Checks that no stop could be triggered or act and no pegged order could trade now, unless they are in the backlog.
+    pub(crate) fn check_settled(&self, id: InstrumentId) -> Result<(), &'static str> {
+        if self.is_unsettled(id) && !self.touched.has(id.0) {
+            return Err("a stop or a pegged order is due, but is not in the backlog");
         }
         Ok(())
     }
@@ -71,14 +69,6 @@ impl StateMachine {
         let legal = on_tick && (1..=PRICE_CEILING).contains(&waiting.price);
         if limit && !legal {
             return Err(wrong("a waiting order has no legal price"));
-        }
-        let trigger = self.stops.trigger(index);
-        let triggered = self.stops.is_triggered(index);
-        if !triggered && trigger.is_reached(waiting.side, place.last_price) {
-            return Err(wrong("a stop waits that the last trade reached"));
-        }
-        if triggered && place.state == TradingState::Trading && self.day.open {
-            return Err(wrong("a triggered stop has not acted"));
         }
         let extension = self.extensions.get(index);
         let timed = extension.deadline != Timestamp(0);

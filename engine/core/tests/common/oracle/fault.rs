@@ -186,13 +186,19 @@ pub enum Fault {
     QueryTellsLastNumber,
     /// A sell order may be modified to any kind of sell.
     ModifiedToAnySide,
+    /// An order may have one execution more than the work limit.
+    WorkLimitOffByOne,
+    /// Triggered stops and pegged orders act in the same record, however much work it has done.
+    NoBacklog,
+    /// An order begins to trade although the work limit stops it before its minimum quantity.
+    MinimumIgnoresWorkLimit,
     /// Due events happen before each record, not only before a batch's first.
     DueBetweenRecords,
     /// Pegged orders trade, and tripped protections cancel, only at the end of the batch.
     SettledWithTheBatch,
 }
 
-pub const FAULTS: [Fault; 83] = [
+pub const FAULTS: [Fault; 86] = [
     Fault::AggressorPrice,
     Fault::PartialFillLosesPriority,
     Fault::ReplaceKeepsPriority,
@@ -276,6 +282,9 @@ pub const FAULTS: [Fault; 83] = [
     Fault::SideNotCompared,
     Fault::QueryTellsLastNumber,
     Fault::ModifiedToAnySide,
+    Fault::WorkLimitOffByOne,
+    Fault::NoBacklog,
+    Fault::MinimumIgnoresWorkLimit,
 ];
 
 /// Mistakes that are visible only in batches with several records.

@@ -106,6 +106,7 @@ impl Oracle {
                 "reduced_percent_min",
                 "professional_customers",
                 "attribution",
+                "work_max",
             ];
             let is_venues = of_venue.contains(&feature.name);
             let fits = feature.name != "quantity_max" || lot_size <= value;

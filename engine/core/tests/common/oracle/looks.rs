@@ -24,7 +24,18 @@ impl Oracle {
         }
         let is_reserve = |o: &Order| o.terms.instrument == id && o.floor != 0 && !o.waits();
         (mode != 0 || self.orders.iter().any(is_reserve))
-            && self.finds_by_order(order, mode, &places, looks, minimum)
+            && self.finds_by_order(order, &places, looks, minimum, false)
+    }
+
+    /// Returns whether an order is certain to reach its minimum within the work limit.
+    pub(super) fn fits_work_limit(&self, order: &Order, collar: Option<u64>, minimum: u32) -> bool {
+        let work_max = self.feature("work_max") as usize;
+        let is_peg = |o: &Order| o.terms.instrument == order.terms.instrument && o.peg.is_some();
+        let always_trades = self.self_trade_mode(order) == 0 && !self.orders.iter().any(is_peg);
+        minimum == 0
+            || self.fault == Fault::MinimumIgnoresWorkLimit
+            || (always_trades && minimum as usize <= work_max)
+            || self.finds_by_order(order, &self.places(order, collar), work_max, minimum, true)
     }
 
     /// What the order would meet, in this sequence.
@@ -64,19 +75,23 @@ impl Oracle {
         places
     }
 
-    /// Each look at an order counts, also a second one to see what it displays next.
+    /// Each look at an order counts, also a second one to see what it displays next. `by_round`: this also holds
+    /// where orders share a price.
     fn finds_by_order(
         &self,
         order: &Order,
-        mode: u8,
         places: &[Place],
         mut looks: usize,
         minimum: u32,
+        by_round: bool,
     ) -> bool {
+        let mode = self.self_trade_mode(order);
         let is_own = |other: &Order| mode != 0 && self.same_party(order.session, other.session);
         let (mut open, mut found) = (order.open, 0);
         for place in places {
-            if place.is_shared {
+            if place.is_shared && by_round {
+                self.look_at_rounds(place, (&mut open, &mut found, &mut looks));
+            } else if place.is_shared {
                 let seen = place.orders.len().min(looks);
                 let own = place.orders[..seen].iter().any(is_own);
                 looks -= seen;
@@ -99,6 +114,42 @@ impl Oracle {
         false
     }
 
+    /// Counts the rounds for which there are enough looks at all orders of the place.
+    fn look_at_rounds(
+        &self,
+        place: &Place,
+        (open, found, looks): (&mut u32, &mut u32, &mut usize),
+    ) {
+        let mut rest: Vec<u32> = place.orders.iter().map(|other| other.open).collect();
+        for round in 0.. {
+            if *looks < rest.len() {
+                *looks = 0;
+                return;
+            }
+            *looks -= rest.len();
+            let mut displayed = 0;
+            for (other, rest) in place.orders.iter().zip(&mut rest) {
+                displayed += self.next_display(other, round, rest);
+            }
+            *found += displayed.min(*open);
+            *open -= displayed.min(*open);
+            if displayed == 0 || *open == 0 {
+                return;
+            }
+        }
+    }
+
+    /// Takes what an order displays in a round from the shares that it still has.
+    fn next_display(&self, order: &Order, round: u64, rest: &mut u32) -> u32 {
+        let shown = match round {
+            0 => order.shown(),
+            _ if order.floor == 0 => 0,
+            _ => self.display_size(order, order.refreshed + round).min(*rest),
+        };
+        *rest -= shown;
+        shown
+    }
+
     fn look_at_each(
         &self,
         place: &Place,
@@ -111,12 +162,7 @@ impl Oracle {
         for round in 0.. {
             let (before, mut any) = ((*open, *found), false);
             for (other, rest) in place.orders.iter().zip(&mut rest) {
-                let shown = match round {
-                    0 => other.shown(),
-                    _ if other.floor == 0 => 0,
-                    _ => self.display_size(other, other.refreshed + round).min(*rest),
-                };
-                *rest -= shown;
+                let shown = self.next_display(other, round, rest);
                 any |= shown != 0;
                 *looks -= 1;
                 let met = shown.min(*open);

@@ -124,10 +124,39 @@ impl Oracle {
 
     /// Returns whether the order would trade with any other order now.
     fn would_take(&mut self, order: &Order) -> bool {
+        self.would_take_within(order, None)
+    }
+
+    fn would_take_within(&mut self, order: &Order, collar: Option<u64>) -> bool {
         self.price_pegs(order.terms.instrument);
-        let any = self.best_against(order).is_some();
+        let any = self.best_within(order, collar).is_some();
         self.unprice_pegs(order.terms.instrument);
         any
+    }
+
+    fn best_within(&self, order: &Order, collar: Option<u64>) -> Option<usize> {
+        let buy = is_buy(order.terms.side);
+        self.best_against(order).filter(|at| {
+            let price = self.orders[*at].price();
+            collar.is_none_or(|collar| {
+                if buy {
+                    price <= collar
+                } else {
+                    price >= collar
+                }
+            })
+        })
+    }
+
+    /// Returns whether the order that has just traded was stopped by the work limit.
+    pub(super) fn is_limited(&mut self, order: &Order, collar: Option<u64>) -> bool {
+        self.executions_left == 0 && order.open != 0 && self.would_take_within(order, collar)
+    }
+
+    /// Counts a trade, or one that self-trade prevention replaces.
+    pub(super) fn count_execution(&mut self) {
+        self.executions_left -= 1;
+        self.work += 1;
     }
 
     /// Trades an order with the other side as far as possible. Pegged orders have the prices which follow from the
@@ -135,6 +164,8 @@ impl Oracle {
     pub(super) fn take(&mut self, order: &mut Order, collar: Option<u64>) {
         self.price_pegs(order.terms.instrument);
         self.prices.clear();
+        self.executions_left =
+            self.feature("work_max") + u64::from(self.fault == Fault::WorkLimitOffByOne);
         self.take_at(order, collar);
         if self.prices.first() != self.prices.last() {
             self.count_for_guards(b'T', 0);
@@ -143,15 +174,13 @@ impl Oracle {
     }
 
     fn take_at(&mut self, order: &mut Order, collar: Option<u64>) {
-        let buy = is_buy(order.terms.side);
         while order.open > 0
-            && let Some(at) = self.best_against(order)
+            && self.executions_left > 0
+            && let Some(at) = self.best_within(order, collar)
         {
             let price = self.orders[at].price();
-            if collar.is_some_and(|collar| if buy { price > collar } else { price < collar }) {
-                break;
-            }
             if self.orders[at].peg.is_some() && price > self.cap(&self.orders[at], &[]) {
+                self.count_execution();
                 self.cancel_at(at, CancelReason::NotionalLimit);
                 continue;
             }
@@ -162,6 +191,7 @@ impl Oracle {
                 self.take_round(order, at, if prevented { mode } else { 0 });
                 continue;
             }
+            self.count_execution();
             if prevented && self.same_party(order.session, self.orders[at].session) {
                 self.prevent(order, at, mode);
             } else {
@@ -191,6 +221,9 @@ impl Oracle {
             };
         }
         let enough = self.take_within_cap(&mut order, collar, minimum);
+        if self.limited {
+            return self.cancel_entering(&order, CancelReason::WorkLimit);
+        }
         if order.open == 0 {
             return;
         }

@@ -160,6 +160,14 @@ pub struct Oracle {
     random: u64,
     /// References of triggered stops which have not been executed yet.
     triggered: std::collections::VecDeque<u64>,
+    /// Executions, triggered stops and stops that acted in the present record.
+    work: u64,
+    /// Stops that the present record has triggered.
+    triggers: u64,
+    /// Executions that the present order may still have.
+    executions_left: u64,
+    /// The work limit kept the last order from trading.
+    limited: bool,
     /// Number of allocation rounds in which more than one order got a share, and not all of its shares.
     pub rounds: usize,
     /// How often an order traded with a pegged one.
@@ -210,6 +218,10 @@ impl Oracle {
             matches: 0,
             random: 0,
             triggered: Default::default(),
+            work: 0,
+            triggers: 0,
+            executions_left: 0,
+            limited: false,
             rounds: 0,
             pegged: 0,
             protection: Protection::default(),
@@ -229,6 +241,7 @@ impl Oracle {
     /// Begins a batch. Everything that is due by the batch's time happens before its first record.
     pub fn begin_batch(&mut self, now: u64) -> Vec<Said> {
         self.now = now;
+        (self.work, self.triggers) = (0, 0);
         self.change_due_features(false);
         self.expire();
         self.finish();
@@ -242,6 +255,7 @@ impl Oracle {
             self.finish();
         }
         self.protection.risk.over_rate = false;
+        (self.work, self.triggers) = (0, 0);
         let options = read(&command.parts, self.feature("attribution") == 1);
         if command.session == 0 {
             self.operate(command);
@@ -283,6 +297,7 @@ impl Oracle {
     /// Begins a term with a new leader.
     pub fn term_start(&mut self, now: u64, after_outage: bool) -> Vec<Said> {
         self.now = now;
+        (self.work, self.triggers) = (0, 0);
         self.begin_grace();
         self.change_due_features(false);
         self.after_outage = after_outage && self.fault != Fault::OutageIgnored;
@@ -339,6 +354,9 @@ impl Oracle {
 
     /// Returns the time of the next event which happens without a record.
     pub fn next_deadline(&self) -> Option<u64> {
+        if self.has_backlog() {
+            return Some(self.now);
+        }
         let due = self.next_due().map(|(time, ..)| time);
         due.into_iter().chain(self.next_change()).min()
     }

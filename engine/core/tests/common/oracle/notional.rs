@@ -88,6 +88,7 @@ impl Oracle {
         collar: Option<u64>,
         minimum: u32,
     ) -> bool {
+        self.limited = false;
         let (cap, buy) = (self.cap(order, &[]), is_buy(order.terms.side));
         if buy || self.next_price(order, collar) <= Some(cap) {
             let bound = if buy {
@@ -97,8 +98,18 @@ impl Oracle {
             };
             let enough = minimum == 0
                 || (self.available(order, bound) >= minimum && self.finds(order, bound, minimum));
+            if enough && !self.fits_work_limit(order, bound, minimum) {
+                self.limited = true;
+                return true;
+            }
             if enough || self.fault == Fault::MinimumIgnored {
+                let before = order.executed;
                 self.take(order, bound);
+                assert!(
+                    order.executed - before >= minimum || self.fault != Fault::None,
+                    "an order traded less than its minimum"
+                );
+                self.limited = self.is_limited(order, bound);
             }
             if !buy || !enough || order.open == 0 || self.next_price(order, collar) <= Some(cap) {
                 return enough;

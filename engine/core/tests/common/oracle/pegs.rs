@@ -156,33 +156,50 @@ impl Oracle {
         }
     }
 
+    /// Returns the reference of the newest pegged order that crosses with another order. Their prices must be set.
+    fn meeting_peg(&self, instrument: u32) -> Option<u64> {
+        let mut meeting = Vec::new();
+        for buy in [true, false] {
+            let own = self.orders.iter().filter(|order| {
+                let side = is_buy(order.terms.side) == buy;
+                order.terms.instrument == instrument && side && order.peg.is_some()
+            });
+            // The order which trades first; of equal ones, the oldest.
+            let best = own
+                .filter(|order| !order.waits())
+                .min_by_key(|order| -order.peg.unwrap().wants);
+            if let Some(best) = best.filter(|best| self.best_against(best).is_some()) {
+                meeting.push(best.terms.order_reference);
+            }
+        }
+        if self.fault == Fault::OldestPegTakes {
+            meeting.into_iter().min()
+        } else {
+            meeting.into_iter().max()
+        }
+    }
+
+    pub(super) fn pegs_cross(&self, instrument: u32) -> bool {
+        let mut copy = Self {
+            orders: self.orders.clone(),
+            instruments: self.instruments.clone(),
+            ..Self::new(self.fault)
+        };
+        copy.price_pegs(instrument);
+        copy.meeting_peg(instrument).is_some()
+    }
+
     /// Pegged orders whose present price crosses with another order trade with it, the newest first.
     pub(super) fn match_pegs(&mut self, instrument: u32) {
-        loop {
+        while self.has_work_left() {
             self.price_pegs(instrument);
-            let mut meeting = Vec::new();
-            for buy in [true, false] {
-                let own = self.orders.iter().filter(|order| {
-                    let side = is_buy(order.terms.side) == buy;
-                    order.terms.instrument == instrument && side && order.peg.is_some()
-                });
-                // The order which trades first; of equal ones, the oldest.
-                let best = own
-                    .filter(|order| !order.waits())
-                    .min_by_key(|order| -order.peg.unwrap().wants);
-                if let Some(best) = best.filter(|best| self.best_against(best).is_some()) {
-                    meeting.push(best.terms.order_reference);
-                }
-            }
-            let last = if self.fault == Fault::OldestPegTakes {
-                meeting.iter().min()
-            } else {
-                meeting.iter().max()
+            let Some(reference) = self.meeting_peg(instrument) else {
+                break;
             };
-            let Some(reference) = last else { break };
-            let of = |order: &Order| order.terms.order_reference == *reference;
+            let of = |order: &Order| order.terms.order_reference == reference;
             let at = self.orders.iter().position(of).unwrap();
             let mut order = self.orders[at].clone();
+            self.work += 1;
             self.take_within_cap(&mut order, None, 0);
             let at = self.orders.iter().position(of).unwrap();
             if order.open == 0 {
@@ -199,6 +216,9 @@ impl Oracle {
         if let Some((_, price)) = self.peg_price(&order) {
             order.peg.as_mut().unwrap().at = Some(price);
             self.take_within_cap(&mut order, None, 0);
+            if self.limited {
+                return self.cancel_entering(&order, CancelReason::WorkLimit);
+            }
             order.peg.as_mut().unwrap().at = None;
         }
         if order.open != 0 {

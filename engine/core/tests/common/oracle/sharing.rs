@@ -73,9 +73,10 @@ impl Oracle {
         for (reference, quantity) in level.iter().zip(gives) {
             let at = self.at(*reference);
             let own = self.same_party(party, self.orders[at].session);
-            if quantity == 0 || order.open == 0 {
+            if quantity == 0 || order.open == 0 || self.executions_left == 0 {
                 continue;
             }
+            self.count_execution();
             if mode != 0 && own && self.fault != Fault::OwnPartyTrades {
                 self.prevent_quantity(order, at, quantity, mode);
             } else {
@@ -111,6 +112,10 @@ impl Oracle {
                 exact.div_ceil(100 * lot)
             };
             gives[0] = (lots * lot).min(wanted).min(u64::from(shown[0])) as u32;
+        }
+        let sharing = gives.iter().filter(|gives| **gives != 0).count();
+        if sharing as u64 > self.executions_left {
+            return gives;
         }
         let mut rest = order.open - gives.iter().sum::<u32>();
         let mut turns: Vec<usize> = (0..shown.len()).collect();

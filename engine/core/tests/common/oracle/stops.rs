@@ -122,7 +122,6 @@ impl Oracle {
     pub(super) fn printed(&mut self, instrument: u32, price: u64) {
         self.instruments.get_mut(&instrument).unwrap().last = price;
         let traded = price as i64;
-        let mut reached = Vec::new();
         for order in &mut self.orders {
             let buy = is_buy(order.terms.side);
             let Some(stop) = order.stop.as_mut() else {
@@ -139,26 +138,51 @@ impl Oracle {
                 }
                 _ => stop.follow(buy, traded),
             }
-            let late = self.fault == Fault::StopBeyondItsPrice && traded == stop.price;
-            if stop.is_reached(buy, traded) && !late {
-                stop.triggered = true;
-                let distance = if buy { stop.price } else { -stop.price };
-                reached.push((!buy, distance, order.terms.order_reference));
+        }
+        self.trigger_reached(instrument);
+    }
+
+    /// Returns whether an order is a stop that waits although the last trade price reaches it.
+    fn is_due(&self, order: &Order) -> bool {
+        let last = self.instruments[&order.terms.instrument].last as i64;
+        order.stop.is_some_and(|stop| {
+            let late = self.fault == Fault::StopBeyondItsPrice && last == stop.price;
+            !stop.triggered && last != 0 && stop.is_reached(is_buy(order.terms.side), last) && !late
+        })
+    }
+
+    /// Triggers the stops which the last trade price reaches, up to the limit of a record. Returns whether it
+    /// triggered any.
+    fn trigger_reached(&mut self, instrument: u32) -> bool {
+        let mut reached = Vec::new();
+        for (at, order) in self.orders.iter().enumerate() {
+            if order.terms.instrument == instrument && self.is_due(order) {
+                let (buy, price) = (is_buy(order.terms.side), order.stop.unwrap().price);
+                let distance = if buy { price } else { -price };
+                reached.push((!buy, distance, order.terms.order_reference, at));
             }
         }
         reached.sort_unstable();
         if self.fault == Fault::StopsByReference {
-            reached.sort_unstable_by_key(|(_, _, reference)| *reference);
+            reached.sort_unstable_by_key(|(_, _, reference, _)| *reference);
         }
-        let references = reached.iter().map(|(_, _, reference)| *reference);
-        self.triggered.extend(references);
+        if self.fault != Fault::NoBacklog {
+            reached.truncate(self.feature("work_max").saturating_sub(self.triggers) as usize);
+        }
+        for &(_, _, reference, at) in &reached {
+            self.orders[at].stop.as_mut().unwrap().triggered = true;
+            self.triggered.push_back(reference);
+            self.triggers += 1;
+            self.work += 1;
+        }
+        !reached.is_empty()
     }
 
     /// Completes the consequences of a record, one instrument after the other: executes triggered stops, then pegged
     /// orders which cross with others, until nothing more is triggered.
     pub(super) fn settle(&mut self) {
         for instrument in self.instruments.keys().copied().collect::<Vec<_>>() {
-            while self.day_open && self.instruments[&instrument].state == b'T' {
+            while self.is_trading(instrument) && self.has_work_left() {
                 let late = self.act_on_triggered(instrument);
                 if self.instruments[&instrument].state != b'T' {
                     break;
@@ -171,6 +195,28 @@ impl Oracle {
         }
     }
 
+    fn is_trading(&self, instrument: u32) -> bool {
+        self.day_open && self.instruments[&instrument].state == b'T'
+    }
+
+    /// Returns whether the present record may start another triggered stop or pegged order.
+    pub(super) fn has_work_left(&self) -> bool {
+        self.work < self.feature("work_max") || self.fault == Fault::NoBacklog
+    }
+
+    /// Returns whether triggered stops or crossing pegged orders wait for the next record.
+    pub fn has_backlog(&self) -> bool {
+        let waits = |order: &Order| {
+            let instrument = order.terms.instrument;
+            let is_triggered = order.stop.is_some_and(|stop| stop.triggered);
+            self.is_trading(instrument)
+                && (is_triggered
+                    || self.is_due(order)
+                    || (order.peg.is_some() && self.pegs_cross(instrument)))
+        };
+        !self.has_work_left() && self.orders.iter().any(waits)
+    }
+
     /// Executes triggered stops in the order in which they were triggered. Returns whether some remain for later.
     fn act_on_triggered(&mut self, instrument: u32) -> bool {
         let late = self.fault == Fault::ChainedStopsLate;
@@ -179,13 +225,18 @@ impl Oracle {
         } else {
             usize::MAX
         };
-        while left > 0
-            && let Some(reference) = self.next_triggered(instrument)
-        {
+        while left > 0 && self.has_work_left() {
+            if self.is_trading(instrument) && self.trigger_reached(instrument) {
+                continue;
+            }
+            let Some(reference) = self.next_triggered(instrument) else {
+                break;
+            };
             left -= 1;
             let of = |order: &Order| order.terms.order_reference == reference;
             // Only with a fault can the order have ended before.
             if let Some(at) = self.orders.iter().position(of) {
+                self.work += 1;
                 self.activate(at);
             }
         }

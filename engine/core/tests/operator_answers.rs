@@ -31,18 +31,22 @@ fn each_refusal_says_why() {
     let cases = [
         (bounds(63, 32), Some(Refusal::BoundLowered)),
         (bounds(64, 32), None),
-        (define_firm(9, b"NINE"), Some(Refusal::OutOfBounds)),
+        (define_firm(0, b"ZERO"), Some(Refusal::OutOfBounds)),
+        (define_firm(9, b"NINE"), Some(Refusal::FirmCapacity)),
         (define_firm(3, b"    "), Some(Refusal::Value)),
         (define_firm(3, b"ACME"), Some(Refusal::Taken)),
         (define_firm(3, b"GOOD"), None),
-        (define_session(9, 1, b"NINE  "), Some(Refusal::OutOfBounds)),
+        (
+            define_session(9, 1, b"NINE  "),
+            Some(Refusal::SessionCapacity),
+        ),
         (define_session(4, 8, b"FOUR  "), Some(Refusal::Undefined)),
         (define_session(4, 1, b"      "), Some(Refusal::Value)),
         (define_session(4, 1, b"alice "), Some(Refusal::Taken)),
         (define_session(4, 1, b"FOUR  "), None),
         (
             define_instrument(9, b"NINE    ", 1, 1),
-            Some(Refusal::OutOfBounds),
+            Some(Refusal::InstrumentCapacity),
         ),
         (
             define_instrument(3, b"CCCC    ", 0, 1),
@@ -83,6 +87,45 @@ fn each_refusal_says_why() {
     }
 }
 
+/// Story: `break-trade` answered "not known, not of today, or broken already", and the cause was a fourth one. The
+/// reason is in the digest, so a node that starts from a snapshot must give the same.
+#[test]
+fn break_trade_says_which_reason_applies() {
+    let mut driver = venue();
+    let trade = |driver: &mut Driver, number| {
+        let order = |session: u32, side| {
+            let epoch = driver.machine.session(SessionId(session)).unwrap().epoch;
+            command(session, epoch.0, enter(number, side, 1, 10_000))
+        };
+        let orders = [order(1, b'B'), order(2, b'S')];
+        driver.tell(&orders);
+    };
+    let break_trade = |driver: &mut Driver, match_number| {
+        driver.reload().unwrap();
+        let body = command::BreakTrade {
+            match_number,
+            reason: b'E',
+            _reserved: [0; 7],
+        };
+        answer(driver, operator(body))
+    };
+    trade(&mut driver, 1);
+    assert_eq!(break_trade(&mut driver, 1), Some(Refusal::TradeCapacity));
+    driver.tell(&[risk_bounds(0, 2, 0)]);
+    (2..=4).for_each(|number| trade(&mut driver, number));
+    // The table is full, and the latest trades can still be broken.
+    assert_eq!(break_trade(&mut driver, 4), None);
+    driver.tell(&[risk_bounds(0, 8, 0)]);
+    assert_eq!(break_trade(&mut driver, 4), Some(Refusal::TradeBroken));
+    assert_eq!(break_trade(&mut driver, 2), Some(Refusal::TradeCapacity));
+    assert_eq!(break_trade(&mut driver, 5), Some(Refusal::NotKnown));
+    driver.tell(&[close_day(), open_day(20_250_102)]);
+    assert_eq!(
+        break_trade(&mut driver, 3),
+        Some(Refusal::TradeOfEarlierDay)
+    );
+}
+
 #[test]
 fn only_a_command_with_a_request_number_gets_an_answer_which_counts_in_the_digest() {
     let mut silent = venue();
@@ -100,8 +143,8 @@ fn only_a_command_with_a_request_number_gets_an_answer_which_counts_in_the_diges
 
 #[test]
 fn refusals_keep_their_numbers() {
-    // Nothing has the numbers 28 to 39 yet.
-    let numbers = (1..=27_usize).chain(40..);
+    // Nothing has the numbers 36 to 39 yet.
+    let numbers = (1..=35_usize).chain(40..);
     for (number, refusal) in numbers.zip(Refusal::ALL) {
         assert_eq!(*refusal as usize, number);
         assert_eq!(Refusal::from_u16(*refusal as u16), Some(*refusal));

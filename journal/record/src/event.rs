@@ -359,7 +359,7 @@ pub enum Refusal {
     UnknownPart = 2,
     /// It did not come from the operator.
     NotOperator = 3,
-    /// The id is 0 or above its bound.
+    /// The id is 0.
     OutOfBounds = 4,
     /// Another entry has that name.
     Taken = 5,
@@ -379,9 +379,9 @@ pub enum Refusal {
     BoundLowered = 12,
     /// The order is not live.
     NotLive = 13,
-    /// The trade is not known, not of today, or already broken.
+    /// No trade has this match number.
     NotKnown = 14,
-    /// A bound of the log is reached.
+    /// The table of instruments' own feature values is full.
     Full = 15,
     /// The trading state may not follow the instrument's present one.
     State = 16,
@@ -407,6 +407,22 @@ pub enum Refusal {
     FeatureScope = 26,
     /// This build does not know the kind of record, or only with a feature that is not active.
     UnknownKind = 27,
+    /// The id is above `firms_max`.
+    FirmCapacity = 28,
+    /// The id is above `sessions_max`.
+    SessionCapacity = 29,
+    /// The id is above `instruments_max`.
+    InstrumentCapacity = 30,
+    /// `positions_max` is reached, or is 0.
+    PositionCapacity = 31,
+    /// `protections_max` is reached.
+    ProtectionCapacity = 32,
+    /// The trade is not among the latest `trades_max`.
+    TradeCapacity = 33,
+    /// The trade was broken before.
+    TradeBroken = 34,
+    /// The trade belongs to an earlier trading session.
+    TradeOfEarlierDay = 35,
     /// A member of the group has not reported that it has the feature.
     FeatureMember = 40,
     /// Another operator's change waits for its confirmation.
@@ -448,6 +464,14 @@ impl Refusal {
         Self::FeatureNeeded,
         Self::FeatureScope,
         Self::UnknownKind,
+        Self::FirmCapacity,
+        Self::SessionCapacity,
+        Self::InstrumentCapacity,
+        Self::PositionCapacity,
+        Self::ProtectionCapacity,
+        Self::TradeCapacity,
+        Self::TradeBroken,
+        Self::TradeOfEarlierDay,
         Self::FeatureMember,
         Self::FeatureAsked,
         Self::FeatureNotAsked,
@@ -465,7 +489,7 @@ impl Refusal {
             Self::Unspecified => "out of range, or it contradicts the state",
             Self::UnknownPart => "it holds a part that this build does not know",
             Self::NotOperator => "it did not come from the operator",
-            Self::OutOfBounds => "the id is 0 or above its bound",
+            Self::OutOfBounds => "the id is 0; ids begin at 1",
             Self::Taken => "another entry has that name",
             Self::Undefined => "it names what is not defined",
             Self::Value => "a value is not allowed",
@@ -475,8 +499,22 @@ impl Refusal {
             Self::Date => "the date is not after the last day's",
             Self::BoundLowered => "bounds may only be raised",
             Self::NotLive => "no such order is live",
-            Self::NotKnown => "the trade is not known, not of today, or broken already",
-            Self::Full => "a bound of the log is reached",
+            Self::NotKnown => "no trade has this match number",
+            Self::Full => {
+                "instruments already have 1024 feature values of their own, which is the fixed maximum: revert one with --symbol"
+            }
+            Self::FirmCapacity => "the id is above bounds.firms_max",
+            Self::SessionCapacity => "the id is above bounds.sessions_max",
+            Self::InstrumentCapacity => "the id is above bounds.instruments_max",
+            Self::PositionCapacity => "it needs more positions than bounds.positions_max",
+            Self::ProtectionCapacity => "it needs more protections than bounds.protections_max",
+            Self::TradeCapacity => {
+                "the trade is no longer stored: the number of stored trades is bounds.trades_max"
+            }
+            Self::TradeBroken => "this trade was broken already",
+            Self::TradeOfEarlierDay => {
+                "the trade is from before the last close (also after reopen-day): settle it outside the venue"
+            }
             Self::State => "that trading state may not follow the present one",
             Self::FeatureUnchanged => "the feature has this value already",
             Self::FeatureDefault => "this is the value without the feature: revert it instead",

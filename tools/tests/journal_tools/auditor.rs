@@ -124,7 +124,9 @@ fn the_tables_say_who_did_what_and_which_trades_were_broken() {
     assert!(anna[0].1.contains("match_number=1 reason=E"), "{anna:?}");
     assert_eq!(anna[0].2, "done");
     assert!(
-        anna[1].2.starts_with("refused: the trade is not known"),
+        anna[1]
+            .2
+            .starts_with("refused: no trade has this match number"),
         "{anna:?}"
     );
     assert!(by("bert")[0].2.starts_with("refused:"));

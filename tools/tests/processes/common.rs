@@ -29,6 +29,7 @@ pub fn plan() -> VenuePlan {
     VenuePlan {
         open_orders_max: 1 << 14,
         price_levels_max: 1 << 14,
+        bounds: "positions_max = 4096\ntrades_max = 4096".to_owned(),
         // The temporary folder may be in memory. A test which needs a real disk changes this setting.
         allow_volatile: true,
         more: LAYOUT.to_owned(),

@@ -2,10 +2,11 @@
 //! hurry.
 
 use crate::admin::{admin, bad, good, json, socket};
-use crate::common::{Fixture, plan, stop_in_order};
-use crate::raw::{Raw, bid, order};
+use crate::common::{Fixture, LAYOUT, plan, run, stop_in_order, wait_until};
+use crate::raw::{Raw, Said, bid, login_packet, order};
 use crate::venue::VenuePlan;
 use lockstep_record::Side;
+use lockstep_wire::soup::Login;
 use std::os::unix::net::UnixStream;
 use std::process::Output;
 
@@ -94,10 +95,7 @@ fn a_command_to_a_node_that_hangs_says_what_is_known_and_is_not_carried_out_late
 /// what it will affect.
 #[test]
 fn members_are_named_and_a_kill_says_what_it_hits_first() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
-        bounds: "trades_max = 64".to_owned(),
-        ..plan()
-    });
+    let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     let mut other = Raw::logged_in(venue.address, folder, 2, 1);
@@ -168,5 +166,117 @@ fn a_client_s_text_does_not_steer_the_operator_s_terminal() {
         "{shown:?}"
     );
     assert_eq!(shown.lines().count(), 2, "{shown:?}");
+    stop_in_order(venue);
+}
+
+const RUNBOOK: &str = include_str!("../../../docs/emergency.md");
+
+/// The arguments of each command in the runbook, in the order of the page. `…` repeats those of the row's commands.
+fn runbook_commands() -> Vec<String> {
+    let mut commands = Vec::new();
+    for line in RUNBOOK.lines() {
+        let spans = line.split('`').skip(1).step_by(2);
+        let typed: Vec<_> = spans.filter_map(|span| span.strip_prefix("V ")).collect();
+        for (at, command) in typed.iter().enumerate() {
+            let Some(verb) = command.strip_suffix(" …") else {
+                commands.push((*command).to_owned());
+                continue;
+            };
+            let arguments = typed[..at].iter().filter_map(|other| other.split_once(' '));
+            commands.extend(arguments.map(|(_, arguments)| format!("{verb} {arguments}")));
+        }
+    }
+    commands
+}
+
+/// Story: on the venue of `lockstep init`, `break-trade` refused a trade of a second ago, and position limits and
+/// protections failed too: their capacities were 0 by default. All tests had set them.
+#[test]
+fn every_command_of_the_runbook_works_on_a_default_venue() {
+    let fixture = Fixture::new(plan());
+    let folder = &fixture.folder;
+    let file = folder.config();
+    std::fs::remove_file(&file).expect("remove");
+    let file = file.to_str().expect("UTF-8");
+    let (passwords, _) = said(&run(&["init", file]));
+    // Only what belongs to this host is changed: port, disk, shared memory and cores.
+    let log_buffer = format!("[data]\nlog_buffer = {:?}", folder.log_buffer());
+    let text = std::fs::read_to_string(file)
+        .expect("read")
+        .replace(":9001", ":0")
+        .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true")
+        .replace("[data]", &log_buffer);
+    std::fs::write(file, format!("{text}\n{LAYOUT}")).expect("write");
+    assert!(run(&["format", "--config", file]).status.success());
+    let venue = fixture.start();
+    let [mut buyer, mut seller] = ["ALFA01", "BETA01"].map(|user| {
+        let mut words = passwords
+            .split_whitespace()
+            .skip_while(|word| *word != user);
+        let login = Login::new(user, words.nth(1).expect("a password"), 1).expect("login");
+        let mut client = Raw::connect(venue.address);
+        client.send(&login_packet(&login));
+        assert!(matches!(client.said(), Said::Accepted(_)));
+        client
+    });
+    for user_ref in 1..=2 {
+        buyer.message(&bid(user_ref));
+        buyer.hear_of(b'A', user_ref);
+    }
+    seller.message(&order(1, Side::Sell, 10_000));
+    buyer.hear_of(b'E', 1);
+
+    let commands = runbook_commands();
+    assert!(commands.len() >= 20, "only {commands:?} were found");
+    for command in commands {
+        // The page's examples stand for the names of this venue. A test has no terminal to confirm in.
+        let command = command.replace("GAMA", "ALFA").replace("T1", "ALFA01");
+        let command = command.replace("1234", "1").replace("--yes ", "");
+        let arguments: Vec<_> = ["--yes"].into_iter().chain(command.split(' ')).collect();
+        good(folder, &arguments);
+    }
+    let status = json(folder, &["show", "status"]);
+    assert_eq!(status["open_orders"], 0);
+    bad(folder, &["show", "trade", "1"], 1, "broken already");
+    let firm = json(folder, &["show", "firm", "ALFA"]);
+    assert_eq!(firm["limits"]["long_max"], 5_000);
+    stop_in_order(venue);
+}
+
+/// Story: the refusals were "a value is not allowed" and "a bound of the log is reached".
+#[test]
+fn a_refusal_by_a_capacity_names_the_key_its_value_and_the_remedy() {
+    let (fixture, venue) = Fixture::serving(VenuePlan {
+        bounds: "positions_max = 0\ntrades_max = 1\nprotections_max = 0\nfirms_max = 3".to_owned(),
+        ..plan()
+    });
+    let folder = &fixture.folder;
+    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    for user_ref in [1, 3] {
+        client.message(&bid(user_ref));
+        client.message(&order(user_ref + 1, Side::Sell, 10_000));
+    }
+    wait_until("two trades", || {
+        json(folder, &["show", "statistics", "AAPL"])[0]["trade_count"] == 2
+    });
+    for (command, capacity) in [
+        ("--yes break-trade 1", "trades_max (1)"),
+        ("break-trade 1", "trades_max (1)"),
+        ("set-limits --firm DEMO --long-max 5", "positions_max (0)"),
+        ("set-position DEMO AAPL 5", "positions_max (0)"),
+        (
+            "set-protection T1 --executions-max 5",
+            "protections_max (0)",
+        ),
+        ("define firm --id 4 --code FOUR", "firms_max (3)"),
+    ] {
+        let output = admin(folder, &command.split(' ').collect::<Vec<_>>());
+        let (out, log) = said(&output);
+        let text = out + &log;
+        assert_eq!(output.status.code(), Some(1), "{command}: {text}");
+        let is_named = text.contains(&format!("bounds.{capacity}"));
+        assert!(is_named && text.contains("restart"), "{command}: {text}");
+    }
+    good(folder, &["--yes", "break-trade", "2"]);
     stop_in_order(venue);
 }

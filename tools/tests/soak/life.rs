@@ -57,6 +57,8 @@ impl Venues {
             allow_volatile: true,
             sessions,
             open_orders_max: 1 << 15,
+            // Snapshots grow until the table of trades is full.
+            bounds: "trades_max = 4096".to_owned(),
             price_levels_max: 1 << 14,
             segment_bytes: 4 << 20,
             log_buffer_bytes: 4 << 20,

@@ -49,6 +49,7 @@ impl StateMachine {
         for mut position in positions.sorted() {
             walk_position(writer, &mut position);
         }
+        writer.u64(&mut trades.today.clone());
         let known = trades.known(self.last_match);
         writer.put(known.clone().count() as u32);
         for trade in known {
@@ -178,7 +179,12 @@ impl StateMachine {
 
     fn read_trades(&mut self, reader: &mut Reader<'_>) -> Loaded {
         let kept = u64::from(self.risk.bounds.trades_max);
-        let mut last = self.last_match.saturating_sub(kept);
+        reader.u64(&mut self.risk.trades.today);
+        let yesterday = self.risk.trades.today.saturating_sub(1);
+        if yesterday > self.last_match {
+            return Err(reader.wrong("the day's first match number is in the future"));
+        }
+        let mut last = self.last_match.saturating_sub(kept).max(yesterday);
         for _ in 0..reader.get()? {
             let mut trade = NO_TRADE;
             walk_trade(reader, &mut trade);

@@ -274,11 +274,9 @@ fn position(machine: &mut StateMachine) -> &mut Position {
 
 /// Changes the only trade in the state.
 fn with_trade(machine: &mut StateMachine, change: fn(&mut Trade)) {
-    let mut trade = machine.risk.trades.take(1).unwrap();
+    let mut trade = *machine.risk.trades.get(1).unwrap();
     change(&mut trade);
-    if trade.match_number != 0 {
-        machine.risk.trades.keep(&trade);
-    }
+    machine.risk.trades.keep(&trade);
 }
 
 fn session(machine: &mut StateMachine) -> &mut Session {
@@ -378,7 +376,8 @@ fn every_field_moves_the_hash() {
         |m| position(m).sold += 1,
         |m| position(m).firm += 1,
         |m| position(m).instrument += 1,
-        |m| with_trade(m, |trade| trade.match_number = 0),
+        |m| m.risk.trades.today += 1,
+        |m| with_trade(m, |trade| trade.quantity = 0),
         |m| with_trade(m, |trade| trade.instrument.0 += 1),
         |m| with_trade(m, |trade| trade.quantity += 1),
         |m| with_trade(m, |trade| trade.side = trade.side.opposite()),

@@ -88,7 +88,7 @@ impl StateMachine {
             return Err(Refusal::FeatureAsked);
         }
         let asked = Asked::new(record.bytes(), self.since(out.timestamp));
-        self.confirmation.asked = Some(asked.ok_or(Refusal::Full)?);
+        self.confirmation.asked = Some(asked.ok_or(Refusal::Value)?);
         Ok(())
     }
 

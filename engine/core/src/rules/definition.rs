@@ -31,7 +31,7 @@ impl StateMachine {
             .defined()
             .any(|(id, code)| id != firm && code == body.code);
         if !self.firms.in_bounds(firm) {
-            return Err(Refusal::OutOfBounds);
+            return Err(out_of_bounds(firm.0, Refusal::FirmCapacity));
         }
         if body.code == BLANK_FIRM {
             return Err(Refusal::Value);
@@ -54,7 +54,7 @@ impl StateMachine {
         let user = body.user.map(|letter| letter.to_ascii_uppercase());
         let taken = |other| other != id && self.sessions.get(other).user == user;
         if !self.sessions.in_bounds(id) {
-            return Err(Refusal::OutOfBounds);
+            return Err(out_of_bounds(id.0, Refusal::SessionCapacity));
         }
         if !self.firms.is_defined(firm) {
             return Err(Refusal::Undefined);
@@ -154,7 +154,7 @@ impl StateMachine {
         let id = InstrumentId(body.instrument.to_native());
         let (tick_size, lot_size) = (body.tick_size.to_native(), body.lot_size.to_native());
         if !self.instruments.in_bounds(id) {
-            return Err(Refusal::OutOfBounds);
+            return Err(out_of_bounds(id.0, Refusal::InstrumentCapacity));
         }
         if body.symbol == [b' '; 8]
             || !(1..=TICK_MAX).contains(&tick_size)
@@ -226,4 +226,13 @@ fn allocation_of(record: &Record<'_>) -> Option<Allocation> {
     };
     let minimum = value(PartTag::ALLOCATION_MINIMUM)?;
     Allocation::of(letter, minimum, value(PartTag::TOP_SHARE)?)
+}
+
+/// Why an id that is not within its table is refused.
+fn out_of_bounds(id: u32, capacity: Refusal) -> Refusal {
+    if id == 0 {
+        Refusal::OutOfBounds
+    } else {
+        capacity
+    }
 }

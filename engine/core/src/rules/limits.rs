@@ -27,8 +27,11 @@ impl StateMachine {
         let scope = Scope::read(body.scope, body.id.to_native());
         let firm = matches!(scope, Some(Scope::Firm(_)));
         // Positions belong to firms, and exist only if `positions_max` is set.
-        if limits.limits_position() && !(firm && self.risk.positions.are_kept()) {
+        if limits.limits_position() && !firm {
             return Err(Refusal::Value);
+        }
+        if limits.limits_position() && !self.risk.positions.are_kept() {
+            return Err(Refusal::PositionCapacity);
         }
         match scope {
             Some(Scope::Session(id)) if self.sessions.find(id).is_some() => {

@@ -2,6 +2,7 @@
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
+use crate::state::risk::trade::Trade;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::command::{ArchivedBreakTrade, ArchivedSetPosition};
 use lockstep_record::event::{Broken, Event, EventSink, Refusal};
@@ -24,7 +25,7 @@ impl StateMachine {
                 position.carried = i128::from(body.position.to_native());
                 Ok(())
             }
-            None => Err(Refusal::Full),
+            None => Err(Refusal::PositionCapacity),
         }
     }
 
@@ -40,9 +41,14 @@ impl StateMachine {
         if !matches!(body.reason, b'E' | b'C' | b'S' | b'X') {
             return Err(Refusal::Value);
         }
-        let Some(trade) = self.risk.trades.take(body.match_number.to_native()) else {
-            return Err(Refusal::NotKnown);
-        };
+        let trade = *self
+            .risk
+            .trades
+            .find(body.match_number.to_native(), self.last_match)?;
+        self.risk.trades.keep(&Trade {
+            quantity: 0,
+            ..trade
+        });
         let sides = [
             (trade.resting, trade.side.opposite()),
             (trade.aggressor, trade.side),

@@ -43,7 +43,7 @@ impl StateMachine {
             return Ok(());
         }
         if protections.is_full() && !protections.has(*first, whom) {
-            return Err(Refusal::Full);
+            return Err(Refusal::ProtectionCapacity);
         }
         let new = Protection {
             window,
@@ -55,7 +55,7 @@ impl StateMachine {
         };
         match protections.set(first, &new) {
             Some(()) => Ok(()),
-            None => Err(Refusal::Full),
+            None => Err(Refusal::ProtectionCapacity),
         }
     }
 

@@ -39,7 +39,7 @@ impl StateMachine {
             self.risk.positions.grow(bounds.positions_max);
             if began && !self.live_orders_have_positions() {
                 self.risk.positions.clear();
-                return Err(Refusal::LiveOrders);
+                return Err(Refusal::PositionCapacity);
             }
             self.track();
         }

@@ -7,6 +7,7 @@ use crate::state::risk::trade::TradeSide;
 use crate::state::risk::{Exposure, RiskBounds, notional};
 use crate::state::session::{owner_ref, owner_session};
 use crate::table::NONE;
+use lockstep_record::event::Refusal;
 use lockstep_record::event::UserRef;
 use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId, Side, Timestamp};
 
@@ -178,9 +179,9 @@ impl StateMachine {
         })
     }
 
-    /// A trade, if it can be broken.
-    pub fn known_trade(&self, match_number: MatchNumber) -> Option<TradeView> {
-        let trade = self.risk.trades.get(match_number.0)?;
+    /// A trade that can be broken, or why it cannot.
+    pub fn known_trade(&self, match_number: MatchNumber) -> Result<TradeView, Refusal> {
+        let trade = self.risk.trades.find(match_number.0, self.last_match)?;
         let side = |side: &TradeSide| TradeSideView {
             session: owner_session(side.owner),
             firm: side.firm,
@@ -191,7 +192,7 @@ impl StateMachine {
             Side::Buy => (aggressor, resting),
             _ => (resting, aggressor),
         };
-        Some(TradeView {
+        Ok(TradeView {
             match_number,
             instrument: trade.instrument,
             quantity: trade.quantity,
@@ -200,17 +201,11 @@ impl StateMachine {
         })
     }
 
-    /// Returns whether a trade of today was broken.
-    pub fn is_broken_trade(&self, match_number: MatchNumber) -> bool {
-        self.risk
-            .trades
-            .is_taken_out(match_number.0, self.last_match)
-    }
-
     /// Match numbers of the trades that can be broken, in ascending order.
     pub fn known_trades(&self) -> impl Iterator<Item = MatchNumber> + '_ {
         let known = self.risk.trades.known(self.last_match);
-        known.map(|trade| MatchNumber(trade.match_number))
+        let unbroken = known.filter(|trade| trade.quantity != 0);
+        unbroken.map(|trade| MatchNumber(trade.match_number))
     }
 }
 

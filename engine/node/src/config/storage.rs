@@ -172,8 +172,9 @@ pub struct BoundsConfig {
     pub sessions_max: u32,
     pub firms_max: u32,
     pub price_levels_max: u32,
-    /// Number of positions of firms in instruments; 0 = positions are not kept and cannot be limited.
-    pub positions_max: u32,
+    /// Number of positions of firms in instruments; 0 = positions are not kept and cannot be limited. The default
+    /// is in [`Self::positions_max`].
+    pub positions_max: Option<u32>,
     /// Number of the day's latest trades that can be broken; 0 = none.
     pub trades_max: u32,
     /// Number of market-maker protections of all sessions together; 0 = none.
@@ -188,9 +189,9 @@ impl Default for BoundsConfig {
             sessions_max: 1024,
             firms_max: 256,
             price_levels_max: 1 << 18,
-            positions_max: 0,
-            trades_max: 0,
-            protections_max: 0,
+            positions_max: None,
+            trades_max: 1 << 18,
+            protections_max: 4096,
         }
     }
 }
@@ -244,6 +245,12 @@ impl StreamsConfig {
 }
 
 impl BoundsConfig {
+    /// A full table of positions rejects orders, so by default every firm has room in every instrument, up to 128 MiB.
+    pub fn positions_max(&self) -> u32 {
+        let pairs = self.firms_max.saturating_mul(self.instruments_max);
+        self.positions_max.unwrap_or(pairs.min(1 << 20))
+    }
+
     pub(super) fn check(&self) -> Result<(), String> {
         // There is one stream file for each session; id 0 is not used.
         if self.sessions_max as usize >= lockstep_journal::stream::STREAM_SESSIONS_MAX {

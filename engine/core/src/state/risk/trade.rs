@@ -1,10 +1,11 @@
 //! The latest trades of the day, which the operator can break.
 //!
-//! A ring finds a trade by its match number. A trade is no longer known if it was broken, belongs to an earlier day, or
-//! was overwritten. Nothing here allocates after `grow`.
+//! A ring finds a trade by its match number. When it is full, each trade overwrites the oldest. Trades of earlier days
+//! are ignored. Nothing here allocates after `grow`.
 
 use crate::table::grown;
 use alloc::vec::Vec;
+use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, Side};
 
 /// One side of a trade.
@@ -21,6 +22,7 @@ pub(crate) struct Trade {
     /// 0 = the entry is empty.
     pub match_number: u64,
     pub instrument: InstrumentId,
+    /// 0 = the trade was broken.
     pub quantity: u32,
     /// The aggressor's side. In an auction the buyer counts as the aggressor.
     pub side: Side,
@@ -51,7 +53,7 @@ pub(crate) const NO_TRADE: Trade = Trade {
 pub(crate) struct Trades {
     ring: Vec<Trade>,
     /// Lower match numbers are from earlier days.
-    today: u64,
+    pub today: u64,
 }
 
 impl Trades {
@@ -96,16 +98,18 @@ impl Trades {
         self.today = last_match.saturating_add(1);
     }
 
-    /// Removes and returns a trade, if it is known.
-    pub fn take(&mut self, match_number: u64) -> Option<Trade> {
-        if !self.are_kept() || match_number == 0 || match_number < self.today {
-            return None;
+    /// A trade that can be broken, or why it cannot. `last` is the last match number that was used.
+    pub fn find(&self, match_number: u64, last: u64) -> Result<&Trade, Refusal> {
+        match self.get(match_number) {
+            Some(trade) if trade.quantity == 0 => Err(Refusal::TradeBroken),
+            Some(trade) => Ok(trade),
+            None if match_number == 0 || match_number > last => Err(Refusal::NotKnown),
+            None if match_number < self.today => Err(Refusal::TradeOfEarlierDay),
+            None => Err(Refusal::TradeCapacity),
         }
-        let at = self.place(match_number);
-        let known = self.ring[at].match_number == match_number;
-        known.then(|| core::mem::replace(&mut self.ring[at], NO_TRADE))
     }
 
+    /// A stored trade of today. It may be broken.
     pub fn get(&self, match_number: u64) -> Option<&Trade> {
         if !self.are_kept() || match_number == 0 || match_number < self.today {
             return None;
@@ -114,15 +118,7 @@ impl Trades {
         (trade.match_number == match_number).then_some(trade)
     }
 
-    /// Returns whether a trade of today is missing although no later trade has taken its place in the ring. Then it was
-    /// broken, or it was dropped before the ring became larger.
-    pub fn is_taken_out(&self, match_number: u64, last: u64) -> bool {
-        let is_in_ring = (self.today.max(1)..=last).contains(&match_number)
-            && last - match_number < self.ring.len() as u64;
-        is_in_ring && self.get(match_number).is_none()
-    }
-
-    /// The known trades, by match number. `last` is the last match number that was used.
+    /// The stored trades of today, including broken ones, by match number. `last` is the last match number that was used.
     pub fn known(&self, last: u64) -> impl Iterator<Item = &Trade> + Clone {
         let first = last.saturating_sub(self.ring.len() as u64) + 1;
         (first.max(self.today)..=last).filter_map(|number| self.get(number))

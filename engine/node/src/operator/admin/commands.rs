@@ -115,13 +115,7 @@ impl CommandContext {
             let checked = self.config.day.check_schedule(&set.schedule.schedule());
             checked.map_err(|what| Problem::new(ProblemCode::Malformed, what))?;
         }
-        let mut applied = self.log(command, identity).await?;
-        if let Command::BreakTrade(_) = command {
-            let reasons = applied
-                .iter_mut()
-                .filter_map(|record| record.reason.as_mut());
-            reasons.for_each(|reason| reason.push_str(views::BEFORE_A_REOPENING));
-        }
+        let applied = self.log(command, identity).await?;
         if applied
             .iter()
             .all(|record| record.outcome == RecordOutcome::Applied)
@@ -252,25 +246,33 @@ impl CommandContext {
     /// Sends records to the log and returns the result of each.
     pub(super) async fn apply(&mut self, records: &[Vec<u8>], identity: &str) -> Vec<Applied> {
         let results = self.submitter.submit(records, identity).await;
-        results
-            .iter()
-            .map(|(record, result)| applied(record, *result))
-            .collect()
+        let mut all = Vec::with_capacity(results.len());
+        for (record, result) in results {
+            let reason = match result.and_then(|result| result.refusal) {
+                Some(why) => Some(views::refusal_text(&self.queries, why).await),
+                None => None,
+            };
+            all.push(applied(&record, result, reason));
+        }
+        all
     }
 }
 
 /// A record and its result, as the operator sees them.
-pub(super) fn applied(record: &[u8], result: Option<questions::RecordResult>) -> Applied {
-    let refusal = result.and_then(|result| result.refusal);
+fn applied(
+    record: &[u8],
+    result: Option<questions::RecordResult>,
+    reason: Option<String>,
+) -> Applied {
     Applied {
         kind: kind_name(record),
         sequence: result.map_or(0, |result| result.sequence.0),
-        outcome: match (result, refusal) {
+        outcome: match (result, &reason) {
             (None, _) => RecordOutcome::Unknown,
             (Some(_), None) => RecordOutcome::Applied,
             (Some(_), Some(_)) => RecordOutcome::Refused,
         },
-        reason: refusal.map(|why| why.text().to_owned()),
+        reason,
         changes: Vec::new(),
         record: reload::hex(record),
     }

@@ -119,7 +119,7 @@ fn raised_bounds(config: &Config, known: &SetBounds) -> SetBounds {
 fn raised_risk_bounds(config: &Config, known: &SetRiskBounds) -> SetRiskBounds {
     let wanted = &config.bounds;
     SetRiskBounds {
-        positions_max: wanted.positions_max.max(known.positions_max),
+        positions_max: wanted.positions_max().max(known.positions_max),
         trades_max: wanted.trades_max.max(known.trades_max),
         protections_max: wanted.protections_max.max(known.protections_max),
         _reserved: [0; 4],

@@ -83,14 +83,14 @@ fn tick_bands_and_bounds_of_protection_are_proposed_until_the_log_has_them() {
     let records = proposals(&config, &machine);
     assert_eq!(records.len(), 5, "two bounds and three instruments");
     apply(&mut machine, &records);
-    let bands = machine.tick_bands(InstrumentId(1));
-    assert_eq!((bands.len(), bands[1].tick_size), (2, 1_000));
+    let table = machine.tick_bands(InstrumentId(1));
+    assert_eq!((table.len(), table[1].tick_size), (2, 1_000));
     assert_eq!(machine.risk_bounds().trades_max, 4);
     assert!(proposals(&config, &machine).is_empty());
     // If the file has no such table, everything stays. An empty table removes it.
-    let config: Config = Config::parse(CONFIG).unwrap();
+    let config: Config = Config::parse(&text.replace(bands, "")).unwrap();
     assert!(proposals(&config, &machine).is_empty());
-    let plain = CONFIG.replace("symbol = \"PLAIN\"", "symbol = \"PLAIN\"\ntick_bands = []");
+    let plain = text.replace(bands, "tick_bands = []");
     let config: Config = Config::parse(&plain).unwrap();
     let records = proposals(&config, &machine);
     assert_eq!(records.len(), 1, "one tick size again");
@@ -109,7 +109,11 @@ fn collars_and_a_schedule_are_proposed_until_the_log_has_them() {
     let config: Config = Config::parse(&text).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 5, "bounds, three instruments, a schedule");
+    assert_eq!(
+        records.len(),
+        6,
+        "two bounds, three instruments, a schedule"
+    );
     apply(&mut machine, &records);
     let known = machine.auction_rules(InstrumentId(1)).unwrap();
     assert_eq!((known.static_collar, known.collar_action), (1_000, b'V'));
@@ -134,7 +138,7 @@ fn an_allocation_is_proposed_until_the_log_has_it() {
     let config: Config = Config::parse(CONFIG).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     let records = proposals(&config, &machine);
-    assert_eq!(records.len(), 4, "bounds and three instruments");
+    assert_eq!(records.len(), 5, "two bounds and three instruments");
     apply(&mut machine, &records);
     let has: Vec<_> = machine.instruments().map(|i| i.allocation).collect();
     let wanted = [

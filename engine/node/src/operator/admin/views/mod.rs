@@ -14,6 +14,7 @@ pub use book::book;
 pub use instrument::{instrument, instruments, statistics};
 use lockstep_core::{StateMachine, inspect};
 use lockstep_record::InstrumentId;
+use lockstep_record::event::Refusal;
 pub use orders::orders;
 pub use risk::{firm, positions, trade};
 pub use session::{session, sessions};
@@ -104,9 +105,31 @@ pub async fn open_order_count(queries: &EngineQueries) -> Result<u32, Problem> {
     count.flatten().ok_or_else(timed_out)
 }
 
-/// Explains to an operator who reopened a day why earlier trades cannot be broken.
-pub const BEFORE_A_REOPENING: &str =
-    " (after reopen-day, trades from before the close are not of today)";
+/// A refusal in words. The text of one that a capacity causes ends with the key; this adds its value and the remedy.
+pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
+    let text = why.text();
+    let value: fn(BoundsView) -> u32 = match why {
+        Refusal::FirmCapacity => |bounds| bounds.firms_max,
+        Refusal::SessionCapacity => |bounds| bounds.sessions_max,
+        Refusal::InstrumentCapacity => |bounds| bounds.instruments_max,
+        Refusal::PositionCapacity => |bounds| bounds.positions_max,
+        Refusal::ProtectionCapacity => |bounds| bounds.protections_max,
+        Refusal::TradeCapacity => |bounds| bounds.trades_max,
+        _ => return text.to_owned(),
+    };
+    let remedy = match why {
+        Refusal::TradeCapacity => {
+            "Settle this trade outside the venue. To store more, raise the key"
+        }
+        _ => "Raise the key",
+    };
+    let value = bounds(queries).await.map(value);
+    let value = value.map_or_else(
+        |_| "see `show bounds`".to_owned(),
+        |value| value.to_string(),
+    );
+    format!("{text} ({value}). {remedy} in the configuration file of every node and restart")
+}
 
 /// The open day, or the last one.
 pub async fn last_day(queries: &EngineQueries) -> Result<inspect::DayView, Problem> {

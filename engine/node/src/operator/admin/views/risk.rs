@@ -4,9 +4,10 @@ use super::super::protocol::{
     ExposureView, FirmDetail, LimitsView, PositionView, Problem, ProblemCode, ShowPositions,
     TradeSideView, TradeView,
 };
-use super::{bounds, find_instrument, firm_view, not_found, text, timed_out};
+use super::{bounds, find_instrument, firm_view, not_found, refusal_text, text, timed_out};
 use crate::pipeline::questions::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_core::{Exposure, Limits, StateMachine, inspect};
+use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, MatchNumber};
 
 /// Limits of a session or a firm, and the totals that count against them.
@@ -58,37 +59,33 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
         names: [([u8; 6], [u8; 4]); 2],
     }
     let seen = queries
-        .ask(None, move |machine: &StateMachine, seen| {
-            let names = |side: inspect::TradeSideView| {
-                let user = machine.session(side.session).map(|session| session.user);
-                let code = machine.firm_of(side.firm.0).map(|firm| firm.code);
-                (user.unwrap_or_default(), code.unwrap_or_default())
-            };
-            *seen = machine
-                .known_trade(MatchNumber(match_number))
-                .map(|trade| Seen {
-                    trade,
-                    symbol: machine
-                        .instrument(trade.instrument)
-                        .map(|instrument| instrument.symbol)
-                        .unwrap_or_default(),
-                    names: [names(trade.buyer), names(trade.seller)],
-                });
-        })
+        .ask(
+            Err(Refusal::NotKnown),
+            move |machine: &StateMachine, seen| {
+                let names = |side: inspect::TradeSideView| {
+                    let user = machine.session(side.session).map(|session| session.user);
+                    let code = machine.firm_of(side.firm.0).map(|firm| firm.code);
+                    (user.unwrap_or_default(), code.unwrap_or_default())
+                };
+                *seen = machine
+                    .known_trade(MatchNumber(match_number))
+                    .map(|trade| Seen {
+                        trade,
+                        symbol: machine
+                            .instrument(trade.instrument)
+                            .map(|instrument| instrument.symbol)
+                            .unwrap_or_default(),
+                        names: [names(trade.buyer), names(trade.seller)],
+                    });
+            },
+        )
         .await;
-    let Some(seen) = seen.ok_or_else(timed_out)? else {
-        let is_broken = queries
-            .ask(false, move |machine: &StateMachine, answer| {
-                *answer = machine.is_broken_trade(MatchNumber(match_number));
-            })
-            .await;
-        let why = match is_broken.ok_or_else(timed_out)? {
-            true => "this trade was broken",
-            false => {
-                "no trade of today that can be broken has this number (`bounds.trades_max` says how many are kept; after reopen-day, trades from before the close are not of today)"
-            }
-        };
-        return Err(not_found(format!("match number {match_number}: {why}")));
+    let seen = match seen.ok_or_else(timed_out)? {
+        Ok(seen) => seen,
+        Err(why) => {
+            let why = refusal_text(queries, why).await;
+            return Err(not_found(format!("match number {match_number}: {why}")));
+        }
     };
     let side = |side: inspect::TradeSideView, (user, code): &([u8; 6], [u8; 4])| TradeSideView {
         session: side.session.0,

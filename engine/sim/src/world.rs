@@ -449,6 +449,7 @@ impl World {
 
     fn step_members(&mut self) -> Result<usize, Broken> {
         self.guide_members();
+        self.avoid_free_hosts();
         let address = |machine: &Machine| machine.config.network.listen;
         let venue = Venue {
             addresses: &self.machines.iter().map(address).collect::<Vec<_>>(),

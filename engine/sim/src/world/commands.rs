@@ -126,6 +126,19 @@ impl World {
         operation.is_some_and(|operation| operation.leaving == Some(at))
     }
 
+    /// Clients do not connect to a host that has left the cluster. It may stay switched off, so each attempt would take a timeout.
+    pub(super) fn avoid_free_hosts(&mut self) {
+        if self.cluster_operator.is_none() {
+            return;
+        }
+        for member in &mut self.members {
+            let is_due = member.reconnect_ns().is_some_and(|at| at <= self.now_ns);
+            if is_due && self.machines[member.node].duty == Duty::Free {
+                member.choose_another(self.machines.len(), self.now_ns);
+            }
+        }
+    }
+
     fn poll_command(&mut self, operator: &mut ClusterOperator) -> Result<(), Broken> {
         if self.now_ns < operator.poll_ns || operator.is_ending && operator.operation.is_none() {
             return Ok(());

@@ -114,6 +114,17 @@ fn a_poison_record_does_not_hide_a_committed_membership() {
 /// with a commit index before the first, committed them and stepped down. Every node then took itself for a standby.
 #[test]
 fn a_node_leads_after_a_power_loss_in_a_site_switch() {
+    lose_power_in_a_site_switch(0..STANDBY);
+}
+
+/// Story: both sites lost power, and with it cluster time. The old voters were only leaving ones, and the new voter still took itself
+/// for a standby. So no node established cluster time, and none led.
+#[test]
+fn a_node_leads_after_a_power_loss_of_both_sites_in_a_site_switch() {
+    lose_power_in_a_site_switch(0..STANDBY + 1);
+}
+
+fn lose_power_in_a_site_switch(nodes: std::ops::Range<usize>) {
     let mut venue = Venue::with_standby();
     let group = &mut venue.group;
     group.run_for(LONG);
@@ -121,7 +132,7 @@ fn a_node_leads_after_a_power_loss_in_a_site_switch() {
     begin_switch(group, leader, 1);
     partition(group, &[0, 1, 2], &[STANDBY]);
     group.run_for(LONG);
-    (0..STANDBY).for_each(|at| cycle_power(group, at));
+    nodes.for_each(|at| cycle_power(group, at));
     group.network.heal_all();
     venue.await_standby();
     venue.log_in_at(STANDBY);

@@ -226,7 +226,15 @@ impl Watch {
         let is_start_known = self.is_start_known(now, core.member.membership());
         if is_start_known {
             let (leads, log_ns) = (core.member.is_leader(), core.last_tail().timestamp);
-            self.time.check(self.node, voters, leads, log_ns);
+            // In a site switch, the new voters may not know of their votes yet. Then only the old ones can establish cluster time.
+            let leaving = core.member.membership().leaving_voters;
+            let is_leaving = leaving.contains(self.node) && !voters.contains(&self.node);
+            let quorum_of = if is_leaving {
+                leaving.as_slice()
+            } else {
+                voters
+            };
+            self.time.check(self.node, quorum_of, leads, log_ns);
         }
         let health = self.checkup.look(&Seen {
             now_ns: now.monotonic_ns,

@@ -247,7 +247,11 @@ impl HardStateLoad {
             boot_id: state.boot_id,
             path: slot.log_buffer_path,
         });
-        let is_copy = !slot.file_id.is_same(here);
+        // Device numbers are comparable only within one boot. There they tell a mounted snapshot from its original.
+        let has_rebooted = || BootId::current().is_ok_and(|boot_id| boot_id != state.boot_id);
+        let is_original =
+            slot.file_id.is_same(here) || slot.file_id.is_same_across_boots(here) && has_rebooted();
+        let is_copy = !is_original;
         let (log_buffer, original_log_buffer) = match is_copy {
             true => (None, named),
             false => (named, None),

@@ -325,3 +325,21 @@ fn errors_name_what_to_do() {
         assert!(error.to_string().contains("/j/x.segment"), "{error}");
     }
 }
+
+/// Story: after a reboot the same disks had other device numbers. Every node took its directory for a copy, and the cluster waited
+/// for an operator to accept a loss that never happened.
+#[test]
+fn another_device_number_means_a_copy_only_within_one_boot() {
+    for (boot_id, is_copy) in [(BootId::current().unwrap(), true), (BootId([9; 16]), false)] {
+        let storage = MemoryStorage::new();
+        format(&storage, &FormatOptions::new_cluster(0).unwrap()).unwrap();
+        let meta = read_meta(&storage).unwrap();
+        let mut file = HardStateFile::open(&storage, &meta).unwrap();
+        let state = *file.state();
+        file.store(&HardState { boot_id, ..state }).unwrap();
+        storage.renumber_device();
+        let load = |storage: &MemoryStorage| HardStateLoad::read(storage, &meta).unwrap();
+        assert_eq!(load(&storage).is_copy, is_copy);
+        assert!(load(&storage.backup()).is_copy);
+    }
+}

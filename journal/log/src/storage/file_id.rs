@@ -8,7 +8,8 @@ use std::path::Path;
 use std::time::UNIX_EPOCH;
 
 /// Device, inode and time of creation. They stay the same when the file is written, renamed or moved within its file
-/// system. A copy always has others, be it from `cp -a`, `rsync`, a backup or a snapshot of the file system.
+/// system. A copy from `cp -a`, `rsync` or a backup has another inode or time. A snapshot of the file system or volume has only
+/// another device, and Linux may assign other device numbers in each boot.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FileId {
     pub device: u64,
@@ -32,10 +33,15 @@ impl FileId {
         }
     }
 
-    /// Whether both ids are of the same file. The time is ignored if one of them lacks it.
+    /// Whether two ids from one boot are of the same file.
     pub fn is_same(&self, other: &Self) -> bool {
+        self.device == other.device && self.is_same_across_boots(other)
+    }
+
+    /// Whether two ids from different boots are of the same file. The time is ignored if one of them lacks it.
+    pub fn is_same_across_boots(&self, other: &Self) -> bool {
         let created = self.created == other.created || self.created == 0 || other.created == 0;
-        (self.device, self.inode) == (other.device, other.inode) && created
+        self.inode == other.inode && created
     }
 
     pub(crate) fn encode(&self, bytes: &mut [u8], at: usize) {

@@ -18,6 +18,7 @@ pub(super) struct Disk {
     /// Seed of lanes whose operations end late and in any order; 0 = they end at once.
     defer_seed: AtomicU64,
     /// Distinguishes files from their copies; see `FileId`.
+    inode: AtomicU64,
     device: AtomicU64,
     /// The number of unfinished operations in such lanes.
     pub deferred: Arc<AtomicUsize>,
@@ -31,6 +32,7 @@ impl Default for Disk {
             writes: AtomicU64::new(0),
             now_ns: AtomicU64::new(0),
             defer_seed: AtomicU64::new(0),
+            inode: AtomicU64::new(0),
             device: AtomicU64::new(0),
             deferred: Arc::default(),
         }
@@ -48,6 +50,7 @@ impl Disk {
             writes: AtomicU64::new(self.write_count() + 1),
             now_ns: copy(&self.now_ns),
             defer_seed: copy(&self.defer_seed),
+            inode: copy(&self.inode),
             device: copy(&self.device),
             deferred: Arc::default(),
         }
@@ -94,6 +97,14 @@ impl Disk {
 
     pub fn set_now_ns(&self, now_ns: u64) {
         self.now_ns.store(now_ns, Ordering::Relaxed);
+    }
+
+    pub fn inode(&self) -> u64 {
+        self.inode.load(Ordering::Relaxed)
+    }
+
+    pub fn renumber_inodes(&self) {
+        self.inode.fetch_add(1, Ordering::Relaxed);
     }
 
     pub fn device(&self) -> u64 {

@@ -102,8 +102,13 @@ impl MemoryStorage {
     /// Like [`Self::copy`], but with other [`FileId`]s, as after `cp -a` or a restore from a backup.
     pub fn backup(&self) -> Self {
         let copy = self.copy();
-        copy.disk.become_another_device();
+        copy.disk.renumber_inodes();
         copy
+    }
+
+    /// Gives the disk another device number, as a reboot may.
+    pub fn renumber_device(&self) {
+        self.disk.become_another_device();
     }
 
     /// Adds a complete, synced file.
@@ -274,6 +279,7 @@ impl Storage for MemoryStorage {
     fn file_id(&self, name: &str) -> Result<FileId, StorageError> {
         let id = FileId {
             device: self.disk.device(),
+            inode: self.disk.inode(),
             ..FileId::default()
         };
         self.content(name).map(|_| id)

@@ -11,7 +11,6 @@ use crate::gateway::passwords::{Credential, Passwords, Proofs, VerifierParts};
 use crate::node::host::start_helper;
 use crate::pipeline::egress;
 use crate::runtime::platform::ThisMachine;
-use lockstep_journal::BootId;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
 use lockstep_record::{Kind, Record, StreamNumber};
 use std::collections::HashMap;
@@ -171,7 +170,6 @@ impl Bed {
         let (earlier_streams, library) = EarlierStreams::new(
             lockstep_journal::storage::MemoryStorage::new(),
             &StreamsConfig::default(),
-            BootId::ZERO,
         );
         start_helper(library, &ThisMachine::shared(), &Arc::default()).unwrap();
         let parts = GatewayParts {

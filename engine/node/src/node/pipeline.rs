@@ -270,7 +270,7 @@ impl<S: Storage> Pipeline<S> {
 
         let boot_id = platform.boot_id().map_err(setup_fatal("this boot's id"))?;
         let (earlier_streams, library) =
-            EarlierStreams::new(stream_folder, &config.streams, boot_id);
+            EarlierStreams::new(stream_folder.clone(), &config.streams);
         let (verifier, proving, hashing) = Verifier::new(venue.verifier);
         let gateway = GatewayParts {
             timing: timing(config),
@@ -339,6 +339,7 @@ impl<S: Storage> Pipeline<S> {
             &meta,
             Arc::clone(&buffer),
             Arc::clone(&platform),
+            (stream_folder, boot_id),
         )?;
         let snapshot_request = Arc::<SnapshotRequest>::default();
         let has_snapshot = |t: &ThreadConfig| t.agents.contains(&AgentName::Snapshot);

@@ -2,7 +2,7 @@
 //!
 //! Without an archive the whole log stays, and only old snapshots are removed. The keeper works in small pieces with
 //! pauses, because it reads the disk that the journal writes to. An error never ends the node: it is reported, and that
-//! part of the work stops until the next start.
+//! part of the work is retried with a backoff.
 
 use super::drill::Drill;
 use crate::config::{Config, journal_folder};
@@ -11,12 +11,14 @@ use crate::runtime::agent::Now;
 use crate::runtime::fatal::{ExitCode, Fatal};
 use crate::runtime::helper::{Helper, Turn};
 use crate::runtime::platform::SharedPlatform;
+use crate::storage::snapshot::Retry;
+use crate::storage::streams::awaits_seal;
 use lockstep_journal::archive::retention::Retention;
-use lockstep_journal::archive::{Archive, Keeper};
+use lockstep_journal::archive::{Archive, ArchiveError, Keeper};
 use lockstep_journal::folder::JournalMeta;
 use lockstep_journal::seal::{SealKey, Sealer};
-use lockstep_journal::storage::{DirectStorage, Storage};
-use lockstep_journal::{LogBuffer, LogPosition};
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
+use lockstep_journal::{BootId, LogBuffer, LogPosition};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,6 +31,9 @@ const SEAL_PERIOD: Duration = Duration::from_secs(1);
 const TRIM_PAUSE: Duration = Duration::from_millis(100);
 /// Time between two checks for files that may be removed.
 const TRIM_PERIOD: Duration = Duration::from_secs(10);
+/// The longest wait for the seal of a day's stream files. It may fail because the disk is full, and then only trimming helps. The kernel
+/// writes the files back well within this time.
+const STREAMS_WAIT_NS_MAX: u64 = 120_000_000_000;
 
 /// What the keeper needs from outside the data folder.
 #[derive(Debug)]
@@ -66,9 +71,14 @@ impl KeeperParts<DirectStorage> {
 #[derive(Debug)]
 pub struct KeeperWork<S: Storage = DirectStorage> {
     sealer: Option<Sealer<S>>,
-    /// `None` after a failure.
-    keeper: Option<Keeper<S, S>>,
-    seals: bool,
+    keeper: Keeper<S, S>,
+    seal_retry: Retry,
+    trim_retry: Retry,
+    /// The directory of streams.
+    streams: S,
+    boot_id: BootId,
+    /// The day for whose seal trimming waits, and since when.
+    unsealed: Option<(String, u64)>,
     buffer: Arc<LogBuffer>,
     platform: SharedPlatform,
     next_trim_ns: u64,
@@ -82,15 +92,20 @@ impl<S: Storage> KeeperWork<S> {
         meta: &JournalMeta,
         buffer: Arc<LogBuffer>,
         platform: SharedPlatform,
+        (streams, boot_id): (S, BootId),
     ) -> Result<Self, Fatal> {
         let sealer = match config.seal.enabled {
             true => Some(sealer(parts.key, storage, meta)?),
             false => None,
         };
         Ok(Self {
-            seals: sealer.is_some(),
             sealer,
-            keeper: Some(keeper(config, parts.archive, storage, meta)?),
+            keeper: keeper(config, parts.archive, storage, meta)?,
+            seal_retry: Retry::default(),
+            trim_retry: Retry::default(),
+            streams,
+            boot_id,
+            unsealed: None,
             buffer,
             platform,
             next_trim_ns: 0,
@@ -98,50 +113,74 @@ impl<S: Storage> KeeperWork<S> {
     }
 
     /// Seals one piece. Returns false if there was nothing to do.
-    fn seal(&mut self) -> bool {
-        let Some(sealer) = &mut self.sealer else {
+    fn seal(&mut self, now_ns: u64) -> bool {
+        let retry = &mut self.seal_retry;
+        let may_try = !retry.is_pending() || retry.is_due(now_ns);
+        let Some(sealer) = self.sealer.as_mut().filter(|_| may_try) else {
             return false;
         };
         let committed = self.buffer.commit_position();
         let committed = committed.min(self.buffer.durable_position());
         match sealer.do_work(LogPosition(committed.0)) {
-            Ok(work) => work != 0,
+            // The backoff ends only when all is sealed, because the error may come at the end of a long file.
+            Ok(0) => retry.note_success(),
+            Ok(_) => return true,
             Err(error) => {
-                tracing::error!("sealing ends until the next start: {error}");
-                self.sealer = None;
-                false
+                let again_in_seconds = retry.note_failure(now_ns);
+                tracing::error!(again_in_seconds, "sealing failed: {error}");
+            }
+        }
+        false
+    }
+
+    /// Archives and removes one file. Returns the time until the next attempt.
+    fn trim(&mut self, now_ns: u64) -> Duration {
+        match self.try_trim(now_ns) {
+            Ok(pause) => {
+                self.trim_retry.note_success();
+                pause
+            }
+            Err(error) => {
+                let again_in_seconds = self.trim_retry.note_failure(now_ns);
+                tracing::error!(
+                    again_in_seconds,
+                    "archiving failed, nothing is trimmed: {error}"
+                );
+                Duration::from_secs(again_in_seconds)
             }
         }
     }
 
-    /// Archives and removes one file. Returns false if there was nothing to do.
-    fn trim(&mut self) -> bool {
-        let Some(keeper) = &mut self.keeper else {
-            return false;
-        };
-        // If seals are on, only sealed files may be moved. If the sealer has failed, no file is moved.
-        let (segments, snapshots) = match (&self.sealer, self.seals) {
-            (Some(sealer), _) => (sealer.sealed_segments(), sealer.sealed_snapshots()),
-            (None, true) => (0, 0),
-            (None, false) => (u64::MAX, u64::MAX),
-        };
-        match keeper.do_work(self.platform.wall_ns(), segments, snapshots) {
-            Ok(Some(kept)) => {
-                let done = if kept.stored_length == 0 {
-                    "removed"
-                } else {
-                    "archived"
-                };
-                tracing::info!("{done} {}", kept.kind.name(kept.number));
-                true
-            }
-            Ok(None) => false,
-            Err(error) => {
-                tracing::error!("archiving ends until the next start, nothing is trimmed: {error}");
-                self.keeper = None;
-                false
-            }
+    fn try_trim(&mut self, now_ns: u64) -> Result<Duration, ArchiveError> {
+        if self.waits_for_streams(now_ns)? {
+            return Ok(SEAL_PERIOD);
         }
+        // If seals are on, only sealed files may be moved.
+        let (segments, snapshots) = match &self.sealer {
+            Some(sealer) => (sealer.sealed_segments(), sealer.sealed_snapshots()),
+            None => (u64::MAX, u64::MAX),
+        };
+        let wall_ns = self.platform.wall_ns();
+        let Some(kept) = self.keeper.do_work(wall_ns, segments, snapshots)? else {
+            return Ok(TRIM_PERIOD);
+        };
+        let done = if kept.stored_length == 0 {
+            "removed"
+        } else {
+            "archived"
+        };
+        tracing::info!("{done} {}", kept.kind.name(kept.number));
+        Ok(TRIM_PAUSE)
+    }
+
+    /// Whether the stream files of a day that is over are still unsynced. A power loss would then need that day's log and snapshots.
+    fn waits_for_streams(&mut self, now_ns: u64) -> Result<bool, StorageError> {
+        let Some(day) = awaits_seal(&self.streams, self.boot_id)? else {
+            return Ok(false);
+        };
+        self.unsealed.take_if(|(known, _)| *known != day);
+        let (_, since_ns) = self.unsealed.get_or_insert((day, now_ns));
+        Ok(now_ns - *since_ns < STREAMS_WAIT_NS_MAX)
     }
 }
 
@@ -192,17 +231,14 @@ impl<S: Storage> Helper for KeeperWork<S> {
     }
 
     fn do_work(&mut self, now: Now) -> Turn {
-        if self.seal() {
+        let now_ns = now.monotonic_ns;
+        if self.seal(now_ns) {
             return Turn::After(PAUSE);
         }
-        let pause = if now.monotonic_ns < self.next_trim_ns {
-            Duration::from_nanos(self.next_trim_ns - now.monotonic_ns)
-        } else if self.trim() {
-            TRIM_PAUSE
-        } else {
-            self.next_trim_ns = now.monotonic_ns + TRIM_PERIOD.as_nanos() as u64;
-            TRIM_PERIOD
-        };
+        if now_ns >= self.next_trim_ns {
+            self.next_trim_ns = now_ns + self.trim(now_ns).as_nanos() as u64;
+        }
+        let pause = Duration::from_nanos(self.next_trim_ns - now_ns);
         let seals = self.sealer.is_some();
         Turn::After(if seals { pause.min(SEAL_PERIOD) } else { pause })
     }

@@ -5,7 +5,7 @@ mod ended;
 mod life;
 
 pub use earlier::{Answer, EarlierStreams, StreamPlace};
-pub use ended::{date_count, day_bytes, days as day_folders};
+pub use ended::{awaits_seal, date_count, day_bytes, days as day_folders};
 pub use life::StreamLife;
 
 use crate::config::StreamsConfig;
@@ -13,7 +13,7 @@ use crate::pipeline::journal::{storage_code, storage_fatal};
 use crate::runtime::fatal::{ExitCode, Fatal};
 use crate::storage::stream_agent::StreamStore;
 use lockstep_journal::BootId;
-use lockstep_journal::storage::{DirectStorage, Storage, WriteMode, exists};
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
 use lockstep_journal::stream::{
     Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamError, StreamMarks,
     StreamOptions, StreamProgress, StreamReader, StreamSlot, StreamWriter, cut_to_mark, has_marked,
@@ -145,6 +145,11 @@ impl<S: Storage> DayStreams<S> {
         self.continuing = exists(&self.root, DAMAGED) == Ok(false);
     }
 
+    /// Undoes [`Self::continue_files`]: the replay keeps only what a snapshot's checksums prove.
+    pub fn rewrite_files(&mut self) {
+        self.continuing = false;
+    }
+
     pub fn is_continuing(&self) -> bool {
         self.continuing
     }
@@ -152,7 +157,13 @@ impl<S: Storage> DayStreams<S> {
     /// Returns a session whose file does not contain what the marks say was sent, if there is one. For files that are
     /// continued, only the length is checked.
     pub fn lacking(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
-        let folder = self.day(marks.session_name())?;
+        // An empty directory would look like a day that a power loss has emptied, so none is created here.
+        let folder = match self.root.open_folder(&day_folder(marks.session_name())) {
+            Err(StorageError::NotFound { .. }) => {
+                return Ok(marks.iter().next().map(|(session, _)| session));
+            }
+            opened => opened.map_err(|e| storage_fatal(&e))?,
+        };
         for (session, mark) in marks.iter() {
             let has = has_marked(&folder, session, mark, !self.continuing);
             if !has.map_err(|e| stream_fatal(&e))? {
@@ -185,7 +196,6 @@ impl<S: Storage> DayStreams<S> {
             if !self.continuing {
                 cut_to_mark(&folder, session, mark).map_err(|e| stream_fatal(&e))?;
             }
-            // A damaged index is noticed here. Then the file is emptied.
             let slot = self.add_session(SessionId(session))?;
             let end = self.writer.end_of(slot, mark.packets);
             if end.map_err(|e| stream_fatal_in(&self.root, &e))? != Some(mark.stored_length()) {

@@ -1,12 +1,12 @@
 //! Reads the stream files of a trading day that is over, and checks that they are complete.
 //!
-//! The file `ended` beside them says how much each session was sent. Stream files are not synced, so at first this
-//! holds only until the machine restarts; [`DayEnd::seal`] syncs them and adds their checksums. Bytes that do not match
+//! The file `ended` beside them says how much each session was sent. Stream files are not synced, so after a
+//! reboot they must be verified ([`DayEnd::recover`]), until [`DayEnd::seal`] has synced them and added their checksums. Bytes that do not match
 //! are never returned. The layout is in docs/journal-format.md, "Stream files".
 
 use super::{
     CHECKSUM_LENGTH, STREAM_PACKET_LENGTH_MAX, StreamError, StreamMark, StreamMarks, StreamRead,
-    index_name, remove_checksums, stored_length, stream_name, whole_packets,
+    cut_to_mark, index_name, remove_checksums, stored_length, stream_name, whole_packets,
 };
 use crate::BootId;
 use crate::bytes::{get_array, get_u32};
@@ -39,9 +39,25 @@ impl DayEnd {
         self.boot_id.is_none()
     }
 
-    /// Whether the files can still have this content.
+    /// Whether the files are known to have this content without reading them.
     pub fn holds_in(&self, boot_id: BootId) -> bool {
         self.boot_id.is_none_or(|own| own == boot_id)
+    }
+
+    /// Returns whether the files of a day that is over are complete. Those that were unsynced at a reboot are verified, and their
+    /// indexes rebuilt. Call it before there is any reader.
+    pub fn recover<S: Storage>(folder: &S, boot_id: BootId) -> Result<bool, StreamError> {
+        let Some(end) = Self::read(folder)? else {
+            return Ok(false);
+        };
+        if !end.holds_in(boot_id) {
+            for (session, mark) in end.marks.iter() {
+                if !cut_to_mark(folder, session, mark)? {
+                    return Ok(false);
+                }
+            }
+        }
+        Ok(true)
     }
 
     /// Returns what a session was sent. A session without an entry was sent nothing.
@@ -114,7 +130,11 @@ impl DayEnd {
 
     /// Removes the file. Call it before a day's files are written again.
     pub fn forget<S: Storage>(folder: &S) -> Result<(), StorageError> {
-        remove_file(folder, NAME)
+        match folder.delete(NAME) {
+            Err(StorageError::NotFound { .. }) => Ok(()),
+            // Otherwise a power loss could bring the seal back, beside files that are half rewritten.
+            deleted => deleted.and_then(|()| folder.sync_folder()),
+        }
     }
 
     /// Syncs the files of the next session and calculates their checksum. `after` is the last session that is finished.

@@ -2,10 +2,8 @@
 //!
 //! The layout is in docs/journal-format.md, "Snapshot", section 16.
 
-use super::{
-    CHECKSUM_LENGTH, INDEX_ENTRY_LENGTH, STREAM_INDEX_INTERVAL, STREAM_SESSIONS_MAX, StreamError,
-    StreamScan, Written, index_name, stream_name,
-};
+use super::writer::{create_files, repair};
+use super::{CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamError, StreamScan, Written, stream_name};
 use crate::bytes::{get_u32, get_u64};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
 
@@ -155,26 +153,20 @@ pub fn has_marked<S: Storage>(
     }
 }
 
-/// Cuts both files of a session that passed [`has_marked`] to what the mark describes. After a power cut, the bytes
-/// after that may have any value. Call it before there is any reader.
+/// Truncates the stream of a session to what the mark describes, and rebuilds its index from it. After a power loss, later bytes and
+/// any index entry may have any value. Returns whether all packets of the mark are there and intact. Call it before there is any reader.
 pub fn cut_to_mark<S: Storage>(
     folder: &S,
     session: u32,
     mark: &StreamMark,
-) -> Result<(), StreamError> {
-    let stream = folder.open(&stream_name(session), WriteMode::Buffered)?;
-    if stream.length()? > mark.stored_length() {
-        stream.set_length(mark.stored_length())?;
+) -> Result<bool, StreamError> {
+    let files = create_files(folder, session)?;
+    if files.stream.length()? > mark.stored_length() {
+        files.stream.set_length(mark.stored_length())?;
     }
-    let index = match folder.open(&index_name(session), WriteMode::Buffered) {
-        Err(StorageError::NotFound { .. }) => return Ok(()),
-        other => other?,
-    };
-    let entries = mark.packets.div_ceil(STREAM_INDEX_INTERVAL) * INDEX_ENTRY_LENGTH;
-    if index.length()? > entries {
-        index.set_length(entries)?;
-    }
-    Ok(())
+    files.index.set_length(0)?;
+    let written = repair(&files, session)?;
+    Ok((written.count, written.bytes) == (mark.packets, mark.stored_length()))
 }
 
 #[cfg(test)]

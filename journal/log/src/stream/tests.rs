@@ -244,6 +244,13 @@ fn every_length_of_the_files_resumes() {
         folder.put("2.index", &index[..entries]);
         let mut writer = writer(&folder, Begin::Resume);
         let slot = writer.add_session(2).unwrap();
+        if bytes == stream.len() {
+            assert_eq!(
+                writer.next_number(slot),
+                301,
+                "a short index costs no packet"
+            );
+        }
         for number in 1..=300 {
             writer.append(slot, number, &packet(2, number)).unwrap();
         }
@@ -337,7 +344,7 @@ fn damaged_framing_is_reported_not_served() {
         offset: at as u64,
     };
     assert_eq!(reader.read(1, &mut target), Err(damaged));
-    // When a writer continues a file, it checks only what follows the last index entry, and discards the file if that
+    // When a writer continues a file, it checks only what follows the last index entry, and discards that part if it
     // is damaged. Other damage is reported by the reader, and repaired by writing the file again.
     let mut bad = good.clone();
     let last = bad.len() - packet(2, 100).len() - CHECKSUM_LENGTH;

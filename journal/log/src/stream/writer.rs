@@ -154,14 +154,7 @@ impl<S: Storage> StreamWriter<S> {
             return Err(StreamError::TooManySessions { max });
         }
         let folder = self.day.as_ref().ok_or(StreamError::NoDay)?;
-        for name in [stream_name(session), index_name(session)] {
-            match folder.create(&name, WriteMode::Buffered) {
-                Ok(_) | Err(StorageError::Exists { .. }) => {}
-                Err(error) => return Err(error.into()),
-            }
-        }
-        let files = StreamFiles::open(folder, session)?;
-        let written = whole(&files, session)?;
+        let written = repair(&create_files(folder, session)?, session)?;
         let slot = StreamSlot(self.streams.len());
         let entries = self.options.chunk_length / (3 * STREAM_INDEX_INTERVAL as usize) + 1;
         self.streams.push(Stream {
@@ -384,44 +377,72 @@ impl<S: Storage> StreamWriter<S> {
     }
 }
 
-/// Returns which whole packets a file has. It cuts off an incomplete packet, and index entries of missing packets.
-fn whole<F: StorageFile>(files: &StreamFiles<F>, session: u32) -> Result<Written, StreamError> {
+/// Opens the files of a session, and creates those that are missing.
+pub(super) fn create_files<S: Storage>(
+    folder: &S,
+    session: u32,
+) -> Result<StreamFiles<S::File>, StorageError> {
+    for name in [stream_name(session), index_name(session)] {
+        match folder.create(&name, WriteMode::Buffered) {
+            Ok(_) | Err(StorageError::Exists { .. }) => {}
+            Err(error) => return Err(error),
+        }
+    }
+    StreamFiles::open(folder, session)
+}
+
+/// Repairs the files after a crash, and returns what they hold. It verifies the packets after the last index entry, truncates the
+/// stream where they end, and makes the index match. The stream is written first, so the index may lack any number of entries.
+pub(super) fn repair<F: StorageFile>(
+    files: &StreamFiles<F>,
+    session: u32,
+) -> Result<Written, StreamError> {
     let end = files.stream.length()?;
-    let entries = files.index.length()? / INDEX_ENTRY_LENGTH;
-    let mut scratch = vec![0; 16 * STREAM_PACKET_LENGTH_MAX];
-    let mut written = Written::default();
-    for entry in (0..entries).rev() {
+    let mut start = last_indexed(files, end)?;
+    let (mut written, mut entries) = (start, Vec::new());
+    let mut scratch = vec![0; 2 * STREAM_PACKET_LENGTH_MAX];
+    while written.count.is_multiple_of(STREAM_INDEX_INTERVAL) {
+        let first = (session, written.count + 1);
+        match files.pass(
+            first,
+            written.bytes,
+            end,
+            STREAM_INDEX_INTERVAL,
+            &mut scratch,
+        ) {
+            // The index entry itself may be wrong.
+            Err(StreamError::Damaged { .. }) if written == start && start != Written::default() => {
+                (start, written) = Default::default();
+            }
+            Ok((0, _)) | Err(StreamError::Damaged { .. }) => break,
+            Ok((passed, bytes)) => {
+                entries.extend_from_slice(&written.bytes.to_le_bytes());
+                let count = written.count + passed;
+                written = Written { count, bytes };
+            }
+            Err(error) => return Err(error),
+        }
+    }
+    files.stream.set_length(written.bytes)?;
+    let kept = start.count / STREAM_INDEX_INTERVAL * INDEX_ENTRY_LENGTH;
+    if !entries.is_empty() {
+        files.index.write_at(kept, &entries)?;
+    }
+    files.index.set_length(kept + entries.len() as u64)?;
+    Ok(written)
+}
+
+/// What lies before the last index entry that points into the first `end` bytes of the stream.
+fn last_indexed<F: StorageFile>(files: &StreamFiles<F>, end: u64) -> Result<Written, StorageError> {
+    for entry in (1..files.index.length()? / INDEX_ENTRY_LENGTH).rev() {
         let mut bytes = [0; INDEX_ENTRY_LENGTH as usize];
         files
             .index
             .read_at(entry * INDEX_ENTRY_LENGTH, &mut bytes)?;
-        let offset = u64::from_le_bytes(bytes);
-        if offset <= end {
-            written = Written {
-                count: entry * STREAM_INDEX_INTERVAL,
-                bytes: offset,
-            };
-            break;
+        let (count, bytes) = (entry * STREAM_INDEX_INTERVAL, u64::from_le_bytes(bytes));
+        if bytes <= end {
+            return Ok(Written { count, bytes });
         }
     }
-    let first = (session, written.count + 1);
-    let (count, bytes) = match files.pass(first, written.bytes, end, u64::MAX, &mut scratch) {
-        Ok(passed) => passed,
-        // This writer did not write these bytes. It starts again instead of sending them.
-        Err(StreamError::Damaged { .. }) => (0, 0),
-        Err(error) => return Err(error),
-    };
-    let damaged = bytes < written.bytes;
-    let count = if damaged { 0 } else { written.count + count };
-    // If the index ends too early, it cannot be continued from here.
-    let indexed = entries >= count.div_ceil(STREAM_INDEX_INTERVAL);
-    let written = if indexed {
-        Written { count, bytes }
-    } else {
-        Written::default()
-    };
-    files.stream.set_length(written.bytes)?;
-    let entries = written.count.div_ceil(STREAM_INDEX_INTERVAL);
-    files.index.set_length(entries * INDEX_ENTRY_LENGTH)?;
-    Ok(written)
+    Ok(Written::default())
 }

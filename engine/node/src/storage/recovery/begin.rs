@@ -1,11 +1,11 @@
 //! Decides where the replay begins: after the newest usable snapshot, or at the beginning of the log
 //! (docs/journal-format.md, rows R21 to R27).
 
-use crate::pipeline::journal::storage_fatal;
+use crate::pipeline::journal::{storage_code, storage_fatal};
 use crate::runtime::fatal::{ExitCode, Fatal};
 use crate::storage::replay::Replayer;
 use crate::storage::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};
-use crate::storage::streams::DayStreams;
+use crate::storage::streams::{DayStreams, day_folder};
 use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::JournalMeta;
@@ -34,7 +34,72 @@ pub(super) fn begin<S: Storage>(
     report: &dyn Fn(&str),
 ) -> Result<Begin, Fatal> {
     let first = first_segment(storage)?;
-    let (mut witness_index, mut newer) = (0, None);
+    let index_max = rebuild_from(storage, meta, first, streams, report)?;
+    match begin_at_most(storage, meta, (first, index_max), streams, capacity, report) {
+        // The streams of an earlier day must not prevent the start.
+        Err(_) if index_max != u64::MAX => {
+            begin_at_most(storage, meta, (first, u64::MAX), streams, capacity, report)
+        }
+        begun => begun,
+    }
+}
+
+/// Row R32: the newest snapshot whose replay rebuilds the earlier days that a crash has left incomplete. 0: the beginning of the log.
+/// `u64::MAX`: there is no such day, or the log for it is gone. `first`: the oldest segment.
+fn rebuild_from<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    first: Option<u64>,
+    streams: &mut DayStreams<S>,
+    report: &dyn Fn(&str),
+) -> Result<u64, Fatal> {
+    let first = first.unwrap_or(0);
+    let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+    // Newest first. They are opened only as far as needed: usually only the first one.
+    let snapshots = || {
+        indices.iter().rev().filter_map(|index| {
+            let file = SnapshotFile::open(storage, *index, meta.cluster_id).ok()?;
+            let position = file.header().facts.tail.position;
+            let marks = StreamMarks::decode(file.section(STREAMS_TAG)?)?;
+            (position.segment(meta.segment_data_length) >= first).then_some((*index, marks))
+        })
+    };
+    let Some((_, newest)) = snapshots().next() else {
+        return Ok(u64::MAX);
+    };
+    for day in streams.incomplete_days(newest.session_name())? {
+        let mut from = (first == 0).then_some(0);
+        for (index, marks) in snapshots() {
+            let its_day = day_folder(marks.session_name());
+            if its_day == day {
+                streams.rewrite_files();
+            }
+            if its_day < day || its_day == day && streams.lacking(&marks)?.is_none() {
+                from = Some(index);
+                break;
+            }
+        }
+        if let Some(index) = from {
+            streams.rewrite_files();
+            report(&format!(
+                "recovery: the stream files of the earlier day {day} are incomplete; rebuilding them from the log after batch {index}"
+            ));
+            return Ok(index);
+        }
+    }
+    Ok(u64::MAX)
+}
+
+/// Like [`begin`], with no snapshot after batch `index_max`.
+fn begin_at_most<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    (first, index_max): (Option<u64>, u64),
+    streams: &mut DayStreams<S>,
+    capacity: Capacity,
+    report: &dyn Fn(&str),
+) -> Result<Begin, Fatal> {
+    let (mut witness_index, mut cause) = (0, None);
     // The last batch that is known to have opened a day.
     let mut day_index = 0;
     let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
@@ -53,6 +118,9 @@ pub(super) fn begin<S: Storage>(
                 continue;
             }
         }
+        if index > index_max {
+            continue;
+        }
         let is_day_over = index < day_index;
         let fitting = match opened {
             // The stream files are checked first, because loading the snapshot takes much longer.
@@ -68,13 +136,13 @@ pub(super) fn begin<S: Storage>(
             Ok(Ok(Ok(loaded))) => return Ok(behind(loaded, witness_index, report)),
             Ok(Ok(Err(unusable))) | Err(unusable) => {
                 lacks_no_feature(&unusable)?;
-                newer = newer.or(newer_format(&unusable));
+                cause = cause.or(other_than_damage(&unusable));
                 report(&format!("recovery: {unusable}; trying an older one"));
             }
             Ok(Err(fatal)) => return Err(fatal),
         }
     }
-    at_the_begin(first, meta, capacity, witness_index, newer)
+    at_the_begin(first, meta, capacity, witness_index, cause)
 }
 
 fn behind(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> Begin {
@@ -98,12 +166,11 @@ fn at_the_begin(
     meta: &JournalMeta,
     capacity: Capacity,
     witness_index: u64,
-    newer: Option<Unusable>,
+    cause: Option<Fatal>,
 ) -> Result<Begin, Fatal> {
     if let Some(first) = first.filter(|first| *first > 0) {
-        if let Some(newer) = newer {
-            let what = format!("{newer}, and no other snapshot can be used");
-            return Err(Fatal::new(ExitCode::NewerFormat, what));
+        if let Some(cause) = cause {
+            return Err(cause);
         }
         let what = format!(
             "no snapshot can be used, and the log begins only with segment {first} (position {}): restore \
@@ -131,11 +198,18 @@ fn lacks_no_feature(unusable: &Unusable) -> Result<(), Fatal> {
     }
 }
 
-fn newer_format(unusable: &Unusable) -> Option<Unusable> {
-    let Unusable::File(SnapshotError::Header { source, .. }) = unusable else {
-        return None;
+/// The error to report if no snapshot can be used, although this one may be intact: it has a newer format, or could not be read.
+fn other_than_damage(unusable: &Unusable) -> Option<Fatal> {
+    let code = match unusable {
+        Unusable::File(SnapshotError::Header {
+            source: HeaderBlockError::OtherFormat { .. },
+            ..
+        }) => ExitCode::NewerFormat,
+        Unusable::File(SnapshotError::Storage(error)) => storage_code(error),
+        _ => return None,
     };
-    matches!(source, HeaderBlockError::OtherFormat { .. }).then(|| unusable.clone())
+    let what = format!("{unusable}, and no other snapshot can be used");
+    Some(Fatal::new(code, what))
 }
 
 /// Row R27, if the snapshot's list of streams can be read. Damage shows when the snapshot is loaded.

@@ -7,6 +7,7 @@ mod equality;
 mod faults;
 mod member;
 mod memory;
+mod streams;
 
 use super::*;
 use crate::config::{Config, SnapshotConfig, definition, journal_folder, stream_folder};
@@ -287,6 +288,11 @@ impl<S: Storage> Life<S> {
 
 fn session_name(date: u32) -> [u8; 10] {
     let mut name = DAY;
+    if date >= 10_000_000 {
+        // Only directories with the name of a real date count as earlier days.
+        name.copy_from_slice(format!("{date:>10}").as_bytes());
+        return name;
+    }
     name[8] = b'0' + (date / 10 % 10) as u8;
     name[9] = b'0' + (date % 10) as u8;
     name
@@ -526,8 +532,13 @@ fn r27_stream_files_that_lack_what_was_sent_are_made_again() {
     older(&scene.assert_recovers());
     std::fs::write(&stream, &good[..100]).unwrap();
     older(&scene.assert_recovers());
-    std::fs::write(scene.venue.stream_path("1.index"), b"").unwrap();
-    older(&scene.assert_recovers());
+    // An index follows from its stream, so it costs no snapshot: neither a short one, nor a wrong one after a reboot.
+    let index = scene.venue.stream_path("1.index");
+    std::fs::write(&index, b"").unwrap();
+    scene.assert_from(&scene.assert_recovers(), scene.in_day);
+    std::fs::write(&index, [7; 16]).unwrap();
+    reboot();
+    scene.assert_from(&scene.assert_recovers(), scene.in_day);
     let mut flipped = good.clone();
     flipped[50] ^= 1;
     std::fs::write(&stream, &flipped).unwrap();

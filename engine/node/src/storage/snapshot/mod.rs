@@ -14,5 +14,6 @@ mod trial;
 pub use agent::{SnapshotAgent, SnapshotRequest};
 pub use content::{LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest, save};
 pub use process::{FollowOptions, follow, take};
+pub(super) use retry::Retry;
 pub use shadow::Shadow;
 pub use trial::{FoundOrders, TriedOrders, try_feature};

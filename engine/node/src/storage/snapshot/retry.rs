@@ -1,4 +1,4 @@
-//! Decides when a failed snapshot is tried again: soon at first, then after longer and longer pauses.
+//! Decides when failed background work is tried again: soon at first, then after longer and longer pauses.
 
 const FIRST_NS: u64 = 1_000_000_000;
 const LAST_NS: u64 = 300_000_000_000;

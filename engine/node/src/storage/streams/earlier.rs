@@ -9,8 +9,7 @@ use super::ended::{days, prune};
 use crate::config::StreamsConfig;
 use crate::runtime::agent::Now;
 use crate::runtime::helper::{Helper, Turn};
-use lockstep_journal::BootId;
-use lockstep_journal::storage::Storage;
+use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamError, StreamScan, read_packets};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
@@ -85,7 +84,7 @@ pub struct EarlierStreams {
 
 impl EarlierStreams {
     /// Creates the gateway's side, and the helper that reads and keeps the files. `root` is the folder of streams.
-    pub fn new<S: Storage>(root: S, config: &StreamsConfig, boot_id: BootId) -> (Self, Library<S>) {
+    pub fn new<S: Storage>(root: S, config: &StreamsConfig) -> (Self, Library<S>) {
         // Each reader has at most one question at a time, and so has the reader that it replaced.
         let pending_max = 2 * config.readers_max as usize + 1;
         let (questions, to_library) = sync_channel(pending_max);
@@ -93,7 +92,6 @@ impl EarlierStreams {
         let library = Library {
             root,
             config: config.clone(),
-            boot_id,
             searches: VecDeque::new(),
             sealing: None,
             unsealable: BTreeSet::new(),
@@ -190,7 +188,6 @@ struct Search {
 pub struct Library<S: Storage> {
     root: S,
     config: StreamsConfig,
-    boot_id: BootId,
     searches: VecDeque<Search>,
     sealing: Option<Sealing<S>>,
     /// Days whose files are not what was sent. This is reported once.
@@ -339,7 +336,7 @@ impl<S: Storage> Library<S> {
             if search.number == 0 {
                 search.number = mark.packets + 1;
             }
-            if search.number > mark.packets + 1 || !end.holds_in(self.boot_id) {
+            if search.number > mark.packets + 1 {
                 return not_there;
             }
             let (session, sealed) = (search.place.session, end.is_sealed());
@@ -381,7 +378,7 @@ impl<S: Storage> Library<S> {
             };
             match DayEnd::read(&folder) {
                 Ok(Some(end)) if end.is_sealed() => {}
-                Ok(Some(end)) if end.holds_in(self.boot_id) => {
+                Ok(Some(end)) => {
                     self.sealing = Some(Sealing {
                         day: day.clone(),
                         folder,
@@ -390,10 +387,13 @@ impl<S: Storage> Library<S> {
                     });
                     return;
                 }
-                _ => self.give_up(
+                Ok(None) => self.give_up(
                     day,
-                    "they were not whole on the disk when the machine or the node went down",
+                    "they are incomplete, and the log to rebuild them is gone",
                 ),
+                Err(error) => {
+                    tracing::warn!(day, %error, "cannot read the stream files of an earlier day; retrying")
+                }
             }
         }
     }
@@ -407,7 +407,11 @@ impl<S: Storage> Library<S> {
                 sealing.after = session;
                 self.sealing = Some(sealing);
             }
-            Ok(None) => {}
+            // Further days may be waiting.
+            Ok(None) => self.next_look_ns = 0,
+            Err(StreamError::Storage(error)) if !matches!(error, StorageError::NotFound { .. }) => {
+                tracing::warn!(day = sealing.day, %error, "cannot seal the stream files of an earlier day; retrying");
+            }
             Err(error) => self.give_up(&sealing.day, &error.to_string()),
         }
     }
@@ -439,8 +443,7 @@ mod tests {
             readers_max: 1,
             ..StreamsConfig::default()
         };
-        let (mut streams, mut library) =
-            EarlierStreams::new(MemoryStorage::new(), &config, BootId::ZERO);
+        let (mut streams, mut library) = EarlierStreams::new(MemoryStorage::new(), &config);
         let day = *b"  20261121";
         while streams.find(1, day, 1, 1) {}
         let place = StreamPlace {

@@ -1,10 +1,11 @@
 //! Completes the stream folder at the end of a trading day, and decides how long such folders are kept.
 
-use super::{DayStreams, stream_fatal};
+use super::{DayStreams, day_folder, stream_fatal};
 use crate::config::StreamsConfig;
 use crate::pipeline::journal::storage_fatal;
 use crate::runtime::fatal::Fatal;
 use crate::storage::stream_agent::StreamStore;
+use lockstep_journal::BootId;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamMark, StreamMarks};
 
@@ -37,6 +38,38 @@ impl<S: Storage> DayStreams<S> {
         }
         Ok(())
     }
+
+    /// Returns the days before `current` whose files a crash has left incomplete, oldest first. Call it before a replay.
+    pub fn incomplete_days(&self, current: &[u8; 10]) -> Result<Vec<String>, Fatal> {
+        let current = day_folder(current);
+        if let Some(keep) = &self.keep {
+            // A crash may have interrupted the removal of an expired day, which must not be rebuilt.
+            let _ = prune(&self.root, keep, &current);
+        }
+        let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
+        let mut incomplete = Vec::new();
+        for day in days.into_iter().rev().filter(|day| *day < current) {
+            let folder = self.root.open_folder(&day).map_err(|e| storage_fatal(&e))?;
+            if !DayEnd::recover(&folder, self.boot_id).map_err(|e| stream_fatal(&e))? {
+                incomplete.push(day);
+            }
+        }
+        Ok(incomplete)
+    }
+}
+
+/// The latest day that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
+pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<String>, StorageError> {
+    for day in days(root)? {
+        let end = match root.open_folder(&day) {
+            Err(StorageError::NotFound { .. }) => None,
+            opened => DayEnd::read(&opened?)?,
+        };
+        if end.is_some_and(|end| !end.is_sealed() && end.holds_in(boot_id)) {
+            return Ok(Some(day));
+        }
+    }
+    Ok(None)
 }
 
 /// Names of the folders of trading sessions, latest first: a date, with a letter if the date was opened again

@@ -12,8 +12,8 @@ pub(super) struct Machine<S: Storage> {
     pub decides: Decides,
     config: Config,
     platform: SharedPlatform,
-    boots: u8,
-    starts: u8,
+    boots: u16,
+    starts: u16,
     /// Log buffers are real files in shared memory.
     shared_memory: TempDir,
 }
@@ -53,8 +53,8 @@ impl<S: Storage> Machine<S> {
     pub fn try_start(&mut self, uses_one_thread: bool) -> Result<Life<S>, Fatal> {
         self.starts += 1;
         let host = Host {
-            boot_id: BootId([self.boots; 16]),
-            log_buffer_id: LogBufferId([self.starts; 16]),
+            boot_id: BootId(u128::from(self.boots).to_le_bytes()),
+            log_buffer_id: LogBufferId(u128::from(self.starts).to_le_bytes()),
             log_buffer_folder: self.shared_memory.path().to_owned(),
         };
         let mut outside = Outside {

@@ -30,8 +30,8 @@ mod store;
 pub use health::Health;
 pub use lockstep_record::{LogIndex, Term};
 pub use member::{
-    AcknowledgePolicy, Batches, Config, HardState, LogState, Member, Refused, TailBatch,
-    TransferRefused,
+    AcknowledgePolicy, Batches, Config, HardState, LogState, Member, Refused, Restriction,
+    TailBatch, TransferRefused,
 };
 pub use membership::{ChangeRefused, Membership, MembershipChange, NodeSet, VOTERS_MAX};
 pub use message::{Message, Outgoing};

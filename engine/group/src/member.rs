@@ -1,12 +1,14 @@
 //! One member of a group. Its node reports events to it, and asks it what to do.
 //!
 //! `elections.rs` has timers and votes, `following.rs` a follower's log, `leading.rs` what a leader sends and counts,
-//! `round.rs` which members keep up with it, `change.rs` the group's membership.
+//! `round.rs` which members keep up with it, `change.rs` the group's membership, `restriction.rs` elections after a
+//! possible loss of acknowledged batches.
 
 mod change;
 mod elections;
 mod following;
 mod leading;
+mod restriction;
 mod round;
 
 use crate::log::Log;
@@ -17,6 +19,8 @@ use following::{Recovery, Taking};
 use leading::Peer;
 pub use leading::TransferRefused;
 use raft::{Raft, StateRole};
+use restriction::Ballot;
+pub use restriction::Restriction;
 use std::collections::VecDeque;
 use thiserror::Error;
 
@@ -67,8 +71,10 @@ pub struct LogState {
     /// All bytes before this position are on stable storage.
     pub stored_position: u64,
     /// Whether this node may have confirmed batches that it no longer has: its log buffer was lost while the policy was
-    /// [`AcknowledgePolicy::Replicated`]. It then neither votes nor counts until it has caught up.
+    /// [`AcknowledgePolicy::Replicated`]. See [`Restriction::DataLoss`].
     pub may_have_forgotten: bool,
+    /// Whether recovery has truncated the log since this node last caught up. See [`Restriction::TruncatedTail`].
+    pub has_truncated_tail: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -156,6 +162,7 @@ pub struct Member {
     passed_over: u32,
     /// How many quick attempts are left after the leader's connection was reset.
     quick_attempts: u32,
+    ballot: Ballot,
     // Used while following.
     matched: u64,
     leader_commit: u64,
@@ -190,6 +197,8 @@ impl Member {
     ) -> Self {
         let raft = elections::new_raft(&config, hard_state, log);
         let start = seed.max(1);
+        let data_loss = log.may_have_forgotten.then_some(Restriction::DataLoss);
+        let truncated = log.has_truncated_tail.then_some(Restriction::TruncatedTail);
         let mut member = Self {
             known: (raft.state, raft.term),
             raft,
@@ -212,6 +221,7 @@ impl Member {
             is_stopping: false,
             passed_over: 0,
             quick_attempts: 0,
+            ballot: Ballot::with_capacity(2 * crate::VOTERS_MAX),
             matched: log.committed.index.0,
             leader_commit: 0,
             taking: None,
@@ -219,7 +229,7 @@ impl Member {
             drop_asked: false,
             reply_due: false,
             reply_stale: false,
-            recovery: log.may_have_forgotten.then(Recovery::default),
+            recovery: data_loss.or(truncated).map(Recovery::new),
             peers: Vec::new(),
             send_due: false,
             awaits_commit: false,
@@ -482,10 +492,23 @@ impl Member {
 
     /// Another member has seen a later state of this node than its disk has. So it may have confirmed more than it knows.
     pub fn handle_older_disk(&mut self) {
-        self.recovery.get_or_insert_default();
+        self.recovery = Some(Recovery::new(Restriction::DataLoss));
         self.reply_stale = true;
         self.step_down();
         self.settle();
+    }
+
+    /// Term and index of the last batch that is committed and on stable storage here. No leader truncates this batch, and no power
+    /// loss takes it under any policy, so only a faulty disk can make the log end before it. `None` while this node is restricted.
+    pub fn acknowledged(&self) -> Option<(Term, LogIndex)> {
+        let index = self.raft.raft_log.committed.min(self.log().stored());
+        let term = self.log().term(index).filter(|_| self.recovery.is_none())?;
+        Some((Term(term), LogIndex(index)))
+    }
+
+    /// Whether the log ends before a position that [`Self::acknowledged`] once returned.
+    pub fn is_behind(&self, (term, index): (Term, LogIndex)) -> bool {
+        (self.log().last_term(), self.log().last()) < (term.0, index.0)
     }
 
     /// Whether the node may have lost batches that it confirmed. Until this is false, it must remember that over

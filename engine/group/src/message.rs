@@ -4,7 +4,7 @@
 //! module only checks whether the values make sense. The batches of an [`Append`] follow it as bytes of the journal,
 //! which never pass through this crate.
 
-use crate::{Health, LogIndex, NodeId, Term};
+use crate::{Health, LogIndex, NodeId, Restriction, Term};
 use thiserror::Error;
 
 /// Bytes of every message.
@@ -40,6 +40,17 @@ pub enum Body {
     /// The leader will hand over leadership to this node in a moment, so the receiver stores its vote in advance. Says it with the
     /// same message when this is done.
     Successor(NodeId),
+    /// Replaces a granting [`Self::PreVoteReply`] or [`Self::VoteReply`]. It counts only if all voters grant their votes.
+    RestrictedVote(RestrictedVote),
+}
+
+/// The vote of a node that may have lost batches which it acknowledged.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct RestrictedVote {
+    pub is_preliminary: bool,
+    pub restriction: Restriction,
+    pub commit: LogIndex,
+    pub commit_term: Term,
 }
 
 /// Describes the log of a candidate.
@@ -165,6 +176,7 @@ pub enum DecodeError {
 
 const GRANTED: u8 = 1;
 const HANDED_OVER: u8 = 1;
+const PRELIMINARY: u8 = 1;
 const RECOVERING: u8 = 1;
 const MEMORY_COUNTS: u8 = 2;
 const VOLATILE: u8 = 4;
@@ -248,7 +260,10 @@ impl Message {
             Body::Heartbeat(heartbeat) => heartbeat.commit <= heartbeat.last,
             Body::HeartbeatReply(reply) => reply.start != 0,
             Body::Successor(node) => node.0 != 0,
-            Body::PreVoteReply(_) | Body::VoteReply(_) | Body::TakeOver => true,
+            Body::PreVoteReply(_)
+            | Body::VoteReply(_)
+            | Body::RestrictedVote(_)
+            | Body::TakeOver => true,
         };
         possible.then_some(()).ok_or(DecodeError::Range)
     }
@@ -297,6 +312,10 @@ impl Body {
             Self::HeartbeatReply(r) => of_member(9, r.state, [r.commit.0, r.start, 0, 0, 0, 0]),
             Self::TakeOver => raw(10, 0, [0; 6]),
             Self::Successor(node) => raw(11, 0, [node.0, 0, 0, 0, 0, 0]),
+            Self::RestrictedVote(v) => {
+                let numbers = [v.commit.0, v.commit_term.0, v.restriction as u64, 0, 0, 0];
+                raw(12, u8::from(v.is_preliminary) * PRELIMINARY, numbers)
+            }
         }
     }
 
@@ -322,6 +341,7 @@ impl Body {
             9 => (2, STATE_FLAGS, true),
             10 => (0, 0, false),
             11 => (1, 0, false),
+            12 => (3, PRELIMINARY, false),
             found => return Err(DecodeError::Kind { found }),
         };
         let health = Health::from_bits(raw.health).ok_or(DecodeError::Reserved)?;
@@ -387,6 +407,16 @@ impl Body {
                 state,
             }),
             10 => Self::TakeOver,
+            12 => Self::RestrictedVote(RestrictedVote {
+                is_preliminary: raw.flags & PRELIMINARY != 0,
+                restriction: match numbers[2] {
+                    1 => Restriction::TruncatedTail,
+                    2 => Restriction::DataLoss,
+                    _ => return Err(DecodeError::Number),
+                },
+                commit: index(0),
+                commit_term: term(1),
+            }),
             _ => Self::Successor(NodeId(numbers[0])),
         })
     }

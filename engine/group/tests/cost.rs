@@ -67,6 +67,7 @@ impl Trio {
             tail: Vec::new(),
             stored_position: 0,
             may_have_forgotten: false,
+            has_truncated_tail: false,
         };
         let member = |at| {
             let config = Config {

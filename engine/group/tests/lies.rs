@@ -165,6 +165,7 @@ fn listen(seed: u64) -> usize {
         tail: Vec::new(),
         stored_position: 0,
         may_have_forgotten: random.is(5),
+        has_truncated_tail: seed.is_multiple_of(7),
     };
     let config = Config {
         node: NodeId(1),

@@ -15,7 +15,7 @@ use std::io::{Read, Write};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-const HELLO: usize = 200;
+const HELLO: usize = 216;
 
 /// As node `from` of the group says it to node `to`.
 fn hello(from: u64, to: u64) -> Vec<u8> {

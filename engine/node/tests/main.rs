@@ -7,6 +7,7 @@ mod clocks;
 mod cluster;
 mod configuration_document;
 mod cut_off;
+mod disks;
 mod failures;
 mod features;
 mod group;

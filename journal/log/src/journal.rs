@@ -385,12 +385,14 @@ fn note_owed<S: Storage>(
     meta: &JournalMeta,
     recovery: &Recovery,
 ) -> Result<(), OpenError> {
-    let owed_index = recovery.owed_index;
-    if owed_index > recovery.hard_state.owed_index {
+    let (owed_index, has_truncated_tail) = (recovery.owed_index, recovery.has_truncated_tail);
+    let stored = &recovery.hard_state;
+    if (owed_index, has_truncated_tail) != (stored.owed_index, stored.has_truncated_tail) {
         let mut hard_state = HardStateFile::open(storage, meta)?;
         let state = *hard_state.state();
         hard_state.store(&HardState {
             owed_index,
+            has_truncated_tail,
             ..state
         })?;
     }

@@ -262,7 +262,7 @@ impl<'a, W: Write> Look<'a, W> {
                 let text = format!("complete up to batch {}", state.stopped_index);
                 row(out, "stopped cleanly", text)?;
             }
-            if state.owed_index != 0 {
+            if state.owed_index != 0 || state.has_truncated_tail {
                 let text = "this member of a group waits until it has caught up";
                 row(out, "may have lost batches", text)?;
             }
@@ -403,6 +403,7 @@ impl<'a, W: Write> Look<'a, W> {
             "commit_index": load.state.commit_index,
             "stopped_index": load.state.stopped_index,
             "owed_index": load.state.owed_index,
+            "has_truncated_tail": load.state.has_truncated_tail,
             "log_buffer_id": load.state.log_buffer_id.to_string(),
             "boot_id": load.state.boot_id.to_string(),
             "is_copy": load.is_copy,

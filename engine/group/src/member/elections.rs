@@ -127,7 +127,7 @@ impl Member {
 
     fn may_lead(&self) -> bool {
         self.raft.promotable()
-            && self.counts()
+            && self.takes_part_in_elections()
             && !self.health.lacks_cluster_time
             && !self.is_stopping
             && !self.sequencer_runs
@@ -187,20 +187,21 @@ impl Member {
         match message.body {
             Body::PreVote(request) | Body::Vote(request) => {
                 self.learn_commit(request.commit.0, request.commit_term.0);
-                // A node that may have forgotten a batch must not vote: it could help a node without this batch to
-                // lead.
-                if self.counts() {
+                if self.takes_part_in_elections() {
                     self.step_request(from, message, &request);
                     self.expect_request(from, message);
                 }
             }
-            Body::PreVoteReply(reply) => {
-                self.learn_commit(reply.commit.0, reply.commit_term.0);
-                self.step_reply(from, term, MessageType::MsgRequestPreVoteResponse, &reply);
-            }
-            Body::VoteReply(reply) => {
-                self.learn_commit(reply.commit.0, reply.commit_term.0);
-                self.step_reply(from, term, MessageType::MsgRequestVoteResponse, &reply);
+            Body::PreVoteReply(reply) => self.handle_vote_reply((from, None), term, true, &reply),
+            Body::VoteReply(reply) => self.handle_vote_reply((from, None), term, false, &reply),
+            Body::RestrictedVote(vote) => {
+                let reply = VoteReply {
+                    granted: true,
+                    commit: vote.commit,
+                    commit_term: vote.commit_term,
+                };
+                let voter = (from, Some(vote.restriction));
+                self.handle_vote_reply(voter, term, vote.is_preliminary, &reply);
             }
             Body::Append(append) => {
                 self.check_leader(from, term)?;
@@ -211,7 +212,7 @@ impl Member {
                 self.handle_heartbeat(from, term, &heartbeat);
             }
             Body::TakeOver => {
-                if self.may_lead() {
+                if self.may_lead() && self.counts() {
                     self.step(raft_message(from, term, MessageType::MsgTimeoutNow));
                 }
             }
@@ -255,7 +256,7 @@ impl Member {
 
     /// Learns that the batch with this index and term is committed, whatever the term of the sender. A node may need
     /// this to notice that it waits for votes of nodes that are no longer voters.
-    fn learn_commit(&mut self, index: u64, term: u64) {
+    pub(super) fn learn_commit(&mut self, index: u64, term: u64) {
         let is_news = index > self.raft.raft_log.committed && !self.is_leader();
         if !is_news || self.log().term(index) != Some(term) {
             return;
@@ -317,7 +318,13 @@ impl Member {
         }
     }
 
-    fn step_reply(&mut self, from: NodeId, term: u64, kind: MessageType, reply: &VoteReply) {
+    pub(super) fn step_reply(
+        &mut self,
+        from: NodeId,
+        term: u64,
+        kind: MessageType,
+        reply: &VoteReply,
+    ) {
         let mut answer = raft_message(from, term, kind);
         answer.reject = !reply.granted;
         answer.commit = reply.commit.0;
@@ -332,6 +339,11 @@ impl Member {
             return;
         }
         let before = std::mem::replace(&mut self.known, now);
+        self.ballot.clear();
+        if now.0 == StateRole::Leader {
+            // A restricted node wins only unanimously, so no voter has a log from which it could catch up.
+            self.recovery = None;
+        }
         if before.1 != now.1 {
             self.begin_term();
         }
@@ -394,9 +406,9 @@ impl Member {
         };
         match message.get_msg_type() {
             MessageType::MsgRequestPreVote => Some(Body::PreVote(request())),
-            MessageType::MsgRequestPreVoteResponse => Some(Body::PreVoteReply(reply())),
+            MessageType::MsgRequestPreVoteResponse => Some(self.vote_reply(reply(), true)),
             MessageType::MsgRequestVote => Some(Body::Vote(request())),
-            MessageType::MsgRequestVoteResponse => Some(Body::VoteReply(reply())),
+            MessageType::MsgRequestVoteResponse => Some(self.vote_reply(reply(), false)),
             MessageType::MsgHeartbeat => Some(Body::Heartbeat(Heartbeat {
                 commit: LogIndex(message.commit),
                 last: LogIndex(self.log().last()),

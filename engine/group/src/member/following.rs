@@ -1,7 +1,7 @@
 //! The log of a follower: what it takes from the leader, what it removes, and what it confirms.
 
 use super::elections::raft_message;
-use super::{Batches, Member, Refused};
+use super::{Batches, Member, Refused, Restriction};
 use crate::message::{Append, AppendReply, Body, Heartbeat, Message, Mismatch};
 use crate::{LogEntry, LogIndex, NodeId, Term};
 use raft::eraftpb::MessageType;
@@ -16,10 +16,18 @@ pub(super) struct Taking {
 /// State of a node that may have forgotten batches which it confirmed. It has recovered when it has everything that the
 /// leader had when it heard of this start, because that includes every batch which was committed with the help of the
 /// lost ones.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) struct Recovery {
+    pub restriction: Restriction,
     /// The index to reach, if it is known in the present term.
     until: Option<u64>,
+}
+
+impl Recovery {
+    pub fn new(restriction: Restriction) -> Self {
+        let until = None;
+        Self { restriction, until }
+    }
 }
 
 impl Member {
@@ -162,10 +170,8 @@ impl Member {
         self.leader_commit = self.leader_commit.max(heartbeat.commit.0);
         self.follow_commit();
         if let Some(recovery) = &mut self.recovery {
-            // It may have forgotten its vote in this term too, and must not give another one.
-            if self.raft.vote == 0 {
-                self.raft.vote = from.0;
-            }
+            // It may have lost its vote in this term too. A restricted vote for another candidate must not become a full one.
+            self.raft.vote = from.0;
             if heartbeat.start == self.start && recovery.until.is_none() {
                 recovery.until = Some(heartbeat.last.0);
             }

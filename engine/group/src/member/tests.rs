@@ -30,6 +30,7 @@ fn member(voters: u64, policy: AcknowledgePolicy, may_have_forgotten: bool) -> M
         tail: Vec::new(),
         stored_position: 5 * 64,
         may_have_forgotten,
+        has_truncated_tail: false,
     };
     let config = Config {
         node: NodeId(1),
@@ -315,11 +316,12 @@ fn a_forgetful_node_votes_again_when_it_has_all_that_the_leader_had() {
             commit_term: Term(1),
             handed_over: true,
         };
-        tell(member, 3, term, Body::Vote(request));
+        // A preliminary vote, which leaves the term as it is. Until the node has caught up, it is a restricted one.
+        tell(member, 3, term, Body::PreVote(request));
         let answers = said(member);
         answers
             .iter()
-            .any(|out| matches!(out.message.body, Body::VoteReply(reply) if reply.granted))
+            .any(|out| matches!(out.message.body, Body::PreVoteReply(reply) if reply.granted))
     };
     let heartbeat = |start| {
         Body::Heartbeat(Heartbeat {
@@ -627,4 +629,31 @@ fn a_node_takes_any_membership_after_any_other() {
         };
         assert_eq!(parts(&known), parts(&expected), "{from:?}, then {to:?}");
     }
+}
+
+/// A new leader may truncate an uncommitted batch, and a power loss takes an unsynced one. Neither is a fault of the disk, so peers must
+/// not store such a batch as acknowledged.
+#[test]
+fn only_a_committed_and_synced_batch_is_reported_as_acknowledged() {
+    let mut follower = member(3, AcknowledgePolicy::Replicated, false);
+    let append = |previous, previous_term, last, commit| {
+        Body::Append(Append {
+            previous: LogIndex(previous),
+            previous_term: Term(previous_term),
+            last: LogIndex(last),
+            batch_term: Term(2),
+            commit: LogIndex(commit),
+        })
+    };
+    tell(&mut follower, 2, 2, append(5, 1, 8, 7)).unwrap();
+    (6..=8).for_each(|index| follower.handle_appended(entry(index, 2)));
+    assert_eq!(follower.acknowledged(), Some((Term(1), LogIndex(5))));
+    follower.handle_stored(8 * 64);
+    assert_eq!(follower.acknowledged(), Some((Term(2), LogIndex(7))));
+    assert!(!follower.is_behind((Term(2), LogIndex(8))));
+    assert!(follower.is_behind((Term(2), LogIndex(9))));
+    // A rolled-back log may be longer, with batches of an earlier term.
+    assert!(follower.is_behind((Term(3), LogIndex(7))));
+    follower.handle_older_disk();
+    assert_eq!(follower.acknowledged(), None);
 }

@@ -16,7 +16,7 @@ fn members_state() -> impl Strategy<Value = MemberState> {
 /// Valid messages: the relations between their numbers are correct.
 fn message() -> impl Strategy<Value = Message> {
     let numbers = prop::array::uniform4(1..NUMBER_MAX / 2);
-    (numbers, 1u8..12, any::<bool>(), members_state()).prop_map(|(mut n, kind, flag, state)| {
+    (numbers, 1u8..13, any::<bool>(), members_state()).prop_map(|(mut n, kind, flag, state)| {
         n.sort_unstable();
         let [low, middle, high, top] = n;
         let request = VoteRequest {
@@ -67,6 +67,12 @@ fn message() -> impl Strategy<Value = Message> {
                 state,
             }),
             10 => Body::TakeOver,
+            12 => Body::RestrictedVote(RestrictedVote {
+                is_preliminary: flag,
+                restriction: [Restriction::TruncatedTail, Restriction::DataLoss][top as usize % 2],
+                commit: LogIndex(low),
+                commit_term: Term(middle),
+            }),
             _ => Body::Successor(NodeId(low)),
         };
         let term = Term(top + 1);
@@ -83,7 +89,7 @@ proptest! {
     /// Bytes are a message only if encoding that message gives the same bytes. So no byte is ignored.
     #[test]
     fn any_bytes_are_a_message_or_an_error(
-        mut bytes in prop::collection::vec(any::<u8>(), 0..80), kind in 0u8..13, small in any::<bool>(),
+        mut bytes in prop::collection::vec(any::<u8>(), 0..80), kind in 0u8..14, small in any::<bool>(),
     ) {
         if small && bytes.len() >= 16 {
             bytes[..8].copy_from_slice(&[0, 0, kind, 0, 0, 0, 0, 0]);
@@ -147,7 +153,7 @@ fn each_fault_has_its_error() {
         Err(DecodeError::Length { found: 63 })
     );
     assert_eq!(with(0, 1), DecodeError::Version { found: 1 });
-    assert_eq!(with(2, 12), DecodeError::Kind { found: 12 });
+    assert_eq!(with(2, 13), DecodeError::Kind { found: 13 });
     assert_eq!(with(3, 8), DecodeError::Reserved, "an unknown flag");
     assert_eq!(with(4, 64), DecodeError::Reserved, "an unknown health");
     assert_eq!(with(5, 1), DecodeError::Reserved);

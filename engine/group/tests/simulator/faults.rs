@@ -44,7 +44,8 @@ fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members:
         .unwrap_or(other);
     match choice.range(0, 18) {
         0 | 1 => world.kill(victim),
-        2 | 3 if may_lose_power(world, victim) => world.cut_power(victim),
+        2 if may_lose_power(world, victim) => world.cut_power(victim),
+        3 if may_lose_power(world, victim) => world.tear_tail(victim, 0),
         4 | 5 => world.start(victim),
         6 => world.cut_link(victim, other),
         7 => world.isolate(victim),

@@ -12,4 +12,5 @@ mod rules;
 mod sites;
 mod standby;
 mod stories;
+mod truncation;
 mod world;

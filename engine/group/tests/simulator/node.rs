@@ -51,6 +51,9 @@ pub struct Disk {
     pub synced: u64,
     pub hard_state: HardState,
     pub may_have_forgotten: bool,
+    pub has_truncated_tail: bool,
+    /// The truncated tail had synced batches. Only the checkers know this.
+    pub is_damaged: bool,
     /// Whether others may rely on what only the log buffer has.
     pub may_forget: bool,
     /// The members of the group at its beginning, and how many batches the node got in another way.
@@ -64,6 +67,8 @@ impl Disk {
             synced: 0,
             hard_state: HardState::default(),
             may_have_forgotten: false,
+            has_truncated_tail: false,
+            is_damaged: false,
             may_forget: false,
             first_membership: membership,
         }
@@ -116,6 +121,7 @@ impl Disk {
                 .collect(),
             stored_position: self.synced.max(committed) * BATCH_BYTES,
             may_have_forgotten: self.may_have_forgotten,
+            has_truncated_tail: self.has_truncated_tail,
         }
     }
 }

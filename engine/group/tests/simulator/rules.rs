@@ -101,6 +101,8 @@ fn is_at_majority(
     let holds = |voter: &NodeId| {
         let disk = disk_of(nodes, *voter);
         match policy {
+            // Its acknowledgement was under way when the disk lost the batch.
+            _ if disk.is_damaged => true,
             AcknowledgePolicy::Durable => disk.has(batch.index, batch.chain, true),
             // A node that lost its log buffer had the batch, and knows that it may have forgotten it.
             AcknowledgePolicy::Replicated => {

@@ -221,6 +221,18 @@ impl World {
         self.random = random;
     }
 
+    /// Cuts the power during a write, so that recovery truncates the log. It also truncates `damaged` batches that were synced.
+    pub fn tear_tail(&mut self, id: NodeId, damaged: u64) {
+        self.cut_power(id);
+        let disk = &mut self.node_mut(id).disk;
+        disk.has_truncated_tail = true;
+        if damaged > 0 {
+            disk.synced = disk.synced.saturating_sub(damaged);
+            disk.log.truncate(disk.synced as usize);
+            disk.is_damaged = true;
+        }
+    }
+
     /// Stops the process for `ns`, as SIGSTOP and SIGCONT do.
     pub fn freeze(&mut self, id: NodeId, ns: u64) {
         self.node_mut(id).frozen_until = self.now + ns;
@@ -572,6 +584,8 @@ impl World {
         );
         committed = committed.max(planted_commit(plant, process));
         node.disk.may_have_forgotten &= process.member.is_recovering();
+        node.disk.has_truncated_tail &= process.member.is_recovering();
+        node.disk.is_damaged &= process.member.is_recovering();
         if committed > process.committed {
             let from = std::mem::replace(&mut process.committed, committed);
             // A membership is valid only after the commit that it is part of.

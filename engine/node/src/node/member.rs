@@ -22,7 +22,9 @@ use lockstep_group::{
     HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, TailBatch, Term,
 };
 use lockstep_journal::filling::Offer;
-use lockstep_journal::folder::{AcknowledgementPolicy, HardStateLoad, MemberStart, read_meta};
+use lockstep_journal::folder::{
+    AcknowledgementPolicy, HardStateLoad, MemberStart, OWED_UNKNOWN, read_meta,
+};
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{Storage, StorageError, Volatility};
@@ -365,6 +367,12 @@ fn log_state<S: Storage>(
     // Nobody else has what a group of one has confirmed, or relies on it. So it goes on with what is there, like a node alone. Standbys
     // and learners may have more than the only voter.
     let is_alone = membership.nodes().len() == 1;
+    // A truncated batch that a later one calls committed may have been committed without this node, unless this is the only voter.
+    let has_lost_data = match member.owed_index {
+        0 => false,
+        OWED_UNKNOWN => true,
+        _ => membership.voters.len() == 1,
+    };
     let terms = member.terms.iter();
     let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
     Ok(LogState {
@@ -379,7 +387,8 @@ fn log_state<S: Storage>(
         committed_membership,
         tail,
         stored_position: ends.tail.position.0,
-        may_have_forgotten: member.owed_index != 0 && !is_alone,
+        may_have_forgotten: has_lost_data && !is_alone,
+        has_truncated_tail: (member.has_truncated_tail || member.owed_index != 0) && !is_alone,
     })
 }
 

@@ -31,13 +31,15 @@ const GROUP: usize = MEMBERS - members::GROUP_LENGTH;
 /// The policy of the last run, then small fields of the group.
 const POLICY: usize = GROUP - 8;
 const GROUP_POLICY: usize = POLICY + 1;
+const TRUNCATED_TAIL: usize = POLICY + 7;
 const STARTS: usize = POLICY - members::STARTS_LENGTH;
 const LINEAGE: usize = STARTS - 8;
 const HIGHEST_NODE: usize = LINEAGE - 8;
+const ACKNOWLEDGED: usize = HIGHEST_NODE - members::ACKNOWLEDGED_LENGTH;
 const PATH_LENGTH_MAX: usize = 1_022;
 
 // The bytes between them are for later fields.
-const _: () = assert!(PATH + 2 + PATH_LENGTH_MAX <= HIGHEST_NODE);
+const _: () = assert!(PATH + 2 + PATH_LENGTH_MAX <= ACKNOWLEDGED);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
@@ -57,6 +59,9 @@ pub struct HardState {
     /// Index of the last batch that this member of a group may have acknowledged and then lost; 0 = none. Until its log
     /// reaches this index again, the member does not vote, and its storage does not count for commits.
     pub owed_index: u64,
+    /// Whether recovery has truncated the log since this node of a cluster last caught up. A torn write cannot be told from damage to
+    /// an acknowledged batch, so its vote is restricted.
+    pub has_truncated_tail: bool,
     /// What the last run acknowledged by: if not `durable`, a power cut may have taken batches on which others rely. A run with
     /// another policy may follow, and must still know that.
     /// `None`: there was no run.
@@ -319,7 +324,10 @@ fn encode(
         Some(AcknowledgementPolicy::Local) => 3,
     };
     state.group.encode(&mut bytes, GROUP, GROUP_POLICY, LINEAGE);
-    state.members.encode(&mut bytes, MEMBERS, STARTS);
+    bytes[TRUNCATED_TAIL] = u8::from(state.has_truncated_tail);
+    state
+        .members
+        .encode(&mut bytes, MEMBERS, STARTS, ACKNOWLEDGED);
     header_block::finish(&mut bytes);
     bytes
 }
@@ -337,6 +345,7 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         boot_id: BootId(get_array(bytes, 96)),
         stopped_index: get_u64(bytes, STOPPED_INDEX),
         owed_index: get_u64(bytes, OWED_INDEX),
+        has_truncated_tail: bytes[TRUNCATED_TAIL] != 0,
         policy: match bytes[POLICY] {
             0 => None,
             1 => Some(AcknowledgementPolicy::Durable),
@@ -345,7 +354,7 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
             _ => return Err(HeaderBlockError::Malformed),
         },
         group: GroupMembers::decode(bytes, GROUP, GROUP_POLICY, LINEAGE),
-        members: MemberJournals::decode(bytes, MEMBERS, STARTS),
+        members: MemberJournals::decode(bytes, MEMBERS, STARTS, ACKNOWLEDGED),
     };
     let path_length = usize::from(get_u16(bytes, PATH));
     let path = bytes.get(PATH + 2..PATH + 2 + path_length);

@@ -8,6 +8,7 @@ pub const MEMBERS_MAX: usize = 13;
 const ENTRY: usize = 24;
 pub(super) const LENGTH: usize = MEMBERS_MAX * ENTRY;
 pub(super) const STARTS_LENGTH: usize = MEMBERS_MAX * 16;
+pub(super) const ACKNOWLEDGED_LENGTH: usize = MEMBERS_MAX * 16;
 pub(crate) const GROUP_LENGTH: usize = 8 + 3 * SET_LENGTH;
 const SET_LENGTH: usize = 8 * VOTERS_MAX;
 /// The most voters of a group, and the most followers without a vote.
@@ -85,6 +86,14 @@ pub struct MemberJournals {
     entries: [(u64, JournalId); MEMBERS_MAX],
     /// The last start of each of them on which this one has relied.
     starts: [MemberStart; MEMBERS_MAX],
+    acknowledged: [Acknowledged; MEMBERS_MAX],
+}
+
+/// A batch that a node has reported as committed and synced. If its log later ends before it, its disk has lost data. Zeros: none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Acknowledged {
+    pub term: u64,
+    pub index: u64,
 }
 
 /// One start of a node. An older state of its folder, put back in place, shows by it.
@@ -132,6 +141,18 @@ impl MemberJournals {
         }
     }
 
+    /// How far a peer had acknowledged the log; zeros if that is not known.
+    pub fn acknowledged(&self, node: u64) -> Acknowledged {
+        self.index_of(node)
+            .map_or_else(Acknowledged::default, |at| self.acknowledged[at])
+    }
+
+    pub fn set_acknowledged(&mut self, node: u64, acknowledged: Acknowledged) {
+        if let Some(at) = self.index_of(node) {
+            self.acknowledged[at] = acknowledged;
+        }
+    }
+
     /// Remembers a member that is not known yet. Returns false if there is no room.
     #[must_use]
     pub fn insert(&mut self, node: u64, journal: JournalId) -> bool {
@@ -139,6 +160,7 @@ impl MemberJournals {
         if let Some(at) = free {
             self.entries[at] = (node, journal);
             self.starts[at] = MemberStart::default();
+            self.acknowledged[at] = Acknowledged::default();
         }
         free.is_some()
     }
@@ -152,7 +174,13 @@ impl MemberJournals {
         }
     }
 
-    pub(super) fn encode(&self, bytes: &mut [u8], at: usize, starts_at: usize) {
+    pub(super) fn encode(
+        &self,
+        bytes: &mut [u8],
+        at: usize,
+        starts_at: usize,
+        acknowledged_at: usize,
+    ) {
         for (i, (node, journal)) in self.entries.iter().enumerate() {
             put(bytes, at + i * ENTRY, &node.to_le_bytes());
             put(bytes, at + i * ENTRY + 8, &journal.0);
@@ -162,9 +190,19 @@ impl MemberJournals {
             put(bytes, at, &start.generation.to_le_bytes());
             put(bytes, at + 8, &start.id.to_le_bytes());
         }
+        for (i, acknowledged) in self.acknowledged.iter().enumerate() {
+            let at = acknowledged_at + i * 16;
+            put(bytes, at, &acknowledged.term.to_le_bytes());
+            put(bytes, at + 8, &acknowledged.index.to_le_bytes());
+        }
     }
 
-    pub(super) fn decode(bytes: &[u8], at: usize, starts_at: usize) -> Self {
+    pub(super) fn decode(
+        bytes: &[u8],
+        at: usize,
+        starts_at: usize,
+        acknowledged_at: usize,
+    ) -> Self {
         let entry = |i: usize| {
             let at = at + i * ENTRY;
             (get_u64(bytes, at), JournalId(get_array(bytes, at + 8)))
@@ -174,6 +212,10 @@ impl MemberJournals {
             starts: std::array::from_fn(|i| MemberStart {
                 generation: get_u64(bytes, starts_at + i * 16),
                 id: get_u64(bytes, starts_at + i * 16 + 8),
+            }),
+            acknowledged: std::array::from_fn(|i| Acknowledged {
+                term: get_u64(bytes, acknowledged_at + i * 16),
+                index: get_u64(bytes, acknowledged_at + i * 16 + 8),
             }),
         }
     }

@@ -11,7 +11,9 @@ pub use hard_state::{
     HardState, HardStateError, HardStateFile, HardStateLoad, NamedLogBuffer, OWED_UNKNOWN,
 };
 pub(crate) use members::GROUP_LENGTH;
-pub use members::{GroupMembers, MEMBERS_MAX, MemberJournals, MemberStart, NodeNumbers};
+pub use members::{
+    Acknowledged, GroupMembers, MEMBERS_MAX, MemberJournals, MemberStart, NodeNumbers,
+};
 pub use meta::{FormatOptions, JournalMeta};
 
 use crate::header_block::HeaderBlockError;

@@ -225,6 +225,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
     assert!(!members.insert(99, JournalId([99; 16])));
     assert_eq!(members.get(5), Some(JournalId([5; 16])));
     assert_eq!((members.get(0), members.get(99)), (None, None));
+    members.set_acknowledged(MEMBERS_MAX as u64, Acknowledged { term: 3, index: 70 });
     let state = |term| HardState {
         term,
         vote: 1,
@@ -233,6 +234,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
         boot_id: BootId([9; 16]),
         stopped_index: term * 20,
         owed_index: term * 30,
+        has_truncated_tail: term % 2 == 0,
         policy: Some(AcknowledgementPolicy::Replicated),
         group: GroupMembers {
             index: term,

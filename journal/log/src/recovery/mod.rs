@@ -79,6 +79,8 @@ pub struct Recovery {
     /// See [`HardState::owed_index`]. It is higher than in the hard state if this recovery cuts batches on which
     /// another node may count.
     pub owed_index: u64,
+    /// See [`HardState::has_truncated_tail`]. It includes what this recovery truncates.
+    pub has_truncated_tail: bool,
     /// The last run did not stop cleanly, and its log buffer is gone. Batches that only the log buffer had are lost.
     pub has_lost_log_buffer: bool,
     /// All findings, in the order of their discovery. After a clean stop without incidents there is only
@@ -164,6 +166,10 @@ pub(crate) fn recover_telling<S: Storage>(
     recovery.has_lost_log_buffer = had_log_buffer && ring.is_none();
     let witness = witness(&mut recovery, ring.as_ref(), &remains, options);
     decide(&mut recovery, meta, &numbers, &remains, stop, witness)?;
+    // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as durable.
+    let is_end_proven = ring.is_some() || recovery.is_clean_stop();
+    recovery.has_truncated_tail = hard_state.has_truncated_tail
+        || options.decides == Decides::InGroup && recovery.cut.is_some() && !is_end_proven;
     // In a group, a new leader's batch can reach the disk before its term does.
     let (stored, log) = (recovery.hard_state.term, recovery.tail.term);
     if options.decides == Decides::Alone && stored < log {

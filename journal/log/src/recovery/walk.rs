@@ -198,6 +198,7 @@ impl<'a, S: Storage> Walk<'a, S> {
             record_count: self.record_count,
             hard_state: HardState::default(),
             owed_index: 0,
+            has_truncated_tail: false,
             has_lost_log_buffer: false,
             findings,
             pending_batches: self.taken,

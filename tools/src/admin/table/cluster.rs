@@ -201,6 +201,36 @@ fn hint_of_stranger(view: &ClusterView) -> Option<String> {
     })
 }
 
+/// Why connected voters do not vote while there is no leader, and how to get one.
+fn restriction_hints(view: &ClusterView) -> Vec<String> {
+    let voters = || view.members.iter().filter(|member| member.votes);
+    let hint = |member: &MemberView| {
+        let has = |name: &str| member.ailments.iter().any(|ailment| ailment == name);
+        let why = if has(MemberView::TRUNCATED_TAIL) {
+            "it truncated its log tail at its start, and that may have been acknowledged data"
+        } else if has(MemberView::DATA_LOSS) {
+            "it lost unsynced acknowledgements, or its disk was copied or rolled back"
+        } else {
+            return None;
+        };
+        Some(format!("Node {} does not vote: {why}.", member.node))
+    };
+    let mut hints: Vec<_> = voters().filter_map(hint).collect();
+    if hints.is_empty() || view.leader.is_some() {
+        return Vec::new();
+    }
+    let way_out =
+        "run `lockstep cluster recover --accept-loss unknown` on the node with the longest log";
+    hints.push(match voters().all(|member| member.connected) {
+        true => format!("All voters are connected. If they elect no leader, a quorum may have lost data: {way_out}."),
+        false => format!(
+            "A missing voter may have the only copy, so the cluster waits until all voters are present. If one never returns, {way_out}; \
+             orders that only the missing voter has are then lost."
+        ),
+    });
+    hints
+}
+
 /// What to do next, and where to learn more.
 fn hint(view: &ClusterView) -> String {
     if let Some(hint) = hint_of_stranger(view) {
@@ -227,6 +257,7 @@ fn hint(view: &ClusterView) -> String {
             }
         })
         .collect();
+    hints.extend(restriction_hints(view));
     match view.leader {
         Some(leader) if leader != view.node => {
             hints.push(format!(
@@ -377,6 +408,17 @@ mod tests {
             "{text}"
         );
         assert!(check_leader(&apart).is_err());
+
+        // Two of three nodes are connected, and still there is no leader.
+        assert!(!text.contains("does not vote"), "{text}");
+        apart.members[0].ailments = vec![MemberView::TRUNCATED_TAIL.to_owned()];
+        let text = status(&apart);
+        for part in [
+            "Node 1 does not vote: it truncated its log tail",
+            "If one never returns, run `lockstep cluster recover --accept-loss",
+        ] {
+            assert!(text.contains(part), "{text}");
+        }
     }
 
     /// Story: a node had the wrong key, and said of each healthy one: "correct what is wrong, then start it again".

@@ -461,7 +461,10 @@ fn member_view(
 fn tell_place(view: &mut MemberView, place: &Place) {
     view.last = Some(place.last);
     (view.sequence, view.timestamp) = (Some(place.sequence), Some(place.timestamp));
-    let forgot = "may have forgotten";
+    let forgot = match place.has_truncated_tail {
+        true => MemberView::TRUNCATED_TAIL,
+        false => MemberView::DATA_LOSS,
+    };
     if place.may_have_forgotten && !view.ailments.iter().any(|name| name == forgot) {
         view.ailments.push(forgot.to_owned());
     }

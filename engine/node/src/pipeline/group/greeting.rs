@@ -10,7 +10,7 @@
 
 use super::members;
 use lockstep_group::{AcknowledgePolicy, NodeId, NodeSet};
-use lockstep_journal::folder::{GroupMembers, MemberStart, NodeNumbers};
+use lockstep_journal::folder::{Acknowledged, GroupMembers, MemberStart, NodeNumbers};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::{ClusterId, JournalId};
 use std::cmp::Ordering;
@@ -20,7 +20,7 @@ const MAGIC: [u8; 8] = *b"LKSGROUP";
 /// The newest version of the protocol that this program speaks, and the oldest. Two nodes speak the newest one that both have.
 pub const LINK_VERSION: u8 = 0;
 const LINK_VERSION_OLDEST: u8 = 0;
-pub const HELLO_LENGTH: usize = 200;
+pub const HELLO_LENGTH: usize = 216;
 pub const PROOF_LENGTH: usize = 32;
 /// Unit for the length of a log buffer.
 const BLOCK_LENGTH: u64 = 4096;
@@ -205,6 +205,8 @@ pub struct Hello {
     pub start: MemberStart,
     /// The last start of the receiver on which the sender has relied.
     pub known_start: MemberStart,
+    /// How far the sender has seen the receiver acknowledge the log.
+    pub acknowledged: Acknowledged,
     lineage: Option<u64>,
     digits: u8,
 }
@@ -230,6 +232,7 @@ impl Hello {
         let numbers = [self.group_index].into_iter().chain(self.voters);
         let lineage = self.lineage.map_or(0, |number| number.saturating_add(1));
         let numbers = numbers.chain(starts).chain([lineage]);
+        let numbers = numbers.chain([self.acknowledged.term, self.acknowledged.index]);
         for (slot, number) in bytes[96..].chunks_exact_mut(8).zip(numbers) {
             slot.copy_from_slice(&number.to_le_bytes());
         }
@@ -273,6 +276,10 @@ impl Hello {
                 id: number(184),
             },
             lineage: number(192).checked_sub(1),
+            acknowledged: Acknowledged {
+                term: number(200),
+                index: number(208),
+            },
             digits: bytes[62],
         })
     }
@@ -293,7 +300,7 @@ pub fn refusal(why: &GreetingRefused, identity: &Identity) -> [u8; HELLO_LENGTH]
         GreetingRefused::OlderLineage => {
             let History { lineage, digits } = identity.history();
             bytes[62] = digits;
-            bytes[192..].copy_from_slice(&lineage.saturating_add(1).to_le_bytes());
+            bytes[192..200].copy_from_slice(&lineage.saturating_add(1).to_le_bytes());
         }
         _ => {}
     }
@@ -360,6 +367,7 @@ impl Identity {
             voters: self.group.voters,
             start: self.start,
             known_start,
+            acknowledged: Acknowledged::default(),
             lineage: self.lineage,
             digits: self.digits,
         }
@@ -580,7 +588,8 @@ mod tests {
 
     #[test]
     fn a_hello_is_its_bytes() {
-        let hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
+        let mut hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
+        hello.acknowledged = Acknowledged { term: 8, index: 9 };
         assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
         assert_eq!(hello.ring_length(), Some(1 << 20));
         assert_eq!(identity(2).check(&hello), Ok(()));

@@ -4,7 +4,7 @@ use super::cut_off::CutOff;
 use super::requests::{self, Answering, Asking};
 use crate::runtime::agent::Now;
 use crate::runtime::helper::{Helper, Turn};
-use lockstep_group::HardState;
+use lockstep_group::{HardState, Restriction};
 use lockstep_journal::folder::{
     self, AcknowledgementPolicy, GroupMembers, HardStateFile, MemberJournals,
 };
@@ -14,8 +14,8 @@ use lockstep_journal::storage::{Storage, StorageError};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Memory {
     pub hard_state: HardState,
-    /// Whether the member has everything that it ever confirmed.
-    pub is_whole: bool,
+    /// Why this node may lack batches that it acknowledged.
+    pub restriction: Option<Restriction>,
     /// Whether others may rely on batches that only its log buffer has.
     pub may_forget: bool,
     /// Of the others.
@@ -63,17 +63,16 @@ impl<S: Storage> HardStateHelper<S> {
             self.cut_off = memory.cut_off;
         }
         let before = *self.file.state();
-        let owed_index = if memory.is_whole {
-            0
-        } else if before.owed_index == 0 {
-            folder::OWED_UNKNOWN
-        } else {
-            before.owed_index
+        let owed_index = match memory.restriction {
+            None => 0,
+            Some(Restriction::TruncatedTail) => before.owed_index,
+            Some(Restriction::DataLoss) => folder::OWED_UNKNOWN,
         };
         self.file.store(&folder::HardState {
             term: memory.hard_state.term.0,
             vote: memory.hard_state.vote.map_or(0, |node| node.0),
             owed_index,
+            has_truncated_tail: memory.restriction == Some(Restriction::TruncatedTail),
             members: memory.journals,
             group: memory.group,
             policy: Some(match memory.may_forget {

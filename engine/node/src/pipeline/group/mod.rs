@@ -61,7 +61,7 @@ pub use hard_state::HardStateHelper;
 use hard_state::{Memory, Stored};
 pub use joining::{Joining, Progress};
 use lockstep_group::{
-    AcknowledgePolicy, Config, HardState, Health, LogIndex, LogState, Member, NodeId,
+    AcknowledgePolicy, Config, HardState, Health, LogIndex, LogState, Member, NodeId, Restriction,
 };
 use lockstep_journal::folder::{GroupMembers, MemberJournals};
 use lockstep_journal::{BatchView, Follower, Lineage, LogTail};
@@ -210,7 +210,7 @@ pub fn limits(others: usize) -> Limits {
 struct Remembered {
     acquaintance: u64,
     group_index: u64,
-    is_whole: bool,
+    restriction: Option<Restriction>,
     may_forget: bool,
 }
 
@@ -297,7 +297,7 @@ impl<D: Driver> GroupConsensus<D> {
         let window = Window::new(parts.window_bytes);
         let stored = Memory {
             hard_state: parts.hard_state,
-            is_whole: !member.is_recovering(),
+            restriction: member.restriction(),
             may_forget: parts.may_forget,
             journals: parts.journals,
             group: parts.group,
@@ -411,7 +411,7 @@ impl<D: Driver> GroupConsensus<D> {
         let remembered = Remembered {
             acquaintance: self.peers.acquaintance(),
             group_index: self.group.index,
-            is_whole: !member.is_recovering(),
+            restriction: member.restriction(),
             may_forget: member.may_forget(),
         };
         // Nearly always. This is asked in each duty cycle, and the comparison below takes longer than a good part of one.
@@ -434,7 +434,7 @@ impl<D: Driver> GroupConsensus<D> {
             && !members::is_member(&self.group, self.node);
         let memory = Memory {
             hard_state: next.unwrap_or(self.stored.hard_state),
-            is_whole: remembered.is_whole,
+            restriction: remembered.restriction,
             may_forget: remembered.may_forget,
             journals,
             cut_off: self.cut_off,
@@ -535,6 +535,7 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
         self.listen()?;
         if self.watch.is_due(now) {
             self.weigh_history();
+            self.peers.checkpoint_acknowledged_if_due();
             let is_new = is_new(&self.core.member, self.node, &self.stored);
             // It has heard of a group in which it has no place yet.
             let is_joining = is_new && self.peers.heard_group_index() > self.group.index;
@@ -662,6 +663,7 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
 
     fn handle_stop_requested(&mut self) {
         self.core.take_no_more();
+        self.peers.checkpoint_acknowledged();
     }
 
     fn gives_up(&mut self) -> bool {

@@ -193,7 +193,7 @@ impl<D: Driver> GroupConsensus<D> {
                 }
                 heard => {
                     if let Heard::Notice(node, Notice::Place(place)) = heard
-                        && !place.may_have_forgotten
+                        && (!place.may_have_forgotten || place.has_truncated_tail)
                     {
                         self.peers.rely_on(node);
                     }

@@ -10,7 +10,7 @@ use crate::pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
 use lockstep_group::NodeId;
 use lockstep_group::message::MESSAGE_LENGTH;
 use lockstep_journal::filling::{Copied, PieceAt};
-use lockstep_journal::folder::NodeNumbers;
+use lockstep_journal::folder::{Acknowledged, NodeNumbers};
 use lockstep_record::command::ReportMember;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use thiserror::Error;
@@ -54,6 +54,8 @@ pub enum Notice {
     /// Requests a [`Place`] and then a [`Self::Pong`] with the same number.
     Ping(u64),
     Pong(u64),
+    /// See [`lockstep_group::Member::acknowledged`].
+    Acknowledged(Acknowledged),
 }
 
 /// An address as nodes tell it.
@@ -126,6 +128,8 @@ pub struct Place {
     pub leader: u64,
     /// See [`lockstep_group::Member::is_recovering`].
     pub may_have_forgotten: bool,
+    /// The only reason for that is [`lockstep_group::Restriction::TruncatedTail`].
+    pub has_truncated_tail: bool,
     /// The random number of the receiver's start that the sender has on stable storage; 0 = none.
     pub known_start: u64,
 }
@@ -191,7 +195,8 @@ impl Notice {
                     p.known_start,
                 ];
                 let leader = u32::try_from(p.leader).unwrap_or(0);
-                (128, u8::from(p.may_have_forgotten), leader, words)
+                let flags = u8::from(p.may_have_forgotten) | u8::from(p.has_truncated_tail) << 1;
+                (128, flags, leader, words)
             }
             Self::Clock(clock) => {
                 let words = [clock.host_ns, clock.cluster_ns.unwrap_or(0), 0, 0, 0, 0, 0];
@@ -222,6 +227,7 @@ impl Notice {
             Self::WantPiece(at) => (133, 0, 0, [at.list, at.file, at.offset, 0, 0, 0, 0]),
             Self::Ping(number) => (150, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
             Self::Pong(number) => (151, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
+            Self::Acknowledged(a) => (141, 0, 0, [a.term, a.index, 0, 0, 0, 0, 0]),
             Self::Unmet(nodes) => (137, 0, 0, *nodes),
             Self::Copied(Copied { done, all }) => (138, 0, 0, [*done, *all, 0, 0, 0, 0, 0]),
             Self::Address(told) => {
@@ -288,7 +294,8 @@ impl Notice {
                 timestamp: words[3],
                 sequence: words[4],
                 leader: u64::from(session),
-                may_have_forgotten: bytes[3] == 1,
+                may_have_forgotten: bytes[3] & 1 != 0,
+                has_truncated_tail: bytes[3] & 2 != 0,
                 known_start: words[6],
             }),
             144 => Self::Clock(ClockReport {
@@ -341,6 +348,10 @@ impl Notice {
             140 => Self::Superseded(History {
                 lineage: words[0],
                 digits: words[1] as u8,
+            }),
+            141 => Self::Acknowledged(Acknowledged {
+                term: words[0],
+                index: words[1],
             }),
             133 | 134 => {
                 let at = PieceAt {
@@ -397,7 +408,7 @@ fn word_of(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn notices() -> [Notice; 18] {
+    fn notices() -> [Notice; 19] {
         let address = |link: &str| {
             let known = NodeAddress {
                 node: 4,
@@ -431,6 +442,7 @@ mod tests {
                 sequence: 5,
                 leader: 6,
                 may_have_forgotten: true,
+                has_truncated_tail: true,
                 known_start: 7,
             }),
             Notice::State(State {
@@ -461,6 +473,7 @@ mod tests {
             Notice::Copied(Copied { done: 1, all: 2 }),
             Notice::Ping(1),
             Notice::Pong(2),
+            Notice::Acknowledged(Acknowledged { term: 1, index: 2 }),
             Notice::OtherJournal,
             Notice::AcceptLoss,
             address("10.0.0.4:9100"),

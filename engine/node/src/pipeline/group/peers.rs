@@ -19,7 +19,7 @@ use crate::runtime::platform::SharedPlatform;
 use lockstep_group::message::MESSAGE_LENGTH;
 use lockstep_group::{NodeId, Outgoing};
 use lockstep_journal::BATCH_LENGTH_MAX;
-use lockstep_journal::folder::{GroupMembers, MemberJournals, MemberStart};
+use lockstep_journal::folder::{Acknowledged, GroupMembers, MemberJournals, MemberStart};
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
 use lockstep_record::command::ReportMember;
 use std::cmp::Reverse;
@@ -51,6 +51,8 @@ const GREETING_NS_MAX: u64 = 1_000 * MS;
 const SIGN_OF_LIFE_NS: u64 = 100 * MS;
 /// A connection that is silent for longer is closed, and a new one is made.
 const SILENCE_NS_MAX: u64 = 1_000 * MS;
+/// The shortest time between two hard-state writes that only update how far the peers have acknowledged. No order waits for them.
+const CHECKPOINT_NS: u64 = 1_000 * MS;
 /// So many connections may be open whose sender is not known yet.
 pub const UNKNOWN_MAX: usize = 16;
 /// Members, and those that were members while this process runs.
@@ -67,6 +69,10 @@ pub struct MemberAddress {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "there are few connections, and a box could not be copied"
+)]
 enum Stage {
     /// The other node has connected. Its hello is still missing.
     Expecting,
@@ -122,6 +128,8 @@ struct Peer {
     /// The batch that changed the group's members last, as it said when it connected.
     group_index: u64,
     start: MemberStart,
+    /// Its latest report. [`Peers::journals`] has it after the next checkpoint.
+    acknowledged: Option<Acknowledged>,
     /// Of its log buffer, if it has said so.
     ring_length: Option<u64>,
     heard_ns: u64,
@@ -177,6 +185,8 @@ pub struct Peers {
     journals: MemberJournals,
     /// Rises whenever [`Self::journals`] or [`Self::heard_group_index`] may have changed.
     acquaintance: u64,
+    /// When [`Self::checkpoint_acknowledged`] is due.
+    checkpoint_ns: u64,
     /// The last change of the members of which any of them has told.
     heard_group_index: u64,
     /// The same of a member that refused this node, because it is none any more; 0 = nobody did.
@@ -212,6 +222,7 @@ impl Peer {
             retry_ns: 0,
             group_index: 0,
             start: MemberStart::default(),
+            acknowledged: None,
             ring_length: None,
             heard_ns: 0,
             frames_in: 0,
@@ -240,6 +251,7 @@ impl Peers {
             connections: Vec::new(),
             journals,
             acquaintance: 0,
+            checkpoint_ns: 0,
             heard_group_index: 0,
             dismissed_index: 0,
             superseded_by: None,
@@ -614,6 +626,36 @@ impl Peers {
         }
     }
 
+    pub fn checkpoint_acknowledged_if_due(&mut self) {
+        if self.now_ns >= self.checkpoint_ns {
+            self.checkpoint_acknowledged();
+        }
+    }
+
+    /// Copies how far each peer has acknowledged into [`Self::journals`], which is then stored if it has changed.
+    pub fn checkpoint_acknowledged(&mut self) {
+        self.checkpoint_ns = self.now_ns + CHECKPOINT_NS;
+        self.acquaintance += 1;
+        for peer in &self.peers {
+            if let Some(acknowledged) = peer.acknowledged {
+                self.journals
+                    .set_acknowledged(peer.member.node.0, acknowledged);
+            }
+        }
+    }
+
+    /// The hello for `node`, with the evidence from which it detects a rollback of its disk.
+    fn hello(&self, node: NodeId, random: [u8; 16]) -> Hello {
+        let mut hello = self
+            .identity
+            .hello(node, random, self.journals.start(node.0));
+        let latest = self
+            .index_of(node)
+            .and_then(|at| self.peers[at].acknowledged);
+        hello.acknowledged = latest.unwrap_or_else(|| self.journals.acknowledged(node.0));
+        hello
+    }
+
     /// Handles frames of a member. Returns the number of bytes taken.
     fn hear(&mut self, at: usize, bytes: &[u8], to: &mut Connections, core: &mut Core) -> usize {
         let now_ns = self.now_ns;
@@ -641,6 +683,12 @@ impl Peers {
                 }
                 Content::Notice(Notice::WantPiece(wanted)) => {
                     peer.outbox.want(wanted);
+                    None
+                }
+                // A lower value replaces a higher one: the peer has checked its log against that in the handshake, and since then an
+                // operator may have accepted the loss.
+                Content::Notice(Notice::Acknowledged(acknowledged)) => {
+                    peer.acknowledged = Some(acknowledged);
                     None
                 }
                 Content::Notice(notice) => {
@@ -780,14 +828,15 @@ impl Handler for Callbacks<'_> {
             return;
         };
         let peers = &mut *self.peers;
-        let Some(connection) = peers.connections.iter_mut().find(|c| c.id == id) else {
+        let Some(connection) = peers.connections.iter().find(|c| c.id == id) else {
             return to.close(id, Close::Now);
         };
         let node = connection.peer.map(|at| peers.peers[at].member.node);
         let node = node.unwrap_or_default();
-        let known_start = peers.journals.start(node.0);
-        let ours = peers.identity.hello(node, random, known_start);
-        connection.stage = Stage::Greeting { ours };
+        let ours = peers.hello(node, random);
+        if let Some(connection) = peers.find(id) {
+            connection.stage = Stage::Greeting { ours };
+        }
         to.send(id, &ours.encode());
     }
 

@@ -18,8 +18,8 @@ use crate::runtime::agent::Now;
 use crate::runtime::fatal::{ExitCode, Fatal};
 use crate::runtime::platform::SharedPlatform;
 use jiff::Timestamp;
-use lockstep_group::{Health, Membership, NodeId};
-use lockstep_journal::folder::{MemberJournals, NodeNumbers};
+use lockstep_group::{Health, Membership, NodeId, Restriction};
+use lockstep_journal::folder::{Acknowledged, MemberJournals, NodeNumbers};
 use lockstep_net::Connections;
 use std::sync::Arc;
 
@@ -331,6 +331,11 @@ impl Watch {
                 }
                 peers.notify(to, |_| Some(Notice::Unmet(unmet)));
             }
+            if let Some((term, index)) = core.member.acknowledged() {
+                let (term, index) = (term.0, index.0);
+                let acknowledged = Notice::Acknowledged(Acknowledged { term, index });
+                peers.notify(to, |_| Some(acknowledged));
+            }
             // Before the place, which may make the receiver's start known.
             let clock = Notice::Clock(self.time.report(core.member.is_leader()));
             peers.notify(to, |_| Some(clock));
@@ -442,6 +447,12 @@ impl Watch {
                 "cluster: this node cannot lead, because no peer has cluster time and {}",
                 self.time.why_unknown(own.timestamp)
             );
+        } else if !away.is_empty() && places.iter().any(|(_, place)| place.has_truncated_tail) {
+            tracing::error!(
+                away,
+                "cluster: no leader: a node truncated its log tail at its start, and votes only when all voters are present. Start \
+                 the missing voters. If one never returns, see `lockstep cluster status`"
+            );
         } else if is_new && !away.is_empty() {
             tracing::warn!(
                 away,
@@ -516,6 +527,7 @@ impl Watch {
             sequence: tail.next_sequence.saturating_sub(1),
             leader: core.member.leader().map_or(0, |leader| leader.0),
             may_have_forgotten: core.member.is_recovering(),
+            has_truncated_tail: core.member.restriction() == Some(Restriction::TruncatedTail),
             known_start: 0,
         }
     }

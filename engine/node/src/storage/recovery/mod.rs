@@ -91,6 +91,8 @@ pub struct MemberLog<S: Storage = DirectStorage> {
     /// If this is not 0, the member may have lost batches up to this index that it had confirmed. Until it has caught
     /// up, it does not vote, and its storage does not count. Then consensus stores 0.
     pub owed_index: u64,
+    /// Whether recovery has truncated the log since this node last caught up.
+    pub has_truncated_tail: bool,
 }
 
 impl<S: Storage> OpenLog<S> {
@@ -425,6 +427,7 @@ fn member_log<S: Storage>(
         terms,
         members,
         owed_index: journal.recovery.owed_index,
+        has_truncated_tail: journal.recovery.has_truncated_tail,
     })
 }
 

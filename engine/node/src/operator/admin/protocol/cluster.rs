@@ -272,7 +272,7 @@ pub struct MemberView {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub silent_ms: Option<u64>,
     /// What is wrong with it: `engine lags`, `disk fails`, `clock is wrong`, `has no cluster time`, `is being filled`, `has not met all`,
-    /// `may have forgotten`, `lacks batches that no journal has`.
+    /// `may have forgotten`, `log tail truncated`, `lacks batches that no journal has`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ailments: Vec<String>,
     /// Of a new node that copies the files of another one, before it starts.
@@ -283,6 +283,13 @@ pub struct MemberView {
     pub is_expendable: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<DigestView>,
+}
+
+impl MemberView {
+    /// The ailment of a node that may have lost acknowledged batches with its memory, or by a rollback of its disk.
+    pub const DATA_LOSS: &str = "may have forgotten";
+    /// The ailment of a node whose recovery has truncated its log.
+    pub const TRUNCATED_TAIL: &str = "log tail truncated";
 }
 
 /// The digest of all events up to a batch, as a node has last told it.

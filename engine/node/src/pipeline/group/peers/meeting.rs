@@ -9,7 +9,7 @@ use super::{
     Connection, Heard, MemberAddress, PEERS_MAX, Peer, Peers, REFUSED_RETRY_NS, SIGN_OF_LIFE_NS,
     Stage, Step, TELL_STRANGER_NS,
 };
-use lockstep_group::NodeId;
+use lockstep_group::{LogIndex, NodeId, Term};
 use lockstep_journal::JournalId;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections};
 
@@ -229,8 +229,7 @@ impl Peers {
             .platform
             .random_id()
             .map_err(|_| GreetingRefused::NotANode)?;
-        let known_start = self.journals.start(theirs.from.0);
-        let ours = self.identity.hello(theirs.from, random, known_start);
+        let ours = self.hello(theirs.from, random);
         let proof = self.identity.proof(Side::Listening, &theirs, &ours);
         to.send(connection.id, &ours.encode());
         to.send(connection.id, &proof);
@@ -338,6 +337,17 @@ impl Peers {
                 %node,
                 "cluster: another node has seen a later state of this one's journal: an old copy was put in its place. This node \
                  neither votes nor counts until it has caught up"
+            );
+            core.member.handle_older_disk();
+        }
+        let (term, index) = (theirs.acknowledged.term, theirs.acknowledged.index);
+        if core.member.is_behind((Term(term), LogIndex(index))) {
+            tracing::error!(
+                "cluster: node {} saw this node acknowledge batch {index} of term {term}, but the log here (last batch {}) does not \
+                 have it: the disk was rolled back or has lost writes. This node does not count towards a quorum until it has caught \
+                 up. Check the disk",
+                theirs.from,
+                core.member.last_index()
             );
             core.member.handle_older_disk();
         }

@@ -1,0 +1,108 @@
+//! Elections with nodes that may have lost batches which they acknowledged (decision 0056).
+//!
+//! Raft assumes that a voter still has what it acknowledged. A node that cannot be sure of this is *restricted* until it has caught
+//! up: its acknowledgements do not count, and its vote counts only in a unanimous election. The winner of such an election has a log
+//! at least as up to date as that of every voter, so it has each committed batch of which one copy is left.
+
+use super::Member;
+use crate::message::{Body, RestrictedVote, VoteReply};
+use crate::{NodeId, NodeSet};
+use raft::StateRole;
+use raft::eraftpb::MessageType;
+
+/// Why a node is restricted, in ascending order of severity.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Restriction {
+    /// Recovery truncated the log. This was probably a torn write that was never acknowledged, but damage to an acknowledged batch
+    /// looks the same. All nodes can be in this state after a power loss.
+    TruncatedTail = 1,
+    /// The node had unsynced acknowledgements at a power loss, or its disk is an older copy. If a quorum is in this state, a committed
+    /// batch may have no copy left, so no election succeeds until an operator accepts the loss.
+    DataLoss = 2,
+}
+
+/// The votes that a candidate has received in its present role and term, with the restriction of each voter.
+pub(super) type Ballot = Vec<(NodeId, Option<Restriction>)>;
+
+impl Member {
+    /// Why this node may have lost batches that it acknowledged. The node must keep this on stable storage.
+    pub fn restriction(&self) -> Option<Restriction> {
+        self.recovery.map(|recovery| recovery.restriction)
+    }
+
+    /// Whether this node answers vote requests and may be a candidate.
+    pub(super) fn takes_part_in_elections(&self) -> bool {
+        match self.restriction() {
+            None | Some(Restriction::TruncatedTail) => self.health.counts(),
+            // Peers do not store the start of such a node, so `is_new` stays set until it has caught up.
+            Some(Restriction::DataLoss) => {
+                !self.health.is_being_filled && self.tolerates_loss(|node| node == self.config.node)
+            }
+        }
+    }
+
+    /// The message for the answer of `raft` to a vote request.
+    pub(super) fn vote_reply(&self, reply: VoteReply, is_preliminary: bool) -> Body {
+        match self.restriction().filter(|_| reply.granted) {
+            Some(restriction) => Body::RestrictedVote(RestrictedVote {
+                is_preliminary,
+                restriction,
+                commit: reply.commit,
+                commit_term: reply.commit_term,
+            }),
+            None if is_preliminary => Body::PreVoteReply(reply),
+            None => Body::VoteReply(reply),
+        }
+    }
+
+    /// Handles a voter's answer. `raft` sees a vote from or for a restricted node only when all voters have granted theirs.
+    pub(super) fn handle_vote_reply(
+        &mut self,
+        (from, restriction): (NodeId, Option<Restriction>),
+        term: u64,
+        is_preliminary: bool,
+        reply: &VoteReply,
+    ) {
+        self.learn_commit(reply.commit.0, reply.commit_term.0);
+        let (kind, election) = match is_preliminary {
+            true => (
+                MessageType::MsgRequestPreVoteResponse,
+                (StateRole::PreCandidate, self.raft.term + 1),
+            ),
+            false => (
+                MessageType::MsgRequestVoteResponse,
+                (StateRole::Candidate, self.raft.term),
+            ),
+        };
+        let is_current = (self.raft.state, term) == election && self.membership.is_voter(from);
+        if !reply.granted || restriction.or(self.restriction()).is_none() {
+            self.step_reply(from, term, kind, reply);
+        }
+        if !reply.granted || !is_current || self.raft.state != election.0 {
+            return;
+        }
+        self.ballot.retain(|(node, _)| *node != from);
+        self.ballot.push((from, restriction));
+        if self.is_unanimous() {
+            for at in 0..self.ballot.len() {
+                self.step_reply(self.ballot[at].0, term, kind, reply);
+            }
+        }
+    }
+
+    fn is_unanimous(&self) -> bool {
+        let own = (self.config.node, self.restriction());
+        let votes = || self.ballot.iter().chain([&own]);
+        let (voters, leaving) = (self.membership.voters, self.membership.leaving_voters);
+        let mut all = voters.iter().chain(leaving.iter());
+        let has_loss = |node| votes().any(|vote| *vote == (node, Some(Restriction::DataLoss)));
+        all.all(|voter| votes().any(|(node, _)| *node == voter)) && self.tolerates_loss(has_loss)
+    }
+
+    /// Whether every quorum has a node without data loss.
+    fn tolerates_loss(&self, has_loss: impl Fn(NodeId) -> bool) -> bool {
+        let is_no_quorum =
+            |set: &NodeSet| set.iter().filter(|node| has_loss(*node)).count() <= set.len() / 2;
+        is_no_quorum(&self.membership.voters) && is_no_quorum(&self.membership.leaving_voters)
+    }
+}

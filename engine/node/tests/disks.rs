@@ -1,0 +1,152 @@
+//! A fault of one disk loses no acknowledged order, and a power loss on all nodes needs no operator.
+
+use super::by_hand::Client;
+use super::group::{Group, Node};
+use super::recovery::ACCEPT_ANY_LOSS;
+use lockstep_journal::segment::segment_name;
+use lockstep_journal::storage::Storage;
+use lockstep_node::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
+use lockstep_node::operator::admin::protocol::{MemberView, Outcome};
+use std::time::Duration;
+
+/// Longer than any election, and than the time until peers have stored an acknowledgement.
+const LONG: Duration = Duration::from_secs(2);
+
+fn trading(mut group: Group) -> (Group, [Client; 2], [usize; 3]) {
+    let mut clients = group.log_in(Default::default());
+    group.trade(&mut clients, 1);
+    group.agree();
+    let leader = group.leader().unwrap();
+    (group, clients, [0, 1, 2].map(|after| (leader + after) % 3))
+}
+
+/// Cuts the power, and flips a bit at this distance from the last byte of the log: 0 damages the last batch, 1,000 is a torn write.
+fn lose_power_and_flip(node: &mut Node, after_end: usize) {
+    node.lose_power();
+    let journal = node.disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let mut bytes = journal.get(&segment_name(0)).unwrap();
+    let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
+    bytes[last + after_end] ^= 1;
+    journal.put(&segment_name(0), &bytes);
+}
+
+fn has_ailment(group: &mut Group, at: usize, name: &str) -> bool {
+    let ailments = &group.view(at).members[at].ailments;
+    ailments.iter().any(|ailment| ailment == name)
+}
+
+/// Checks that no leader is elected and that the node says why, also after a restart.
+#[track_caller]
+fn assert_waits(group: &mut Group, at: usize, ailment: &str) {
+    for _ in 0..2 {
+        group.nodes[at].start();
+        group.run_for(LONG);
+        assert_eq!(group.view(at).leader, None, "without an acknowledged order");
+        assert!(has_ailment(group, at, ailment));
+        group.stop(at);
+    }
+    group.nodes[at].start();
+}
+
+/// The clients log in with the numbers that they had reached, so this fails if a message is lost.
+#[track_caller]
+fn assert_resumes(group: &mut Group, clients: [Client; 2], trades: u32) {
+    let mut clients = group.log_in(clients.map(|client| client.told));
+    group.trade(&mut clients, trades);
+    group.agree();
+    group.run_for(Duration::from_millis(300));
+    for at in 0..group.nodes.len() {
+        if group.nodes[at].running.is_some() {
+            assert_ne!(group.view(at).role, "recovering");
+        }
+    }
+}
+
+/// Story: one node was down for maintenance, and the other two lost power. A bit had flipped in the follower's last batch. Recovery
+/// truncated it as a torn write, the follower voted, and the last trade was lost although the leader's disk had it.
+#[test]
+fn a_node_that_truncated_its_tail_votes_only_when_all_voters_are_present() {
+    let (mut group, mut clients, [leader, damaged, behind]) = trading(Group::new());
+    group.stop(behind);
+    group.trade(&mut clients, 2);
+    group.nodes[leader].lose_power();
+    lose_power_and_flip(&mut group.nodes[damaged], 0);
+    group.nodes[behind].start();
+    assert_waits(&mut group, damaged, MemberView::TRUNCATED_TAIL);
+    group.nodes[leader].start();
+    assert_resumes(&mut group, clients, 3);
+}
+
+/// Story: a follower's volume was rolled back to a snapshot taken while it ran. Its peers had stored only its last start, which was
+/// the same. It voted, and 101 of 206 acknowledged trades were lost.
+#[test]
+fn a_node_that_is_behind_its_acknowledgements_does_not_vote() {
+    let (mut group, mut clients, [leader, rolled_back, witness]) = trading(Group::new());
+    group.run_for(LONG);
+    let snapshot = group.nodes[rolled_back].disk.copy();
+    group.trade(&mut clients, 2);
+    group.run_for(LONG);
+    group.nodes[witness].lose_power();
+    group.trade(&mut clients, 3);
+    group.nodes[leader].lose_power();
+    group.nodes[rolled_back].lose_power();
+    group.nodes[rolled_back].disk = snapshot;
+    group.nodes[witness].start();
+    assert_waits(&mut group, rolled_back, MemberView::DATA_LOSS);
+    group.nodes[leader].start();
+    assert_resumes(&mut group, clients, 4);
+}
+
+#[test]
+fn a_power_loss_with_torn_tails_and_new_device_numbers_needs_no_operator() {
+    for torn in 1..=3 {
+        let (mut group, clients, nodes) = trading(Group::new());
+        group.run_for(LONG);
+        for (count, at) in nodes.into_iter().enumerate() {
+            match count < torn {
+                true => lose_power_and_flip(&mut group.nodes[at], 1_000),
+                false => group.nodes[at].lose_power(),
+            }
+            group.nodes[at].disk.renumber_device();
+        }
+        group.nodes[nodes[0]].start();
+        assert!(has_ailment(
+            &mut group,
+            nodes[0],
+            MemberView::TRUNCATED_TAIL
+        ));
+        nodes[1..].iter().for_each(|at| group.nodes[*at].start());
+        assert_resumes(&mut group, clients, 2);
+    }
+}
+
+#[test]
+fn an_operator_can_do_without_a_voter_that_never_returns() {
+    let (mut group, _, [lost, torn, other]) = trading(Group::new());
+    group.nodes[lost].lose_power();
+    group.nodes[other].lose_power();
+    lose_power_and_flip(&mut group.nodes[torn], 1_000);
+    group.nodes[torn].start();
+    group.nodes[other].start();
+    group.run_for(LONG);
+    assert_eq!(group.view(torn).leader, None);
+    let accepts = |at| matches!(group.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
+    assert!([torn, other].into_iter().any(accepts));
+    group.await_leader();
+}
+
+/// A killed process leaves its log buffer, which proves that nothing is missing. Unsynced acknowledgements are still in it.
+#[test]
+fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
+    let replicated =
+        Group::with(|config| config.acknowledge.policy = AcknowledgePolicy::Replicated);
+    let (mut group, mut clients, [leader, slow, _]) = trading(replicated);
+    group.run_for(LONG);
+    group.nodes[slow].hanging = Some(AgentName::Journal);
+    group.trade(&mut clients, 2);
+    group.run_for(LONG);
+    group.nodes[leader].running = None;
+    (group.nodes[slow].running, group.nodes[slow].hanging) = (None, None);
+    group.nodes[slow].start();
+    assert_resumes(&mut group, clients, 3);
+}

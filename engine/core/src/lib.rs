@@ -45,13 +45,14 @@ mod view;
 pub use error::{ApplyError, InvariantError, ShortText};
 pub use rules::confirmation::CONFIRMATION_TIME;
 pub use rules::feature::Changes;
+pub use rules::revert::UNDO_TIME;
 pub use state::active::{
     Active, Earlier, FeatureState, OWN_VALUES_MAX, OwnValue, Planned, Since, WITH_THE_DAY,
 };
 pub use state::bounds::{Bounds, Capacity};
 pub use state::confirmation::Asked;
 pub use state::features::Features;
-pub use state::guard::{GUARDS_MAX, Guard, Guarded, Guards};
+pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, Guards};
 pub use state::handover::Handover;
 pub use state::machine::{Counters, StateMachine};
 pub use state::member::{MEMBERS_MAX, Member, known_features};

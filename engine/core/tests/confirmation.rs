@@ -143,3 +143,90 @@ fn a_revert_leaves_nothing_of_a_feature() {
     assert_eq!(refusal(&mut driver, two, confirm(1)), None);
     assert_eq!(quantity_max(&driver), 200);
 }
+
+/// Story: raising a limit from 1,000 to 2,000 needed two operators, yet one alone removed it with `revert --default`.
+#[test]
+fn one_operator_can_undo_the_latest_change_and_nothing_else() {
+    let limit = |value| activate("quantity_max", value);
+    let end = || revert("quantity_max");
+    let last = || end().option(PartTag::FEATURE_LAST, [1]);
+    let own = |command| only_for(1, command);
+    let planned = end().option(PartTag::FEATURE_AT, 0u64.to_le_bytes());
+    let day = 24 * 60 * MINUTE;
+    // Changes, ns until the reverts, reverts of one operator, and instrument 1's limit without and with a second one.
+    let cases = [
+        (vec![limit(500), limit(1_000)], 0, vec![last()], [500, 500]),
+        (
+            vec![limit(500), limit(1_000)],
+            0,
+            vec![end()],
+            [1_000, 999_999],
+        ),
+        (
+            vec![limit(500), limit(1_000)],
+            0,
+            vec![last(), last(), end()],
+            [500, 999_999],
+        ),
+        (vec![limit(500)], 0, vec![planned], [500, 999_999]),
+        (
+            vec![limit(500)],
+            day - MINUTE,
+            vec![last()],
+            [999_999, 999_999],
+        ),
+        (vec![limit(500)], day + MINUTE, vec![last()], [500, 999_999]),
+        (
+            vec![own(limit(500)), own(limit(700))],
+            0,
+            vec![own(last())],
+            [500, 500],
+        ),
+        (
+            vec![own(limit(500)), own(limit(700))],
+            0,
+            vec![own(end())],
+            [700, 999_999],
+        ),
+        (
+            vec![own(limit(500))],
+            day + MINUTE,
+            vec![own(last())],
+            [500, 999_999],
+        ),
+        // The instrument never had the venue's present value.
+        (
+            vec![limit(900), own(limit(500)), limit(5_000)],
+            0,
+            vec![own(last())],
+            [500, 5_000],
+        ),
+        // One undo does not make the change before it the latest one.
+        (
+            vec![limit(900), own(limit(500))],
+            0,
+            vec![own(last()), last()],
+            [900, 999_999],
+        ),
+    ];
+    for (case, (changes, age, reverts, expected)) in cases.into_iter().enumerate() {
+        let mut driver = venue();
+        driver.tell(&changes);
+        refusal(&mut driver, "uid 1", operators(2));
+        driver.timestamp += age;
+        let mut date = 20_250_101;
+        let mut in_force = |driver: &mut Driver| {
+            date += 1;
+            driver.tell(&[close_day(), open_day(date)]);
+            driver.reload().unwrap();
+            driver.machine.value_for(1, InstrumentId(1))
+        };
+        for revert in reverts {
+            refusal(&mut driver, "uid 1", revert);
+        }
+        refusal(&mut driver, "uid 1", confirm(1));
+        let alone = in_force(&mut driver);
+        refusal(&mut driver, "uid 2", confirm(1));
+        assert_eq!([alone, in_force(&mut driver)], expected, "case {case}");
+    }
+}

@@ -118,6 +118,20 @@ fn the_machine_agrees_with_the_naive_venue_about_pegs() {
     compare(Mix::Pegs);
 }
 
+/// `each_planted_fault_is_seen` shows that guards are exceeded in these streams.
+#[test]
+fn the_machine_agrees_with_the_naive_venue_about_guards_and_reverts() {
+    let cases = operations().div_ceil(STREAM_LENGTH * 2) as u32;
+    let steps = proptest::collection::vec(step().prop_map(Step::about_limits), STREAM_LENGTH);
+    let outcome = runner(cases, b"lockstep differential stream 061").run(&steps, |steps| {
+        let done = run(&steps, &[1], Mix::All, Fault::None);
+        done.map(|_| ()).map_err(TestCaseError::fail)
+    });
+    if let Err(error) = outcome {
+        panic!("{error}");
+    }
+}
+
 fn compare(mix: Mix) {
     let cases = operations().div_ceil(STREAM_LENGTH) as u32;
     let steps = proptest::collection::vec(step(), STREAM_LENGTH);
@@ -228,7 +242,18 @@ fn each_planted_fault_is_seen() {
             }
             _ => run,
         };
-        let steps = proptest::collection::vec(step(), STREAM_LENGTH);
+        let is_of_guards = matches!(
+            fault,
+            Fault::GuardOffByOne | Fault::GuardWindowOffByOne | Fault::EarlierValueForgotten
+        );
+        let step = step().prop_map(move |step| {
+            if is_of_guards {
+                step.about_limits()
+            } else {
+                step
+            }
+        });
+        let steps = proptest::collection::vec(step, STREAM_LENGTH);
         let config = Config {
             // As many as a usual run compares.
             cases: 250,

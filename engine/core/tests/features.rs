@@ -12,6 +12,14 @@ fn order(number: u32, quantity: u32) -> Command {
     command(1, 1, enter(number, b'B', quantity, 10_000))
 }
 
+/// A guard that one firm can exceed.
+fn of_one_firm(counts: Guarded, reason: u16, most: u32, window: u64) -> Guard {
+    Guard {
+        firms: 1,
+        ..Guard::new(counts, reason, most, window)
+    }
+}
+
 fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
     let asked = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
     match driver.tell(&[asked]).last() {
@@ -64,7 +72,7 @@ fn a_revert_leaves_the_state_as_if_nothing_had_been() {
     let (mut changed, mut same) = (venue(), venue());
     let firm = || define_firm(1, b"ACME");
     for feature in &REGISTRY {
-        let value = feature.highest.min(feature.lowest.max(10));
+        let value = feature.highest.min(feature.lowest.max(101));
         changed.tell(&[activate(feature.name, value), firm()]);
         same.tell(&[firm(), firm()]);
         assert!(content(&changed.machine) != content(&same.machine));
@@ -321,7 +329,7 @@ fn a_plan_can_be_dropped_or_replaced_and_becomes_void_with_the_state() {
 /// record, on every node.
 #[test]
 fn a_guard_takes_its_feature_back_after_the_record_that_exceeds_it() {
-    let guard = |most, window| Guard::new(Guarded::Rejects, 0x13, most, window).bytes();
+    let guard = |most, window| of_one_firm(Guarded::Rejects, 0x13, most, window).bytes();
     let guarded =
         |most| activate("quantity_max", 100).option(PartTag::FEATURE_GUARD, guard(most, 1_000_000));
     let mut driver = venue();
@@ -427,7 +435,7 @@ fn an_allocation_changes_while_orders_rest() {
 #[test]
 fn a_final_feature_keeps_its_value_for_ever() {
     let mut driver = venue();
-    let guard = Guard::new(Guarded::Rejects, 0, 0, 1_000).bytes();
+    let guard = of_one_firm(Guarded::Rejects, 0, 0, 1_000).bytes();
     let inactive = Some(Refusal::FeatureInactive);
     assert_eq!(refusal(&mut driver, finalise("looks_max")), inactive);
     driver.tell(&[
@@ -475,24 +483,53 @@ fn a_feature_comes_after_the_one_that_it_needs_and_goes_before_it() {
     assert_eq!(refused(activate(second, 5)), None);
     assert_eq!(refused(revert(first)), needed);
     assert_eq!(refused(finalise(second)), needs);
-    // A guard takes back what needs its feature, too, and this first.
-    assert_eq!(refused(revert(second)), None);
-    assert_eq!(refused(revert(first)), None);
-    let guard = Guard::new(Guarded::Rejects, 0, 0, 1_000).bytes();
-    driver.tell(&[
-        activate(first, 1).option(PartTag::FEATURE_GUARD, guard),
-        activate(second, 5),
-        only_for(1, activate(second, 6)),
-    ]);
+}
+
+/// Story: `reprice_ticks_max` could not be planned for the same opening as `post_only_reprice`, so repricing began without its limit.
+#[test]
+fn dependent_features_begin_and_end_at_the_same_opening() {
+    let mut driver = venue();
+    let (first, second) = ("post_only_reprice", "reprice_ticks_max");
+    let soon = driver.timestamp + 1_000;
+    let needs = Some(Refusal::FeatureNeeds);
+    driver.tell(&[at(activate(first, 1), soon)]);
+    for too_early in [soon - 1, 0] {
+        assert_eq!(
+            refusal(&mut driver, at(activate(second, 5), too_early)),
+            needs
+        );
+    }
+    let open = |driver: &mut Driver, date| {
+        let said = lines(&driver.tell(&[close_day(), open_day(date)]));
+        let changes = said.into_iter().filter(|line| line.contains("feature"));
+        changes.collect::<Vec<_>>()
+    };
+    driver.tell(&[at(activate(first, 1), 0), at(activate(second, 5), 0)]);
     assert_eq!(
-        lines(&driver.tell(&[order(1, 0)])),
-        [
-            "1: rejected #1 0x13",
-            "-: feature 8: 5 -> 1999999900 G",
-            "-: feature 5: 1 -> 0 G",
-            "-: feature 8 of 1: 6 -> 1999999900 G",
-        ]
+        open(&mut driver, 20_250_102),
+        ["-: feature 5: 0 -> 1 A", "-: feature 8: 1999999900 -> 5 A"]
     );
+    driver.tell(&[at(revert(second), 0), at(revert(first), 0)]);
+    assert_eq!(
+        open(&mut driver, 20_250_103),
+        ["-: feature 8: 5 -> 1999999900 R", "-: feature 5: 1 -> 0 R"]
+    );
+}
+
+/// Stories: `price_max=0.0001` was accepted, and then even an order at one tick was rejected. `--without 9` was accepted on a
+/// venue without such a node.
+#[test]
+fn a_price_limit_below_a_tick_and_an_unknown_node_are_refused() {
+    let mut driver = venue();
+    let mut refused = |command| refusal(&mut driver, command);
+    let tick = Some(Refusal::FeatureTick);
+    assert_eq!(refused(activate("price_max", 99)), tick);
+    assert_eq!(refused(only_for(2, activate("price_max", 4))), tick);
+    assert_eq!(refused(activate("price_max", 100)), None);
+    let coarse = define_instrument(2, b"BBBB    ", 200, 10);
+    assert_eq!(refused(coarse), Some(Refusal::Value));
+    let without = activate("looks_max", 5).option(PartTag::FEATURE_WITHOUT, 9u64.to_le_bytes());
+    assert_eq!(refused(without), Some(Refusal::FeatureNode));
 }
 
 /// Orders of a kind that only the feature knows have no older form.
@@ -665,7 +702,7 @@ fn a_plan_can_be_dropped_without_the_value_in_force() {
 #[test]
 fn a_feature_in_force_can_get_other_guards() {
     let guarded = |value, most| {
-        let guard = Guard::new(Guarded::Rejects, 0, most, 1_000_000);
+        let guard = of_one_firm(Guarded::Rejects, 0, most, 1_000_000);
         activate("quantity_max", value).option(PartTag::FEATURE_GUARD, guard.bytes())
     };
     let mut driver = venue();
@@ -708,35 +745,73 @@ fn revert_last(name: &str) -> Command {
     revert(name).option(PartTag::FEATURE_LAST, [1])
 }
 
-/// Story: a venue had a highest price of 130 for a long time. It tried 1,000 with a guard. The guard fired at night, and then there was
+/// Story: a venue had a highest price of 130 for a long time. It tried another one with a guard. The guard fired at night, and then there was
 /// no highest price at all. No operator had chosen that.
 #[test]
 fn a_guard_takes_back_its_own_change_and_not_those_before() {
     let mut driver = venue();
-    let guard = Guard::new(Guarded::Rejects, 0x13, 0, 1_000_000).bytes();
-    let guarded = |value| activate("quantity_max", value).option(PartTag::FEATURE_GUARD, guard);
-    driver.tell(&[activate("quantity_max", 50), guarded(100)]);
+    let guarded = |value, counts| {
+        let guard = of_one_firm(counts, 0, 0, 1_000_000).bytes();
+        activate("quantity_max", value).option(PartTag::FEATURE_GUARD, guard)
+    };
+    driver.tell(&[activate("quantity_max", 100), guarded(50, Guarded::Rejects)]);
     driver.reload().unwrap();
-    let said = driver.tell(&[order(1, 101), order(2, 51)]);
+    // The first order breaks the previous limit too, so the change did not cause its reject.
+    let said = driver.tell(&[order(1, 101), order(2, 51), order(3, 101)]);
     assert_eq!(
         lines(&said),
         [
             "1: rejected #1 0x13",
-            "-: feature 1: 100 -> 50 G",
             "1: rejected #2 0x13",
+            "-: feature 1: 50 -> 100 G",
+            "1: rejected #3 0x13",
         ]
     );
-    // An operator gives the same command just after the guard. It must not remove the limit.
+    // An operator gives the same command just after the guard, or sets another guard. Neither may remove the limit.
     driver.reload().unwrap();
-    assert_eq!(
-        refusal(&mut driver, revert_last("quantity_max")),
-        Some(Refusal::FeatureRestored)
-    );
-    assert_eq!(driver.machine.features().quantity_max, 50);
-    // In the meantime, an instrument has got a larger lot than the earlier value.
-    driver.tell(&[guarded(300), define_instrument(2, b"BBBB    ", 5, 200)]);
-    let said = driver.tell(&[order(3, 301)]);
-    assert_eq!(lines(&said)[1], "-: feature 1: 300 -> 999999 G");
+    for command in [revert_last("quantity_max"), guarded(100, Guarded::Rejects)] {
+        assert_eq!(
+            refusal(&mut driver, command),
+            Some(Refusal::FeatureRestored)
+        );
+    }
+    // In the meantime, an instrument has got a larger lot than the previous value. The limit stays.
+    let sell = |number, price| command(2, 1, enter(number, b'S', 1, price));
+    driver.tell(&[
+        guarded(300, Guarded::TradesThrough),
+        define_instrument(2, b"BBBB    ", 5, 200),
+    ]);
+    let mut trade_through = |number, quantity| {
+        let said = driver.tell(&[
+            sell(2 * number, 9_000),
+            sell(2 * number + 1, 9_100),
+            order(number, quantity),
+            command(1, 1, cancel(number, 0)),
+        ]);
+        lines(&said)
+            .into_iter()
+            .find(|line| line.contains("feature"))
+    };
+    assert_eq!(trade_through(4, 100), None);
+    let warned = trade_through(5, 101).unwrap();
+    assert_eq!(warned, "-: feature 1: 300 -> 300 W FeatureLot");
+}
+
+/// Story: an instrument's limit was 1,000, then 500. The revert removed it altogether.
+#[test]
+fn a_revert_restores_the_previous_value_of_an_instrument() {
+    let mut driver = venue();
+    let own = |value| only_for(1, activate("quantity_max", value));
+    let last = || only_for(1, revert_last("quantity_max"));
+    driver.tell(&[own(1_000), own(500)]);
+    driver.reload().unwrap();
+    let said = driver.tell(&[last()]);
+    assert_eq!(lines(&said), ["-: feature 1 of 1: 500 -> 1000 R"]);
+    driver.reload().unwrap();
+    assert_eq!(refusal(&mut driver, last()), Some(Refusal::FeatureRestored));
+    let said = driver.tell(&[only_for(1, revert("quantity_max")), own(7), last()]);
+    assert_eq!(lines(&said)[0], "-: feature 1 of 1: 1000 -> 999999 R");
+    assert_eq!(lines(&said)[2], "-: feature 1 of 1: 7 -> 999999 R");
 }
 
 #[test]

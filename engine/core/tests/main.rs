@@ -15,6 +15,7 @@ mod differential;
 mod disconnect;
 mod expiry;
 mod features;
+mod guards;
 mod lifecycle;
 mod log;
 mod members;

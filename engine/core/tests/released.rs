@@ -12,7 +12,7 @@
 //! cargo test -p lockstep-core --test machine -- --ignored choose_the_days
 //! ```
 
-use crate::common::flow::{Mix, step};
+use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault, RARE_FAULTS};
 use crate::common::pair::{BOUNDS, Pair};
 use crate::common::released::{Stream, all, encode, folder};
@@ -28,6 +28,7 @@ use lockstep_record::{BatchInfo, Kind, PartTag, Record};
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use std::collections::BTreeSet;
+use std::convert::identity;
 
 /// At the end of the name of a file whose days were written by hand.
 const WRITTEN: &str = "-written";
@@ -140,8 +141,8 @@ fn the_days_show_a_change_of_each_rule() {
 }
 
 /// A random day as a log. `longest`: most records in a batch.
-fn day(runner: &mut TestRunner, mix: Mix, longest: u16) -> Log {
-    let mut draw = || step().new_tree(runner).unwrap().current();
+fn day(runner: &mut TestRunner, mix: Mix, longest: u16, shape: fn(Step) -> Step) -> Log {
+    let mut draw = || shape(step().new_tree(runner).unwrap().current());
     let first = draw();
     let bounds = BOUNDS[usize::from(first.pick % 2)];
     let allocation = match mix {
@@ -298,7 +299,7 @@ fn choose_the_days() {
     // Whole days, also for rules that no fault changes.
     let mixes = [Mix::All, Mix::Stops, Mix::Auctions, Mix::Shares, Mix::Pegs];
     let whole = mixes.into_iter().zip([2, 8].into_iter().cycle());
-    let whole = whole.map(|(mix, longest)| day(&mut runner, mix, longest));
+    let whole = whole.map(|(mix, longest)| day(&mut runner, mix, longest, identity));
     let mut days: Vec<Log> = whole.collect();
     days.retain(|day| !known.iter().map(bytes).any(|known| known == bytes(day)));
     let mut not_shown = Vec::new();
@@ -308,7 +309,12 @@ fn choose_the_days() {
         }
         let found = (0..DAYS_DRAWN_MAX).find(|&at| {
             if at == drawn.len() {
-                drawn.push(day(&mut runner, Mix::All, [2, 8][at % 2]));
+                let shape = if at % 7 == 6 {
+                    Step::about_limits
+                } else {
+                    identity
+                };
+                drawn.push(day(&mut runner, Mix::All, [2, 8][at % 2], shape));
             }
             shows(&drawn[at], fault)
         });

@@ -234,3 +234,67 @@ fn an_operator_is_told_to_which_value_a_change_goes_back() {
         &["199999.99, as without the feature"],
     );
 }
+
+/// Stories: `price_max=0.0001` passed `check` and `activate` without a warning, and then every order was rejected. `--without 9` was
+/// accepted on a venue without such a node.
+#[test]
+fn a_value_or_guard_that_cannot_be_meant_is_refused_or_warned_about() {
+    let mut venue = Venue::new("");
+    let guard = r#","guards":[{"counts":"rejects","most":3,"window_ns":1000}]"#;
+    let reference = r#"{"set_reference_price":{"symbol":"AAAA","price":1000000}}"#;
+    for (name, value, more, expected) in [
+        ("price_max", "0.0001", "", "tick size is larger"),
+        ("price_max", "0.05", "", "leaves AAAA only 5 prices"),
+        ("quantity_max", "1", "", "more than one lot in AAAA"),
+        ("looks_max", "5", guard, "from 1000 to 5 causes none"),
+        ("displays_max", "5", guard, "requires 3 firms"),
+        (
+            "looks_max",
+            "6",
+            r#","without":[9]"#,
+            "node 9 is not in the cluster",
+        ),
+    ] {
+        let wanted = format!(r#"{{"name":"{name}","value":"{value}"{more}}}"#);
+        let checked = venue.ask("uid 1", &format!(r#"{{"check_feature":{wanted}}}"#));
+        has(&checked.unwrap().to_string(), &[expected]);
+        let activate = format!(r#"{{"activate_feature":{wanted}}}"#);
+        has(&venue.told("uid 1", &activate), &[expected]);
+    }
+    venue.told("uid 1", r#"{"revert_feature":{"name":"price_max"}}"#);
+    venue.told("uid 1", reference);
+    let check = |venue: &mut Venue, value: &str| {
+        let check = format!(r#"{{"check_feature":{{"name":"price_max","value":"{value}"}}}}"#);
+        venue.ask("uid 1", &check).unwrap()["warnings"].to_string()
+    };
+    has(&check(&mut venue, "99"), &["AAAA's market price of 100.00"]);
+    assert_eq!(check(&mut venue, "100"), "null");
+}
+
+/// Story: one operator removed a limit with `revert --default` where every activation needed two.
+#[test]
+fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
+    let mut venue = Venue::new("");
+    let (ann, ben) = ("uid 1 pid 5", "uid 2 pid 6");
+    for value in [500, 1_000] {
+        let set = format!(r#""name":"quantity_max","value":"{value}","symbol":"AAAA""#);
+        venue.told(ann, &format!(r#"{{"activate_feature":{{{set}}}}}"#));
+    }
+    venue.told(ann, r#"{"set_feature_operators":{"operators":2}}"#);
+    let last = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA"}}"#;
+    has(&venue.told(ann, last), &["for AAAA is 500; it was 1000"]);
+    has(
+        &venue.told(ann, last),
+        &["already", "--symbol AAAA --default"],
+    );
+    let end = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA","default":true}}"#;
+    has(&venue.told(ann, end), &["no effect until", "needs two"]);
+    let shown = venue.ask(ben, r#""show_feature_operators""#).unwrap();
+    assert_eq!(shown["asked"]["what"], "revert");
+    assert_eq!(shown["asked"]["feature"]["value"], "999999");
+    let confirm = r#"{"confirm_feature":{"name":"quantity_max"}}"#;
+    has(
+        &venue.told(ben, confirm),
+        &["for AAAA is 999999; it was 500"],
+    );
+}

@@ -110,6 +110,9 @@ pub fn change_rules(world: &mut World, random: &mut Random) -> Command {
                 reason: None,
                 most: random.below(4) as u32,
                 window_ns: 1_000_000_000,
+                firms: Some(1),
+                lifetime_ns: None,
+                warn_only: false,
             };
             let mut without = Vec::new();
             if world.is_group() && random.happens(20) {
@@ -123,6 +126,7 @@ pub fn change_rules(world: &mut World, random: &mut Random) -> Command {
                 symbol: None,
                 at,
                 guards: random.happens(20).then_some(guard).into_iter().collect(),
+                no_guards: false,
                 without,
             })
         }

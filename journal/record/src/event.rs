@@ -433,6 +433,10 @@ pub enum Refusal {
     FeatureSameOperator = 43,
     /// The last change of the feature was taken back already.
     FeatureRestored = 44,
+    /// An instrument's tick size is larger than the new price limit.
+    FeatureTick = 45,
+    /// The activation excepts a node that is not in the cluster.
+    FeatureNode = 46,
 }
 
 impl Refusal {
@@ -477,6 +481,8 @@ impl Refusal {
         Self::FeatureNotAsked,
         Self::FeatureSameOperator,
         Self::FeatureRestored,
+        Self::FeatureTick,
+        Self::FeatureNode,
     ];
 
     pub fn from_u16(value: u16) -> Option<Self> {
@@ -536,6 +542,8 @@ impl Refusal {
             Self::FeatureNotAsked => "no such change waits for a confirmation",
             Self::FeatureSameOperator => "another user must confirm it than the one who asked",
             Self::FeatureRestored => "the last change was taken back already",
+            Self::FeatureTick => "an instrument's tick size is larger, so it could not trade",
+            Self::FeatureNode => "it excepts a node that is not in the cluster",
         }
     }
 }
@@ -554,6 +562,8 @@ pub enum FeatureChange {
     Dropped = b'D',
     /// One of its guards reverted it.
     Guarded = b'G',
+    /// A guard was exceeded, and the value stays: the guard is warn-only, or the previous value is no longer possible.
+    Warned = b'W',
     /// An operator made it permanent. Its value stays the same.
     Finalised = b'F',
     /// An instrument's own value ended, because the instrument was retired.
@@ -568,6 +578,7 @@ impl FeatureChange {
             b'P' => Some(Self::Planned),
             b'D' => Some(Self::Dropped),
             b'G' => Some(Self::Guarded),
+            b'W' => Some(Self::Warned),
             b'F' => Some(Self::Finalised),
             b'E' => Some(Self::Retired),
             _ => None,

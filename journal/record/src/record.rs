@@ -252,9 +252,11 @@ impl PartTag {
 
     /// u64: when a feature changes, in ns since the Unix epoch; 0 = when the next day opens. Without it, at once.
     pub const FEATURE_AT: Self = Self(293);
-    /// Takes a feature back when something happens too often: u64 window in ns, u32 most, u16 reject code or 0, u8 what is
-    /// counted, u8 0; up to four.
+    /// A guard of the new value; up to four: u64 window in ns, u32 most, u16 reject code or 0, u8 what is counted, u8 firms,
+    /// u64 lifetime in ns, u8 1 if it only warns.
     pub const FEATURE_GUARD: Self = Self(294);
+    /// u8 1 in an `ActivateFeature` of the value in force: it removes the guards of that value.
+    pub const FEATURE_NO_GUARDS: Self = Self(310);
     /// u64 node of the group that need not have the feature; repeatable. It stops when the feature is activated.
     pub const FEATURE_WITHOUT: Self = Self(295);
     /// u8 1 in a `RevertFeature`: it drops only what is planned or waits for a second operator. The value in force stays.

@@ -113,10 +113,14 @@ enum FeatureCommand {
         /// Not at once, but at this time (UTC as 2026-01-02T09:30:00Z), or when the next day opens: `day-open`
         #[arg(long, value_name = "TIME", value_parser = time)]
         at: Option<FeatureTime>,
-        /// Revert the feature when something happens more often than this: rejects=100/10s, reject-0x13=5/1s,
-        /// collar-cancels=10/1m, trades-through=5/1s or volatility-auctions=3/10m; up to four
-        #[arg(long, value_name = "WHAT=MOST/WINDOW", value_parser = guard)]
+        /// Revert the change when it causes more events than this: rejects=100/10s, reject-0x13=5/1s, collar-cancels=10/1m,
+        /// trades-through=5/1s or volatility-auctions=3/10m; up to four. Options after commas: firms=N, from how many firms the
+        /// events must come (3); for=DURATION, when the guard expires (24h); warn, to log a warning and not revert
+        #[arg(long, value_name = "WHAT=MOST/WINDOW[,OPTION]...", value_parser = guard)]
         guard: Vec<FeatureGuard>,
+        /// With the value in force: remove its guards
+        #[arg(long, conflicts_with_all = ["symbol", "at", "guard"])]
+        no_guards: bool,
         /// A node of the group that need not have the feature; it stops at this command, also if the change is planned
         #[arg(long, value_name = "NODE")]
         without: Vec<u64>,
@@ -128,8 +132,8 @@ enum FeatureCommand {
         /// Only the value that this instrument has of its own
         #[arg(long, conflicts_with = "at")]
         symbol: Option<String>,
-        /// Take back all changes: matching works as without the feature
-        #[arg(long, conflicts_with = "symbol")]
+        /// Take back all changes: matching works as without the feature; with --symbol, the instrument has the venue's value
+        #[arg(long)]
         default: bool,
         /// Not at once, but at this time, or when the next day opens: `day-open`
         #[arg(long, value_name = "TIME", value_parser = time, requires = "default")]
@@ -198,7 +202,9 @@ fn time(text: &str) -> Result<FeatureTime, String> {
 
 fn guard(text: &str) -> Result<FeatureGuard, String> {
     let wrong = || format!("`{text}`: write it as rejects=100/10s");
-    let (what, bound) = text.split_once('=').ok_or_else(wrong)?;
+    let mut options = text.split(',');
+    let threshold = options.next().and_then(|first| first.split_once('='));
+    let (what, bound) = threshold.ok_or_else(wrong)?;
     let (most, window) = bound.split_once('/').ok_or_else(wrong)?;
     let (counts, reason) = match what {
         "rejects" => (FeatureEvent::Rejects, None),
@@ -216,12 +222,26 @@ fn guard(text: &str) -> Result<FeatureGuard, String> {
             (FeatureEvent::Rejects, Some(code))
         }
     };
-    Ok(FeatureGuard {
+    let mut guard = FeatureGuard {
         counts,
         reason,
         most: most.parse().map_err(|_| wrong())?,
         window_ns: values::duration(window)?,
-    })
+        firms: None,
+        lifetime_ns: None,
+        warn_only: false,
+    };
+    for option in options {
+        let unknown =
+            || format!("`{option}`: the options of a guard are firms=3, for=24h and warn");
+        match option.split_once('=') {
+            Some(("firms", firms)) => guard.firms = Some(firms.parse().map_err(|_| unknown())?),
+            Some(("for", lifetime)) => guard.lifetime_ns = Some(values::duration(lifetime)?),
+            None if option == "warn" => guard.warn_only = true,
+            _ => return Err(unknown()),
+        }
+    }
+    Ok(guard)
 }
 
 pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
@@ -287,12 +307,14 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
             symbol,
             at,
             guard,
+            no_guards,
             without,
         } => {
             let wanted = FeatureValue {
                 symbol: symbol.clone(),
                 at: *at,
                 guards: guard.clone(),
+                no_guards: *no_guards,
                 without: without.clone(),
                 ..setting.clone()
             };
@@ -446,7 +468,13 @@ mod tests {
             (FeatureEvent::Rejects, Some(0x13))
         );
         assert_eq!((read.most, read.window_ns), (5, 60_000_000_000));
+        let read = guard("rejects=5/1m,firms=2,for=1h,warn").unwrap();
+        assert_eq!(
+            (read.firms, read.lifetime_ns, read.warn_only),
+            (Some(2), Some(3_600_000_000_000), true)
+        );
         for wrong in [
+            "rejects=5/1m,firm=2",
             "rejects",
             "rejects=5",
             "rejects=5/",

@@ -55,6 +55,10 @@ fn steps() -> [Step; 4] {
         reason: None,
         most: REJECTS_MOST,
         window_ns: 10_000_000_000,
+        // All sessions of the demo belong to one firm.
+        firms: Some(1),
+        lifetime_ns: None,
+        warn_only: false,
     };
     [
         Step {
@@ -257,8 +261,7 @@ fn figures(answers: &[Answer]) -> String {
     format!("{} {:>5} {:>5}", at(50), at(99), at(100))
 }
 
-/// The last change is over although nobody took it back. The guard also counts rejected replacements, so the number of rejected
-/// orders says little.
+/// The last change is over although nobody took it back.
 fn guarded(admin: &mut AdminClient, answers: &[Answer], moment: Moment) -> Result<(), DemoError> {
     if is_active(admin, LIMIT)? {
         let what = format!("the guard has not reverted {LIMIT} within {PATIENCE:?}");

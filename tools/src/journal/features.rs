@@ -10,7 +10,7 @@ use super::replay::{Extent, LogSink, replay};
 use lockstep_core::{Asked, CONFIRMATION_TIME, Feature, Guard, StateMachine};
 use lockstep_journal::BatchHeader;
 use lockstep_node::operator::admin::symbol_of;
-use lockstep_record::command::{ActivateFeature, FinaliseFeature};
+use lockstep_record::command::{ActivateFeature, FinaliseFeature, RevertFeature};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
 use lockstep_record::{InstrumentId, Kind, PartTag, Record, Sequence, Timestamp};
 use row::{Change, Request, Row};
@@ -122,7 +122,9 @@ impl EventSink for History {
                     origin = planned;
                 }
             }
-            FeatureChange::Guarded | FeatureChange::Retired => origin = Origin::default(),
+            FeatureChange::Guarded | FeatureChange::Warned | FeatureChange::Retired => {
+                origin = Origin::default();
+            }
             _ => {}
         }
         self.rows.push(Row::Change(Change {
@@ -283,6 +285,11 @@ fn wanted(machine: &StateMachine, record: &Record<'_>) -> (Option<&'static Featu
     } else if let Some(body) = record.body::<FinaliseFeature>() {
         let feature = Feature::of_number(body.feature.to_native());
         (feature, "that it becomes final".to_owned())
+    } else if let Some(body) = record.body::<RevertFeature>() {
+        let instrument = InstrumentId(body.instrument.to_native());
+        let scope = row::scope(instrument, symbol_of(machine, instrument).as_deref());
+        let feature = Feature::of_number(body.feature.to_native());
+        (feature, format!("the revert{scope}"))
     } else {
         (None, "that one operator is enough".to_owned())
     }

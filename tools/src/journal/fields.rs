@@ -328,6 +328,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::FEATURE_RELEASE => ("feature_release", Text),
         PartTag::FEATURE_AT => ("feature_at", Integer),
         PartTag::FEATURE_GUARD => ("feature_guard", Guard),
+        PartTag::FEATURE_NO_GUARDS => ("feature_no_guards", Integer),
         PartTag::FEATURE_WITHOUT => ("feature_without", Integer),
         PartTag::FEATURE_PLAN => ("feature_plan", Integer),
         PartTag::FEATURE_LAST => ("feature_last", Integer),
@@ -361,10 +362,12 @@ pub fn part_value(part: &Part<'_>) -> Value {
             .u64()
             .map_or_else(hex, |band| format!("{}:{}", band as u32, band >> 32).into()),
         Some((_, PartValue::Guard)) => match part.value.as_chunks::<8>() {
-            ([window, rest], []) if rest[7] == 0 => {
-                let (counts, window) = (text(&rest[6..7]), u64::from_le_bytes(*window));
-                let rest = u64::from_le_bytes(*rest);
-                format!("{counts}:{}:{}:{window}", (rest >> 32) as u16, rest as u32).into()
+            ([window, rest, lifetime], [warn_only]) => {
+                let (counts, firms) = (text(&rest[6..7]), rest[7]);
+                let [window, rest, lifetime] =
+                    [window, rest, lifetime].map(|word| u64::from_le_bytes(*word));
+                let (reason, most) = ((rest >> 32) as u16, rest as u32);
+                format!("{counts}:{reason}:{most}:{window}:{firms}:{lifetime}:{warn_only}").into()
             }
             _ => hex(),
         },

@@ -91,7 +91,12 @@ fn a_change_can_wait_and_a_guard_takes_it_back() {
     // One reject is permitted, the second one takes the feature back.
     good(
         folder,
-        &["activate", "quantity_max=99", "--guard", "reject-0x13=1/1h"],
+        &[
+            "activate",
+            "quantity_max=99",
+            "--guard",
+            "reject-0x13=1/1h,firms=1",
+        ],
     );
     let shown = good(folder, &["show", "quantity_max"]);
     assert!(shown.contains("0x13 > 1 in 1h"), "{shown}");
@@ -298,19 +303,21 @@ fn a_change_in_between_is_not_made_final_and_an_instrument_keeps_what_it_needs()
     good(folder, &["activate", "quantity_max=100"]);
     good(folder, &revert);
 
-    good(folder, &["activate", "looks_max=500"]);
-    let guarded = ["activate", "looks_max=200", "--guard", "rejects=0/1h"];
+    good(folder, &["activate", "price_max=500"]);
+    let guarded = [
+        "activate",
+        "price_max=0.01",
+        "--guard",
+        "rejects=0/1h,firms=1",
+    ];
     good(folder, &guarded);
     good(folder, &["operators", "2"]);
-    good(folder, &["finalise", "looks_max", "--yes"]);
+    good(folder, &["finalise", "price_max", "--yes"]);
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    let mut unknown = bid(1);
-    let symbol = unknown.windows(8).position(|part| part == b"AAPL    ");
-    unknown[symbol.expect("the symbol")..][..8].copy_from_slice(b"NOTHING ");
-    client.message(&unknown);
+    client.message(&bid(1));
     client.hear_of(b'J', 1);
-    let changed = ["has changed since", "500 now"];
-    bad(folder, &["confirm", "looks_max", "--yes"], 1, &changed);
+    let changed = ["has changed since", "500.00 now"];
+    bad(folder, &["confirm", "price_max", "--yes"], 1, &changed);
     drop(client);
     stop_in_order(venue);
 }

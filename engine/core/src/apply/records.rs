@@ -170,7 +170,7 @@ impl StateMachine {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
             }
             Kind::REVERT_FEATURE => {
-                self.operator::<RevertFeature, S>(record, out, Self::revert_feature)
+                self.operator::<RevertFeature, S>(record, out, Self::revert_or_ask)
             }
             Kind::FINALISE_FEATURE => {
                 self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_ask)
@@ -471,6 +471,7 @@ const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::FEATURE_RELEASE,
     PartTag::FEATURE_AT,
     PartTag::FEATURE_GUARD,
+    PartTag::FEATURE_NO_GUARDS,
     PartTag::FEATURE_WITHOUT,
     PartTag::FEATURE_PLAN,
     PartTag::FEATURE_LAST,

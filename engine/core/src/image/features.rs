@@ -7,7 +7,7 @@ use super::{LoadError, StateMachine};
 use crate::error::ShortText;
 use crate::state::active::{Active, Earlier, FeatureState, OwnValue, Planned, Since};
 use crate::state::features::Features;
-use crate::state::guard::{GUARDS_MAX, Guard, Guarded, Guards};
+use crate::state::guard::{FirmCount, GUARDS_MAX, Guard, Guarded, Guards};
 use crate::state::registry::{
     Feature, LAST_IN_RULES, NAME_LENGTH_MAX, REGISTRY, RELEASE_LENGTH_MAX,
 };
@@ -80,14 +80,9 @@ impl StateMachine {
             writer.put(own.len() as u32);
         }
         for own in own {
-            let mut since = own.since;
-            walk_named(writer, &mut Named::of(own.feature), &mut since.sequence);
-            walk_own(
-                writer,
-                &mut own.instrument.clone(),
-                &mut own.value.clone(),
-                &mut since,
-            );
+            let mut own = *own;
+            walk_named(writer, &mut Named::of(own.feature), &mut own.since.sequence);
+            walk_own(writer, &mut own);
         }
         #[cfg(feature = "future")]
         if self.features.orders_max != u32::MAX {
@@ -106,18 +101,20 @@ impl StateMachine {
             let Some(feature) = self.capacity.feature(named.number, named.name()) else {
                 return Err(named.lacking(sequence));
             };
-            let (mut instrument, mut value, mut since) = (InstrumentId(0), 0, NO_SINCE);
-            walk_own(reader, &mut instrument, &mut value, &mut since);
-            reader.check()?;
-            let place = Some((feature.number, instrument));
-            let legal = feature.per_instrument && feature.allows(value);
-            let in_time = sequence == since.sequence && sequence <= self.position.sequence;
-            let own = OwnValue {
+            let mut own = OwnValue {
                 feature,
-                instrument,
-                value,
-                since,
+                instrument: InstrumentId(0),
+                value: 0,
+                since: NO_SINCE,
+                earlier: Earlier::Inactive,
+                is_latest: false,
             };
+            walk_own(reader, &mut own);
+            reader.check()?;
+            let place = Some((feature.number, own.instrument));
+            let mut values = [own.value].into_iter().chain(own.earlier.value(feature));
+            let legal = feature.per_instrument && values.all(|value| feature.allows(value));
+            let in_time = sequence == own.since.sequence && sequence <= self.position.sequence;
             if place <= last || !legal || !in_time || !self.active.set_own(own) {
                 return Err(reader.wrong("an instrument's value is out of order, range or time"));
             }
@@ -221,18 +218,21 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
         matches!(earlier, Earlier::Value(_)),
         earlier == Earlier::Restored,
     );
+    let mut now_latest = active.is_some_and(|active| active.is_latest);
     let flags = [
         &mut is_active,
         &mut is_planned,
         &mut now_final,
         &mut had_value,
         &mut is_restored,
+        &mut now_latest,
     ];
     walk_flags(walk, flags);
     let has_earlier = had_value || is_restored;
     if now_final && (!is_active || is_planned || has_earlier)
         || has_earlier && !is_active
         || had_value && is_restored
+        || now_latest && (!is_active || now_final || is_restored)
     {
         walk.refuse("a feature has flags that contradict each other");
     }
@@ -245,26 +245,19 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
             guards,
             is_final,
             earlier,
+            is_latest,
         } = active.get_or_insert(Active {
             since: NO_SINCE,
             guards: Guards::default(),
             is_final: false,
             earlier: Earlier::Inactive,
+            is_latest: false,
         });
-        *is_final = now_final;
+        (*is_final, *is_latest) = (now_final, now_latest);
         walk.u64(value);
         walk_since(walk, since);
         walk_guards(walk, guards);
-        if is_restored {
-            *earlier = Earlier::Restored;
-        } else if had_value {
-            let mut value = match *earlier {
-                Earlier::Value(value) => value,
-                Earlier::Inactive | Earlier::Restored => 0,
-            };
-            walk.u64(&mut value);
-            *earlier = Earlier::Value(value);
-        }
+        walk_earlier(walk, earlier, had_value, is_restored);
     }
     if is_planned {
         let Planned {
@@ -291,15 +284,39 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
     }
 }
 
-fn walk_own(
-    walk: &mut impl Walk,
-    instrument: &mut InstrumentId,
-    value: &mut u64,
-    since: &mut Since,
-) {
+/// The two flags were walked before.
+fn walk_earlier(walk: &mut impl Walk, earlier: &mut Earlier, had_value: bool, is_restored: bool) {
+    if is_restored {
+        *earlier = Earlier::Restored;
+    } else if had_value {
+        let mut value = match *earlier {
+            Earlier::Value(value) => value,
+            Earlier::Inactive | Earlier::Restored => 0,
+        };
+        walk.u64(&mut value);
+        *earlier = Earlier::Value(value);
+    }
+}
+
+fn walk_own(walk: &mut impl Walk, own: &mut OwnValue) {
+    let OwnValue {
+        feature: _,
+        instrument,
+        value,
+        since,
+        earlier,
+        is_latest,
+    } = own;
     walk.u32(&mut instrument.0);
     walk.u64(value);
     walk_since(walk, since);
+    let mut had_value = matches!(earlier, Earlier::Value(_));
+    let mut is_restored = *earlier == Earlier::Restored;
+    walk_flags(walk, [&mut had_value, &mut is_restored, &mut *is_latest]);
+    if is_restored && (had_value || *is_latest) {
+        walk.refuse("an instrument's value has flags that contradict each other");
+    }
+    walk_earlier(walk, earlier, had_value, is_restored);
 }
 
 pub(super) fn walk_since(walk: &mut impl Walk, since: &mut Since) {
@@ -335,7 +352,11 @@ fn walk_guard(walk: &mut impl Walk, guard: &mut Guard) {
         reason,
         most,
         window,
-        count,
+        firms,
+        lifetime,
+        warn_only,
+        since,
+        by_firm,
         start,
     } = guard;
     let mut letter = *counts as u8;
@@ -347,7 +368,14 @@ fn walk_guard(walk: &mut impl Walk, guard: &mut Guard) {
     walk.u16(reason);
     walk.u32(most);
     walk.u64(window);
-    walk.u32(count);
+    walk.u8(firms);
+    walk.u64(lifetime);
+    walk.flag(warn_only);
+    walk.u64(&mut since.0);
+    for FirmCount { firm, count } in by_firm {
+        walk.u32(firm);
+        walk.u32(count);
+    }
     walk.u64(&mut start.0);
     if !guard.is_legal() {
         walk.refuse("a guard is not valid");

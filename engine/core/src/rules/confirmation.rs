@@ -1,7 +1,7 @@
 //! Lets a second operator confirm a change of the rules, if the venue asks for that.
 //!
-//! An activation needs two, and so does making a feature final, which nobody can take back. Anybody may take a feature back,
-//! because that must be quick.
+//! An activation needs two, and so does making a feature final, which nobody can take back. So does every revert, except
+//! one that undoes the latest change soon after it, because that must be quick (`revert.rs`).
 
 use crate::error::ApplyError;
 use crate::rules::outbox::Outbox;
@@ -9,7 +9,7 @@ use crate::state::confirmation::Asked;
 use crate::state::machine::StateMachine;
 use lockstep_record::command::{
     ActivateFeature, ArchivedActivateFeature, ArchivedConfirmFeature, ArchivedFinaliseFeature,
-    ArchivedSetFeatureOperators, FinaliseFeature,
+    ArchivedSetFeatureOperators, FinaliseFeature, RevertFeature,
 };
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{InstrumentId, PartTag, Record};
@@ -78,7 +78,7 @@ impl StateMachine {
     }
 
     /// Keeps the record until it is confirmed. The same user may replace it by another one; other users are refused.
-    fn ask<S: EventSink>(
+    pub(super) fn ask<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
@@ -113,6 +113,8 @@ impl StateMachine {
             self.activate_feature(&wanted, activation, out)?
         } else if let Some(body) = wanted.body::<FinaliseFeature>() {
             self.finalise_feature(body, out)
+        } else if let Some(body) = wanted.body::<RevertFeature>() {
+            self.revert_feature(&wanted, body, out)
         } else {
             self.confirmation.is_needed = false;
             Ok(())
@@ -149,6 +151,8 @@ fn place_of(record: &Record<'_>) -> (u32, u32) {
     if let Some(body) = record.body::<ActivateFeature>() {
         (body.feature.to_native(), body.instrument.to_native())
     } else if let Some(body) = record.body::<FinaliseFeature>() {
+        (body.feature.to_native(), body.instrument.to_native())
+    } else if let Some(body) = record.body::<RevertFeature>() {
         (body.feature.to_native(), body.instrument.to_native())
     } else {
         (0, 0)

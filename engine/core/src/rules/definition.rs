@@ -8,7 +8,7 @@ use crate::book::share::Allocation;
 use crate::rules::outbox::Outbox;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{PRICE_CEILING, QUANTITY_MAX};
+use crate::state::registry::{PRICE_CEILING, PRICE_MAX, QUANTITY_MAX};
 use crate::state::schedule::AuctionRules;
 use crate::state::session::PERMITTED_FIRMS_MAX;
 use crate::state::tick::TickTable;
@@ -159,6 +159,7 @@ impl StateMachine {
         if body.symbol == [b' '; 8]
             || !(1..=TICK_MAX).contains(&tick_size)
             || !(1..=self.value_for(QUANTITY_MAX, id)).contains(&u64::from(lot_size))
+            || u64::from(tick_size).min(PRICE_CEILING) > self.value_for(PRICE_MAX, id)
         {
             return Err(Refusal::Value);
         }

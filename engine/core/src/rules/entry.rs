@@ -43,18 +43,7 @@ impl StateMachine {
                 out,
             );
         }
-        let wanted = Wanted {
-            price: body.price.to_native(),
-            quantity: body.quantity.to_native(),
-            side: body.side,
-            time_in_force: body.time_in_force,
-            display: body.display,
-            capacity: body.capacity,
-            intermarket_sweep: body.intermarket_sweep,
-            cross_type: body.cross_type,
-            replaces: false,
-            inherited_deadline: None,
-        };
+        let wanted = wanted_by(body);
         match self.check_entry(session, body.symbol, &wanted, options) {
             Ok((instrument, firm, admitted)) => {
                 let detail = Detail::new(&wanted, firm, body.client_order_id);
@@ -62,8 +51,29 @@ impl StateMachine {
                     instrument, owner, number, &wanted, &admitted, detail, options, out,
                 );
             }
-            Err(reason) => self.reject(owner, number, reason, body.client_order_id, out),
+            Err(reason) => {
+                self.reject(owner, number, reason, body.client_order_id, out);
+                if self.active.is_guarded {
+                    self.count_rejected_order(session, body, options, reason);
+                }
+            }
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn count_rejected_order(
+        &mut self,
+        session: SessionId,
+        body: &ArchivedEnterOrder,
+        options: &Options,
+        reason: RejectReason,
+    ) {
+        let wanted = wanted_by(body);
+        self.count_reject(session, reason, |machine| {
+            let checked = machine.check_entry(session, body.symbol, &wanted, options);
+            checked.is_ok()
+        });
     }
 
     #[inline(always)]
@@ -213,6 +223,22 @@ impl StateMachine {
             return self.enter_peg(order, price, detail, options, out);
         }
         self.trade_and_rest(order, detail, out);
+    }
+}
+
+#[inline(always)]
+fn wanted_by(body: &ArchivedEnterOrder) -> Wanted {
+    Wanted {
+        price: body.price.to_native(),
+        quantity: body.quantity.to_native(),
+        side: body.side,
+        time_in_force: body.time_in_force,
+        display: body.display,
+        capacity: body.capacity,
+        intermarket_sweep: body.intermarket_sweep,
+        cross_type: body.cross_type,
+        replaces: false,
+        inherited_deadline: None,
     }
 }
 

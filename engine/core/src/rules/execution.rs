@@ -481,7 +481,7 @@ impl StateMachine {
                 .traded(low, high, u64::from(traded), trades);
             self.traded_at(order.instrument, first, last);
             if first != last && self.active.is_guarded {
-                self.count_for_guards(Guarded::TradesThrough, 0);
+                self.count_order_event(Guarded::TradesThrough, order, Limit::Tick(first.max(last)));
             }
         }
         let limited = executions_left == 0 && left != 0 && self.would_take(order);

@@ -1,17 +1,18 @@
-//! Changes the rules of matching themselves, from the next record on or at a later time, and takes such changes back.
+//! Changes the rules of matching themselves, from the next record on or at a later time. `revert.rs` and `guard.rs` take
+//! such changes back.
 //!
 //! A new value judges new requests. Orders that rest stay, and keep what they were promised.
 
 use crate::error::{ApplyError, ShortText};
 use crate::rules::outbox::Outbox;
-use crate::state::active::{Active, Earlier, FeatureState, OwnValue, Planned, Since, WITH_THE_DAY};
-use crate::state::first_quantity::PREPARATION;
-use crate::state::guard::{Guarded, Guards};
-use crate::state::machine::StateMachine;
-use crate::state::registry::{Feature, QUANTITY_MAX, REGISTRY};
-use lockstep_record::command::{
-    ArchivedActivateFeature, ArchivedFinaliseFeature, ArchivedRevertFeature,
+use crate::state::active::{
+    Active, Earlier, FeatureState, OWN_VALUES_MAX, OwnValue, Planned, Since, WITH_THE_DAY,
 };
+use crate::state::first_quantity::PREPARATION;
+use crate::state::guard::Guards;
+use crate::state::machine::StateMachine;
+use crate::state::registry::{Feature, PRICE_CEILING, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
 
@@ -24,27 +25,40 @@ pub enum Changes {
 }
 
 impl StateMachine {
-    /// Judges an activation for the whole venue. The record that activates the feature is judged in the same way. Of a planned
-    /// change, the time is not judged.
+    /// Judges an activation for the whole venue. The record that activates the feature is judged in the same way. `guards`:
+    /// `None` if the command does not mention guards. `at`: of a planned change; whether that time is over is not judged.
     pub fn judge_activation(
         &self,
         feature: &Feature,
         value: u64,
-        guards: Guards,
-        is_planned: bool,
+        guards: Option<Guards>,
+        at: Option<Timestamp>,
     ) -> Result<Changes, Refusal> {
+        let checked = self.check_activation(feature, value, at);
         let active = self.active.get(feature).active;
-        let active = active.filter(|active| !active.is_final && !is_planned);
-        let has_others = guards.iter().next().is_some()
-            && active.is_some_and(|active| !guards.has_bounds_of(&active.guards));
-        match self.check_activation(feature, value) {
-            Err(Refusal::FeatureUnchanged) if has_others => Ok(Changes::Guards),
-            checked => checked.map(|()| Changes::Value),
+        let active = active.filter(|active| !active.is_final && at.is_none());
+        let (Err(Refusal::FeatureUnchanged), Some(active), Some(guards)) =
+            (checked, active, guards)
+        else {
+            return checked.map(|()| Changes::Value);
+        };
+        if guards.has_bounds_of(&active.guards.in_force(self.position.timestamp)) {
+            Err(Refusal::FeatureUnchanged)
+        } else if active.earlier == Earlier::Restored {
+            // A guard would have no change to revert.
+            Err(Refusal::FeatureRestored)
+        } else {
+            Ok(Changes::Guards)
         }
     }
 
-    /// Returns why a feature could not get this value now.
-    fn check_activation(&self, feature: &Feature, value: u64) -> Result<(), Refusal> {
+    /// Returns why a feature could not get this value: now, or by a change that is planned for `at`.
+    pub(super) fn check_activation(
+        &self,
+        feature: &Feature,
+        value: u64,
+        at: Option<Timestamp>,
+    ) -> Result<(), Refusal> {
         if !feature.allows(value) {
             return Err(Refusal::Value);
         }
@@ -54,16 +68,22 @@ impl StateMachine {
         if self.is_final(feature) {
             return Err(Refusal::FeatureFinal);
         }
-        if !self.has_needed(feature, InstrumentId(0)) {
+        let plan =
+            Feature::of_number(feature.needs).and_then(|other| self.active.get(other).planned);
+        let is_coming = plan.is_some_and(|plan| plan.value.is_some() && plan.is_due_by(at));
+        if !self.has_needed(feature, InstrumentId(0)) && !is_coming {
             return Err(Refusal::FeatureNeeds);
         }
         if value == feature.default {
             return Err(Refusal::FeatureDefault);
         }
-        if feature.number == QUANTITY_MAX && self.instruments.largest_lot() > value {
-            return Err(Refusal::FeatureLot);
-        }
-        Ok(())
+        let instruments = &self.instruments;
+        check_tradable(
+            feature,
+            value,
+            || instruments.largest_lot(),
+            || instruments.largest_tick(),
+        )
     }
 
     /// Returns why an instrument could not get this value of its own now.
@@ -89,23 +109,31 @@ impl StateMachine {
         if !self.has_needed(feature, instrument) {
             return Err(Refusal::FeatureNeeds);
         }
-        let lot = u64::from(self.instruments.get(instrument).lot_size);
-        if feature.number == QUANTITY_MAX && lot > value {
-            return Err(Refusal::FeatureLot);
-        }
-        Ok(())
+        self.check_tradable_with(feature, instrument, value)
+    }
+
+    fn check_tradable_with(
+        &self,
+        feature: &Feature,
+        instrument: InstrumentId,
+        value: u64,
+    ) -> Result<(), Refusal> {
+        let instrument = self.instruments.get(instrument);
+        let (lot, tick) = (instrument.lot_size, instrument.tick_size);
+        check_tradable(feature, value, || lot.into(), || tick.into())
     }
 
     /// Returns why an instrument could not trade any more without its own value. The record that takes the value back is carried out all the
     /// same: this is for operators, beforehand.
     pub fn check_without_own_value(&self, own: &OwnValue) -> Result<(), Refusal> {
-        let lot = u64::from(self.instruments.get(own.instrument).lot_size);
-        let is_enough =
-            own.feature.number != QUANTITY_MAX || lot <= self.features.value(own.feature);
-        is_enough.then_some(()).ok_or(Refusal::FeatureLot)
+        self.check_tradable_with(
+            own.feature,
+            own.instrument,
+            self.features.value(own.feature),
+        )
     }
 
-    fn is_final(&self, feature: &Feature) -> bool {
+    pub(super) fn is_final(&self, feature: &Feature) -> bool {
         let active = self.active.get(feature).active;
         active.is_some_and(|active| active.is_final)
     }
@@ -116,13 +144,6 @@ impl StateMachine {
             self.active.get(needed).active.is_some()
                 || self.active.own(needed, instrument).is_some()
         })
-    }
-
-    /// The first value of an instrument whose feature needs another one that is not active.
-    fn first_without_needed(&self) -> Option<OwnValue> {
-        let mut own = self.active.own_values().iter();
-        own.find(|own| !self.has_needed(own.feature, own.instrument))
-            .copied()
     }
 
     /// The value of a feature for an instrument: its own, or else the venue's. This searches, so it is not for the path of
@@ -163,11 +184,12 @@ impl StateMachine {
             return Ok(self.set_own_value(feature, instrument, value, record, out));
         }
         // If a guard is not valid, the command is refused later.
-        let guards = Guards::of(record).unwrap_or_default();
-        let is_planned = record.parts().find(PartTag::FEATURE_AT).is_some();
-        let done = match self.judge_activation(feature, value, guards, is_planned) {
+        let removes = record.parts().find(PartTag::FEATURE_NO_GUARDS).is_some();
+        let guards = Guards::of(record).filter(|guards| removes || !guards.is_empty());
+        let at = planned_for(record);
+        let done = match at.and_then(|at| self.judge_activation(feature, value, guards, at)) {
             Ok(Changes::Guards) => {
-                self.change_guards(feature, guards, out);
+                self.change_guards(feature, guards.unwrap_or_default(), out);
                 return Ok(Ok(()));
             }
             Ok(Changes::Value) => self.command_feature(feature, Some(value), record, out),
@@ -187,111 +209,10 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let FeatureState { active, planned } = *self.active.get(feature);
+        let guards = guards.armed(out.timestamp);
         let active = active.map(|active| Active { guards, ..active });
         let state = FeatureState { active, planned };
         self.keep_value(feature, state, FeatureChange::Activated, None, out);
-    }
-
-    /// Drops what is planned or waits for a second operator. The value in force stays.
-    fn drop_waiting<S: EventSink>(
-        &mut self,
-        body: &ArchivedRevertFeature,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), Refusal> {
-        let (number, instrument) = (body.feature.to_native(), body.instrument.to_native());
-        let is_planned = |feature: &&Feature| self.active.get(feature).planned.is_some();
-        let planned = Feature::of_number(number).filter(is_planned);
-        let planned = planned.filter(|_| instrument == 0);
-        if let Some(feature) = planned {
-            self.drop_plan(feature, None, out);
-        }
-        match self.withdraw(number, instrument) || planned.is_some() {
-            true => Ok(()),
-            false => Err(Refusal::FeatureInactive),
-        }
-    }
-
-    /// Takes a feature back, and drops what waits for a second operator. So nothing of the feature is left.
-    pub(crate) fn revert_feature<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        body: &ArchivedRevertFeature,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), Refusal> {
-        if record.parts().find(PartTag::FEATURE_PLAN).is_some() {
-            return self.drop_waiting(body, out);
-        }
-        let reverted = self.revert_in_force(record, body, out);
-        if let Err(why) = reverted
-            && !matches!(
-                why,
-                Refusal::FeatureInactive | Refusal::FeatureFinal | Refusal::FeatureRestored
-            )
-        {
-            return Err(why);
-        }
-        // If there is nothing in force to take back, the operator means what waits.
-        match self.withdraw(body.feature.to_native(), body.instrument.to_native()) {
-            true => Ok(()),
-            false => reverted,
-        }
-    }
-
-    /// Takes back what is active or planned.
-    fn revert_in_force<S: EventSink>(
-        &mut self,
-        record: &Record<'_>,
-        body: &ArchivedRevertFeature,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), Refusal> {
-        // A feature that this binary does not have cannot be active here.
-        let feature = Feature::of_number(body.feature.to_native());
-        let feature = feature.ok_or(Refusal::FeatureInactive)?;
-        if self.is_final(feature) {
-            return Err(Refusal::FeatureFinal);
-        }
-        let instrument = InstrumentId(body.instrument.to_native());
-        if instrument != InstrumentId(0) {
-            return self.revert_own_value(feature, instrument, out);
-        }
-        let FeatureState { active, planned } = *self.active.get(feature);
-        if record.parts().find(PartTag::FEATURE_LAST).is_some() {
-            if record.parts().find(PartTag::FEATURE_AT).is_some() {
-                // By then, another change may be the last one.
-                return Err(Refusal::Value);
-            }
-            match active.map(|active| active.earlier) {
-                Some(Earlier::Value(value)) => {
-                    self.check_activation(feature, value)?;
-                    let (value, guards) = (Some(value), Guards::default());
-                    self.change_feature(feature, value, guards, FeatureChange::Reverted, out);
-                    return Ok(());
-                }
-                Some(Earlier::Restored) if planned.is_some() => {
-                    self.drop_plan(feature, None, out);
-                    return Ok(());
-                }
-                Some(Earlier::Restored) => return Err(Refusal::FeatureRestored),
-                // Without the feature is how it was before.
-                Some(Earlier::Inactive) | None => {}
-            }
-        }
-        if self.active.is_needed(feature) {
-            return Err(Refusal::FeatureNeeded);
-        }
-        match (active, planned) {
-            (None, Some(_)) if record.parts().find(PartTag::FEATURE_AT).is_none() => {
-                self.drop_plan(feature, None, out);
-                Ok(())
-            }
-            (None, _) => Err(Refusal::FeatureInactive),
-            _ => {
-                let known = self.features.professional_customers;
-                self.command_feature(feature, None, record, out)?;
-                self.withdraw_if_unknown(known, out);
-                Ok(())
-            }
-        }
     }
 
     /// Makes an active feature permanent. A change that waits is dropped, and the guards end.
@@ -322,6 +243,7 @@ impl StateMachine {
             guards: Guards::default(),
             is_final: true,
             earlier: Earlier::Inactive,
+            is_latest: false,
         });
         let planned = None;
         let state = FeatureState { active, planned };
@@ -344,58 +266,53 @@ impl StateMachine {
             return Err(Refusal::FeatureScope);
         }
         self.check_own_value(feature, instrument, value)?;
-        let before = self.value_for(feature.number, instrument);
-        let since = self.since(out.timestamp);
-        let own = OwnValue {
+        self.change_own_value(
             feature,
             instrument,
-            value,
-            since,
-        };
-        if !self.active.set_own(own) {
-            return Err(Refusal::Full);
-        }
-        self.tell_own_value(own, before, value, FeatureChange::Activated, out);
-        Ok(())
+            Some(value),
+            FeatureChange::Activated,
+            out,
+        )
     }
 
-    fn revert_own_value<S: EventSink>(
+    /// Gives an instrument a value of its own from the next record on. `None`: it has the venue's value again.
+    pub(super) fn change_own_value<S: EventSink>(
         &mut self,
         feature: &'static Feature,
         instrument: InstrumentId,
-        out: &mut Outbox<'_, S>,
-    ) -> Result<(), Refusal> {
-        let needs =
-            |own: &OwnValue| own.feature.needs == feature.number && own.instrument == instrument;
-        let is_active = self.active.get(feature).active.is_some();
-        if !is_active && self.active.own_values().iter().any(needs) {
-            return Err(Refusal::FeatureNeeded);
-        }
-        let own = self.active.remove_own(feature, instrument);
-        let own = own.ok_or(Refusal::FeatureInactive)?;
-        let after = self.features.value(feature);
-        self.tell_own_value(own, own.value, after, FeatureChange::Reverted, out);
-        Ok(())
-    }
-
-    fn tell_own_value<S: EventSink>(
-        &mut self,
-        own: OwnValue,
-        before: u64,
-        after: u64,
+        value: Option<u64>,
         why: FeatureChange,
         out: &mut Outbox<'_, S>,
-    ) {
+    ) -> Result<(), Refusal> {
+        let before = self.value_for(feature.number, instrument);
+        let had_own = self.active.own(feature, instrument).is_some();
+        if !had_own && self.active.own_values().len() == OWN_VALUES_MAX {
+            return Err(Refusal::Full);
+        }
+        self.active.supersede(feature);
+        self.active.remove_own(feature, instrument);
+        if let Some(value) = value {
+            let is_set = self.active.set_own(OwnValue {
+                feature,
+                instrument,
+                value,
+                since: self.since(out.timestamp),
+                earlier: earlier_after(why, had_own.then_some(before)),
+                is_latest: why == FeatureChange::Activated,
+            });
+            assert!(is_set, "the capacity was checked");
+        }
         self.count_features();
         out.control(&Control::FeatureChanged {
-            feature: own.feature.number,
-            instrument: own.instrument,
+            feature: feature.number,
+            instrument,
             before,
-            after,
+            after: self.value_for(feature.number, instrument),
             at: Timestamp(0),
             why,
             refusal: None,
         });
+        Ok(())
     }
 
     /// Calculates what follows from the active features and their values.
@@ -405,7 +322,7 @@ impl StateMachine {
     }
 
     /// Changes a feature at once, or when the record says. The last command counts: it replaces a change that still waits.
-    fn command_feature<S: EventSink>(
+    pub(super) fn command_feature<S: EventSink>(
         &mut self,
         feature: &Feature,
         value: Option<u64>,
@@ -413,10 +330,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         let guards = Guards::of(record).ok_or(Refusal::FeatureGuard)?;
-        let at = match record.parts().find(PartTag::FEATURE_AT) {
-            Some(part) => Some(Timestamp(part.u64().ok_or(Refusal::Value)?)),
-            None => None,
-        };
+        let at = planned_for(record)?;
         if at.is_some_and(|at| at != WITH_THE_DAY && at <= out.timestamp) {
             return Err(Refusal::FeatureTime);
         }
@@ -469,11 +383,11 @@ impl StateMachine {
                 Some(value) => {
                     let lacks = self.member_without(feature).is_some();
                     let lacks = lacks.then_some(Refusal::FeatureMember);
-                    self.check_activation(feature, value).err().or(lacks)
+                    self.check_activation(feature, value, None).err().or(lacks)
                 }
                 None if active.is_none() => Some(Refusal::FeatureInactive),
                 None => {
-                    let is_needed = self.active.is_needed(feature);
+                    let is_needed = self.active.is_needed(feature, None);
                     is_needed.then_some(Refusal::FeatureNeeded)
                 }
             };
@@ -501,77 +415,21 @@ impl StateMachine {
         };
         let planned = |feature| Some((feature, self.active.get(feature).planned.filter(is_due)?));
         let due = REGISTRY.iter().filter_map(planned);
-        due.min_by_key(|(_, planned)| planned.at)
+        // At the same time, a feature ends before the one that it needs, and begins after it.
+        due.min_by_key(|(feature, planned)| match planned.value {
+            None => (planned.at, -i64::from(feature.number)),
+            Some(_) => (planned.at, i64::from(feature.number)),
+        })
     }
 
     /// Cancels the orders of a kind that was `known` before a change, and is not any more.
-    fn withdraw_if_unknown<S: EventSink>(&mut self, known: bool, out: &mut Outbox<'_, S>) {
+    pub(super) fn withdraw_if_unknown<S: EventSink>(
+        &mut self,
+        known: bool,
+        out: &mut Outbox<'_, S>,
+    ) {
         if known && !self.features.professional_customers {
             self.withdraw_orders(out);
-        }
-    }
-
-    /// Counts an event for the guards of all active features. A feature whose guard is exceeded is taken back when the
-    /// record is complete.
-    #[cold]
-    pub(crate) fn count_for_guards(&mut self, what: Guarded, reason: u16) {
-        let now = self.position.timestamp;
-        let mut exceeded = 0;
-        for (at, guards) in self.active.guards_mut() {
-            exceeded |= u32::from(guards.count(what, reason, now)) << at;
-        }
-        if exceeded != 0 {
-            self.active.exceeded |= exceeded;
-            // No instrument has the id 0. This brings the record to `settle_all`, so that no other record needs a test.
-            self.touched.add(0);
-        }
-    }
-
-    /// Takes back the features whose guards were exceeded, after all consequences of the record.
-    #[cold]
-    pub(crate) fn revert_exceeded<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        loop {
-            self.pull_if_tripped(out);
-            let Some(id) = self.next_touched() else {
-                break;
-            };
-            self.settle(InstrumentId(id), out);
-        }
-        let known = self.features.professional_customers;
-        let exceeded = core::mem::take(&mut self.active.exceeded);
-        // What needs a feature that ends must end too, and first. A feature comes after the one that it needs.
-        let mut ends = 0;
-        for (at, feature) in REGISTRY.iter().enumerate() {
-            let is_active = self.active.get(feature).active.is_some();
-            let is_alone = feature.needs != 0 && ends & 1 << (feature.needs - 1) != 0;
-            let is_exceeded = exceeded & 1 << at != 0;
-            let has_no_earlier = is_exceeded && self.earlier_value(feature).is_none();
-            ends |= u32::from(is_active && is_alone || has_no_earlier) << at;
-        }
-        for (at, feature) in REGISTRY.iter().enumerate().rev() {
-            if (exceeded | ends) & 1 << at != 0 {
-                let earlier = self.earlier_value(feature);
-                let value = earlier.filter(|_| ends & 1 << at == 0);
-                let why = FeatureChange::Guarded;
-                self.change_feature(feature, value, Guards::default(), why, out);
-            }
-        }
-        while let Some(own) = self.first_without_needed() {
-            self.active.remove_own(own.feature, own.instrument);
-            let after = self.features.value(own.feature);
-            self.tell_own_value(own, own.value, after, FeatureChange::Guarded, out);
-        }
-        self.withdraw_if_unknown(known, out);
-    }
-
-    /// The value that was in force before the last change, if it is possible now.
-    fn earlier_value(&self, feature: &Feature) -> Option<u64> {
-        match self.active.get(feature).active?.earlier {
-            Earlier::Value(value) => self
-                .check_activation(feature, value)
-                .is_ok()
-                .then_some(value),
-            Earlier::Inactive | Earlier::Restored => None,
         }
     }
 
@@ -602,7 +460,7 @@ impl StateMachine {
     }
 
     /// Gives a feature a value from the next record on, or takes it back. A change that waits is dropped.
-    fn change_feature<S: EventSink>(
+    pub(super) fn change_feature<S: EventSink>(
         &mut self,
         feature: &Feature,
         value: Option<u64>,
@@ -615,19 +473,17 @@ impl StateMachine {
             self.features.value(feature),
             value.unwrap_or(feature.default),
         );
-        let earlier = match self.active.get(feature).active {
-            _ if why != FeatureChange::Activated => Earlier::Restored,
-            Some(_) => Earlier::Value(before),
-            None => Earlier::Inactive,
-        };
+        let earlier = earlier_after(why, self.active.get(feature).active.map(|_| before));
+        self.active.supersede(feature);
         self.features.set(feature, after);
         let since = self.since(out.timestamp);
         let is_final = false;
         let active = value.map(|_| Active {
             since,
-            guards,
+            guards: guards.armed(out.timestamp),
             is_final,
             earlier,
+            is_latest: why == FeatureChange::Activated,
         });
         let planned = None;
         self.set_feature_state(feature, FeatureState { active, planned });
@@ -643,7 +499,7 @@ impl StateMachine {
     }
 
     /// Drops a planned change. `refusal`: why it was not carried out when it was due; `None`: an operator dropped it.
-    fn drop_plan<S: EventSink>(
+    pub(super) fn drop_plan<S: EventSink>(
         &mut self,
         feature: &Feature,
         refusal: Option<Refusal>,
@@ -677,7 +533,7 @@ impl StateMachine {
         }
     }
 
-    fn tell_kept<S: EventSink>(
+    pub(super) fn tell_kept<S: EventSink>(
         &self,
         feature: &Feature,
         why: FeatureChange,
@@ -736,5 +592,36 @@ fn changed(value: Option<u64>) -> FeatureChange {
     match value {
         Some(_) => FeatureChange::Activated,
         None => FeatureChange::Reverted,
+    }
+}
+
+/// What a revert restores after a change. `before`: the value that was set in the same scope until then.
+fn earlier_after(why: FeatureChange, before: Option<u64>) -> Earlier {
+    match why {
+        FeatureChange::Activated => before.map_or(Earlier::Inactive, Earlier::Value),
+        _ => Earlier::Restored,
+    }
+}
+
+/// The time for which a record plans its change. `None`: at once.
+pub(super) fn planned_for(record: &Record<'_>) -> Result<Option<Timestamp>, Refusal> {
+    let part = record.parts().find(PartTag::FEATURE_AT);
+    let at = part.map(|part| part.u64().map(Timestamp).ok_or(Refusal::Value));
+    at.transpose()
+}
+
+/// Refuses a limit that would reject even an order of one lot at one tick.
+fn check_tradable(
+    feature: &Feature,
+    value: u64,
+    lot: impl FnOnce() -> u64,
+    tick: impl FnOnce() -> u64,
+) -> Result<(), Refusal> {
+    if feature.number == QUANTITY_MAX && lot() > value {
+        Err(Refusal::FeatureLot)
+    } else if feature.number == PRICE_MAX && tick().min(PRICE_CEILING) > value {
+        Err(Refusal::FeatureTick)
+    } else {
+        Ok(())
     }
 }

@@ -61,6 +61,12 @@ impl StateMachine {
         record: &Record<'_>,
         body: &ArchivedActivateFeature,
     ) -> Result<(), Refusal> {
+        let is_member = |node| self.members.all().iter().any(|m| m.report.node == node);
+        let parts = record.parts();
+        let mut excepted = parts.filter(|part| part.tag == PartTag::FEATURE_WITHOUT);
+        if !excepted.all(|part| part.u64().is_some_and(is_member)) {
+            return Err(Refusal::FeatureNode);
+        }
         let name = record.parts().find(PartTag::FEATURE_NAME);
         let mark = mark(
             name.map_or(&[], |part| part.value),

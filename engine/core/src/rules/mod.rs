@@ -21,6 +21,7 @@ pub(crate) mod feature;
 #[cfg(feature = "future")]
 pub(crate) mod future;
 pub(crate) mod grace;
+mod guard;
 pub(crate) mod handover;
 pub(crate) mod limits;
 pub(crate) mod mass_cancel;
@@ -39,6 +40,7 @@ pub(crate) mod reduction;
 pub(crate) mod reject;
 pub(crate) mod replace;
 pub(crate) mod retire;
+pub(crate) mod revert;
 pub(crate) mod risk_bounds;
 pub(crate) mod schedule;
 pub(crate) mod settle;

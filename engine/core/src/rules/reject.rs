@@ -2,7 +2,6 @@
 
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
-use crate::state::guard::Guarded;
 use crate::state::machine::StateMachine;
 use crate::state::session::{owner, owner_ref, owner_session};
 use lockstep_record::SessionId;
@@ -32,9 +31,6 @@ impl StateMachine {
             owner_session(owner),
             Event::Rejected(&rejected),
         );
-        if self.active.is_guarded {
-            self.count_for_guards(Guarded::Rejects, reason as u16);
-        }
     }
 
     /// Returns whether the number of a numbered request is new, and marks it as used.

@@ -24,7 +24,7 @@ impl StateMachine {
         while let Some(id) = self.next_touched() {
             self.settle(InstrumentId(id), out);
         }
-        if self.active.exceeded != 0 {
+        if self.active.exceeded.any != 0 {
             self.revert_exceeded(out);
         }
     }

@@ -52,14 +52,18 @@ impl StateMachine {
             }
             Left::Canceled(reason) => {
                 if self.active.is_guarded && reason == CancelReason::MarketCollar {
-                    self.count_for_guards(Guarded::CollarCancels, 0);
+                    self.count_order_event(Guarded::CollarCancels, order, order.admitted.limit);
                 }
                 self.cancel_entering(order, outcome.left, reason, out);
             }
             Left::Called => {
                 self.come_to_rest(order, outcome, CancelReason::MarketCollar, detail, out);
                 if self.active.is_guarded {
-                    self.count_for_guards(Guarded::VolatilityAuctions, 0);
+                    self.count_order_event(
+                        Guarded::VolatilityAuctions,
+                        order,
+                        order.admitted.limit,
+                    );
                 }
                 self.call_volatility_auction(order.instrument, out);
             }

@@ -2,7 +2,7 @@
 //! `Features`.
 
 use crate::state::features::Features;
-use crate::state::guard::Guards;
+use crate::state::guard::{Exceeded, Guards};
 use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use alloc::vec::Vec;
 use lockstep_record::{InstrumentId, Sequence, Timestamp};
@@ -31,6 +31,17 @@ pub enum Earlier {
     Restored,
 }
 
+impl Earlier {
+    /// The venue's value before the last change. `None` if that change was reverted already.
+    pub fn value(self, feature: &Feature) -> Option<u64> {
+        match self {
+            Self::Inactive => Some(feature.default),
+            Self::Value(value) => Some(value),
+            Self::Restored => None,
+        }
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Active {
     pub since: Since,
@@ -38,6 +49,8 @@ pub struct Active {
     /// True if the feature keeps its value for ever. Then it has no guards.
     pub is_final: bool,
     pub earlier: Earlier,
+    /// An activation set this value, and no value of the feature has changed since, for the venue or for an instrument.
+    pub is_latest: bool,
 }
 
 /// The value of a feature for one instrument.
@@ -47,6 +60,10 @@ pub struct OwnValue {
     pub instrument: InstrumentId,
     pub value: u64,
     pub since: Since,
+    /// [`Earlier::Inactive`]: the instrument had the venue's value.
+    pub earlier: Earlier,
+    /// See [`Active::is_latest`].
+    pub is_latest: bool,
 }
 
 /// Highest number of such values in a venue.
@@ -62,6 +79,14 @@ pub struct Planned {
     pub guards: Guards,
     /// The record that planned it.
     pub since: Since,
+}
+
+impl Planned {
+    /// Whether it takes effect no later than a change that is planned for `at`. When the day opens is not known, so an opening
+    /// and a time have no order.
+    pub(crate) fn is_due_by(&self, at: Option<Timestamp>) -> bool {
+        at.is_some_and(|at| (self.at == WITH_THE_DAY) == (at == WITH_THE_DAY) && self.at <= at)
+    }
 }
 
 /// What is known of one feature besides its value.
@@ -81,9 +106,8 @@ pub(crate) struct ActiveFeatures {
     pub next: Timestamp,
     /// Whether any active feature has guards.
     pub is_guarded: bool,
-    /// Features whose guards were exceeded during the present record, as bits. They are taken back when the record is
-    /// complete.
-    pub exceeded: u32,
+    /// Acted on, and cleared, when the present record is complete.
+    pub exceeded: Exceeded,
     #[cfg(feature = "future")]
     pub orders: u32,
 }
@@ -99,7 +123,7 @@ impl ActiveFeatures {
         own: Vec::new(),
         next: NEVER,
         is_guarded: false,
-        exceeded: 0,
+        exceeded: Exceeded::NONE,
         #[cfg(feature = "future")]
         orders: 0,
     };
@@ -121,10 +145,18 @@ impl ActiveFeatures {
         self.is_guarded = active.into_iter().any(|a| a.guards.iter().next().is_some());
     }
 
-    /// The guards of each active feature, by its place in the registry.
-    pub fn guards_mut(&mut self) -> impl Iterator<Item = (usize, &mut Guards)> {
-        let all = self.all.iter_mut().enumerate();
-        all.filter_map(|(at, state)| Some((at, &mut state.active.as_mut()?.guards)))
+    pub fn active_mut(&mut self, feature: &Feature) -> Option<&mut Active> {
+        self.all[feature.number as usize - 1].active.as_mut()
+    }
+
+    /// Call this before any value of the feature changes: no earlier change is the latest one then.
+    pub fn supersede(&mut self, feature: &Feature) {
+        if let Some(active) = self.active_mut(feature) {
+            active.is_latest = false;
+        }
+        for own in &mut self.own {
+            own.is_latest &= own.feature.number != feature.number;
+        }
     }
 
     /// Features that are active or will change, by number.
@@ -168,10 +200,13 @@ impl ActiveFeatures {
         self.own.retain(stays);
     }
 
-    /// Returns whether an active feature needs this one.
-    pub fn is_needed(&self, feature: &Feature) -> bool {
+    /// Returns whether an active feature needs this one: now, or at the time of a planned change.
+    pub fn is_needed(&self, feature: &Feature, at: Option<Timestamp>) -> bool {
         let needs = |other: &Feature| other.needs == feature.number;
-        let mut active = self.iter().filter(|(_, state)| state.active.is_some());
+        let ends = |planned: Planned| planned.value.is_none() && planned.is_due_by(at);
+        let stays =
+            |state: &FeatureState| state.active.is_some() && !state.planned.is_some_and(ends);
+        let mut active = self.iter().filter(|(_, state)| stays(state));
         active.any(|(other, _)| needs(other)) || self.own.iter().any(|own| needs(own.feature))
     }
 

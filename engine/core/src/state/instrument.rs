@@ -332,6 +332,14 @@ impl Instruments {
             .unwrap_or(0)
     }
 
+    /// The largest tick size of an instrument that is not retired; 0 if there is none.
+    pub fn largest_tick(&self) -> u64 {
+        let live = self.table.iter().filter(|i| i.is_defined() && !i.retired);
+        live.map(|instrument| u64::from(instrument.tick_size))
+            .max()
+            .unwrap_or(0)
+    }
+
     /// Ids of the defined instruments, in ascending order.
     pub fn defined(&self) -> impl Iterator<Item = InstrumentId> + '_ {
         let table = self.table.iter().zip(0..);

@@ -86,6 +86,14 @@ impl StateMachine {
         self.instruments.find(symbol)
     }
 
+    /// The highest of a defined instrument's last trade price, reference price and best bid; 0 if it has none of them.
+    pub fn market_price(&self, id: InstrumentId) -> Price {
+        let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
+        let bid = instrument.book.best_of_all(Side::Buy).unwrap_or(0);
+        let bid = u64::from(bid) * u64::from(instrument.tick_size);
+        Price(bid.max(instrument.last_price.max(phase.reference_price).into()))
+    }
+
     /// Prices and volume of an instrument on this day.
     pub fn statistics(&self, id: InstrumentId) -> Option<Statistics> {
         let defined = self.instruments.is_defined(id);

@@ -48,7 +48,51 @@ pub enum Mix {
     Pegs,
 }
 
+/// A value of [`Step::what`] that is never drawn.
+const LIMIT: u16 = u16::MAX;
+
 impl Step {
+    /// Turns every eighth step into a change of a limit. Guards count only what their change causes, so they are seldom exceeded
+    /// in the other streams.
+    pub fn about_limits(self) -> Self {
+        let what = if self.what % 8 == 3 { LIMIT } else { self.what };
+        Self { what, ..self }
+    }
+
+    /// Sets a limit that many orders break, mostly with a guard, or reverts it.
+    fn change_limit(&self, oracle: &Oracle) -> Command {
+        let few = u64::from(self.price);
+        let (name, value) = match self.quantity % 4 {
+            0 => (
+                "price_max",
+                [3, 100_000 + few / 6 * 800][usize::from(few != 0)],
+            ),
+            _ => ("quantity_max", 10 + few / 6 * 15),
+        };
+        let bits = |shift: u32, count: u32| (self.twist_value >> shift) % count;
+        let counts = [Guarded::Rejects, Guarded::TradesThrough][usize::from(self.side < 2)];
+        let most = if self.side < 2 { 0 } else { bits(0, 4) };
+        let guard = Guard {
+            firms: 1 + bits(4, 2) as u8,
+            lifetime: [5, Guard::LIFETIME_DEFAULT][usize::from(bits(8, 4) != 0)],
+            warn_only: bits(12, 4) == 0,
+            ..Guard::new(counts, 0, most, [2, 4, 1 << 40][bits(16, 3) as usize])
+        };
+        let guarded = activate(name, value).option(PartTag::FEATURE_GUARD, guard.bytes());
+        let last = revert(name).option(PartTag::FEATURE_LAST, [1]);
+        let soon = (oracle.now() + 3).to_le_bytes();
+        match self.pick % 16 {
+            0 => last,
+            1 => revert(name),
+            2 => only_for(1, activate(name, value)),
+            3 => only_for(1, last),
+            4 => only_for(1, revert(name)),
+            5 => activate(name, value).option(PartTag::FEATURE_NO_GUARDS, [1]),
+            6 => guarded.option(PartTag::FEATURE_AT, soon),
+            _ => guarded,
+        }
+    }
+
     /// The command of this step, for the present state of the oracle.
     pub fn command(&self, oracle: &Oracle) -> Command {
         self.command_of(oracle, Mix::All)
@@ -65,6 +109,7 @@ impl Step {
             index: 0,
         });
         let command = match self.what {
+            LIMIT => self.change_limit(oracle),
             // Little happens between days.
             _ if self.twist % 32 == 20 && !oracle.is_day_open() => open_day(oracle.date() + 1),
             _ if mix == Mix::Auctions && self.what % 9 == 8 => self.phase(oracle),
@@ -374,7 +419,8 @@ impl Step {
             ("quantity_max", 10 + few * 10),
             ("price_max", 100_000 + few * 100),
             ("displays_max", 1 + few),
-            ("post_only_reprice", 1),
+            // Activating it again would change nothing.
+            [("post_only_reprice", 1), repriced][usize::from(!self.pick.is_multiple_of(4))],
             repriced,
             repriced,
             ("live_allocation", 1),
@@ -419,6 +465,7 @@ impl Step {
                     0 | 3 | 6 => Guard::new(Guarded::TradesThrough, 0, most / 3, window),
                     _ => Guard::new(Guarded::Rejects, reason, most, window),
                 };
+                let guard = Guard { firms: 1, ..guard };
                 command.option(PartTag::FEATURE_GUARD, guard.bytes())
             }
             6 => only_for(1 + u32::from(self.side % 3), command),

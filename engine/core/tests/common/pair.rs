@@ -228,10 +228,13 @@ impl Pair {
     /// been.
     pub fn leaves_no_trace(&mut self, pick: u16) -> Result<(), String> {
         let feature = &REGISTRY[usize::from(pick) % REGISTRY.len()];
-        if self.driver.machine.feature_state(feature) != FeatureState::default() {
+        // After another change, an instrument's value is no longer the latest change.
+        let mut own = self.driver.machine.own_values().iter();
+        let has_latest = own.any(|own| own.feature == feature && own.is_latest);
+        if self.driver.machine.feature_state(feature) != FeatureState::default() || has_latest {
             return Ok(());
         }
-        let value = feature.highest.min(feature.lowest.max(7));
+        let value = feature.highest.min(feature.lowest.max(101));
         let (mut changed, mut same) = (self.driver.copy(), self.driver.copy());
         let said = changed.tell(&[activate(feature.name, value), revert(feature.name)]);
         same.tell(&[]);

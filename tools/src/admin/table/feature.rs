@@ -33,7 +33,17 @@ pub fn list(features: &[FeatureView]) -> String {
 fn guard(guard: &FeatureGuard) -> String {
     let reason = guard.reason.map(|code| format!(" 0x{code:02X}"));
     let what = format!("{:?}{}", guard.counts, reason.unwrap_or_default());
-    format!("{what} > {} in {}", guard.most, duration(guard.window_ns))
+    let mut text = format!("{what} > {} in {}", guard.most, duration(guard.window_ns));
+    text.extend(
+        guard
+            .firms
+            .map(|firms| format!(" from {firms} or more firms")),
+    );
+    text.extend(guard.lifetime_ns.map(|ns| format!(" for {}", duration(ns))));
+    if guard.warn_only {
+        text += " (warn only)";
+    }
+    text
 }
 
 pub fn one(f: &FeatureView) -> String {
@@ -48,9 +58,21 @@ pub fn one(f: &FeatureView) -> String {
     };
     let own = f.instruments.iter();
     let own: Vec<String> = own
-        .map(|own| format!("{} {}", escaped(&own.symbol), own.value))
+        .map(|own| {
+            let before = own
+                .earlier
+                .as_ref()
+                .map(|value| format!(" (before: {value})"));
+            format!(
+                "{} {}{}",
+                escaped(&own.symbol),
+                own.value,
+                before.unwrap_or_default()
+            )
+        })
         .collect();
-    let guards: Vec<String> = f.guards.iter().map(guard).collect();
+    let mut guards: Vec<String> = f.guards.iter().map(guard).collect();
+    guards.extend(f.guards_since.map(|since| format!("since {}", Utc(since))));
     let planned = f.planned.as_ref().map(|planned| {
         let at = match planned.at {
             FeatureTime::DayOpen => "when the next day opens".to_owned(),
@@ -139,6 +161,7 @@ pub fn asked(asked: &AskedView) -> String {
         (Some(feature), AskedFor::Finalise) => {
             format!("{} for ever", escaped(&feature.value))
         }
+        (Some(feature), AskedFor::Revert) => format!("back to {}", wanted(feature)),
         (Some(feature), _) => wanted(feature),
         (None, _) => "one operator is enough again".to_owned(),
     };
@@ -158,6 +181,9 @@ fn wanted(feature: &FeatureValue) -> String {
     }
     for one in &feature.guards {
         text += &format!(", reverted by {}", guard(one));
+    }
+    if feature.no_guards {
+        text += ", without guards";
     }
     for node in &feature.without {
         text += &format!(", without node {node}");
@@ -186,6 +212,9 @@ pub fn checked(c: &FeatureChecked) -> String {
         escaped(&c.before),
         escaped(&c.after)
     );
+    for warning in &c.warnings {
+        text += &format!("{}\n", escaped(warning));
+    }
     if let Some(tried) = &c.orders {
         text += &orders(tried);
     }

@@ -53,6 +53,7 @@ pub fn what(why: FeatureChange) -> &'static str {
         FeatureChange::Planned => "planned",
         FeatureChange::Dropped => DROPPED,
         FeatureChange::Guarded => "reverted by its guard",
+        FeatureChange::Warned => "exceeded its guard and stays",
         FeatureChange::Finalised => "made final",
         FeatureChange::Retired => "ended with its instrument",
     }
@@ -71,7 +72,10 @@ fn guard(guard: &Guard) -> String {
         (Guarded::VolatilityAuctions, _) => "volatility-auctions".to_owned(),
         (Guarded::TradesThrough, _) => "trades-through".to_owned(),
     };
-    format!("{what}={}/{}", guard.most, duration(guard.window))
+    let (most, firms) = (guard.most, guard.firms);
+    let [window, lifetime] = [guard.window, guard.lifetime].map(duration);
+    let warn = if guard.warn_only { ",warn" } else { "" };
+    format!("{what}={most}/{window},firms={firms},for={lifetime}{warn}")
 }
 
 fn time(at: Timestamp) -> String {

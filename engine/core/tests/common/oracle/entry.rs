@@ -64,6 +64,7 @@ impl Oracle {
                         .insert(self.key(session, user_ref.index), before);
                 }
                 self.reject(session, user_ref, reason, body.client_order_id);
+                self.count_reject(session, &terms, options, reason);
             }
         }
     }

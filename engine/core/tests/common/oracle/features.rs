@@ -12,20 +12,58 @@ pub(super) struct Features {
     /// Value or revert, and the time; 0 = when the next day opens.
     plans: BTreeMap<u32, (Option<u64>, u64, Vec<Guard>)>,
     guards: BTreeMap<u32, Vec<Guard>>,
-    exceeded: Vec<u32>,
+    /// Features with an exceeded guard, and whether one of these guards reverts.
+    exceeded: BTreeMap<u32, bool>,
     /// The value before the last change, of features that were active before it. `None`: it was taken back already.
     earlier: BTreeMap<u32, Option<u64>>,
+    /// The same for instruments that had a value of their own before it.
+    own_earlier: BTreeMap<(u32, u32), Option<u64>>,
 }
 
 /// Counts rejects (`R`) or orders that trade at more than one price (`T`).
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub(super) struct Guard {
     what: u8,
     reason: u16,
     most: u32,
     window: u64,
-    count: u32,
+    firms: u32,
+    lifetime: u64,
+    warn_only: bool,
+    since: u64,
+    /// The firm of each event in the window. The naive venue has too few firms to fill the machine's slots.
+    events: Vec<u32>,
     start: u64,
+}
+
+impl Guard {
+    fn is_exceeded(&self, slack: u32) -> bool {
+        let mut by_firm = BTreeMap::<u32, u32>::new();
+        for firm in &self.events {
+            *by_firm.entry(*firm).or_default() += 1;
+        }
+        let share = (self.most + 1).div_ceil(self.firms);
+        let counted: u32 = by_firm.values().map(|count| share.min(*count)).sum();
+        by_firm.len() as u32 >= self.firms && counted > self.most + slack
+    }
+}
+
+/// Whether a plan for `planned` takes effect no later than one for `at`.
+fn is_no_later(planned: u64, at: Option<u64>) -> bool {
+    match at {
+        Some(0) => planned == 0,
+        Some(at) => (1..=at).contains(&planned),
+        None => false,
+    }
+}
+
+/// Whether an order of one lot at one tick is within a limit.
+fn can_trade(feature: &Feature, value: u64, lot_size: u32, tick_size: u64) -> bool {
+    match feature.name {
+        "quantity_max" => u64::from(lot_size) <= value,
+        "price_max" => tick_size.min(1_999_999_900) <= value,
+        _ => true,
+    }
 }
 
 fn named(number: u32) -> &'static Feature {
@@ -54,9 +92,10 @@ impl Oracle {
             || self.features.own.contains_key(&(feature.needs, instrument))
     }
 
-    fn is_needed(&self, number: u32) -> bool {
+    fn is_needed(&self, number: u32, at: Option<u64>) -> bool {
         let own = self.features.own.keys().map(|(number, _)| number);
-        let mut active = self.features.values.keys().chain(own);
+        let stays = |other: &&u32| !matches!(self.features.plans.get(other), Some((None, end, _)) if is_no_later(*end, at));
+        let mut active = self.features.values.keys().filter(stays).chain(own);
         active.any(|other| named(*other).needs == number)
     }
 
@@ -95,9 +134,16 @@ impl Oracle {
         if self.is_final(number) {
             return;
         }
-        let why = if let Some(value) = value {
+        let is_last = value.is_none() && parts.iter().any(|part| part.0 == 300);
+        let restored = match self.features.own_earlier.get(&key) {
+            Some(None) if is_last => return,
+            Some(earlier) if is_last => *earlier,
+            _ => None,
+        };
+        let why = if let Some(value) = value.or(restored) {
             let known = self.instruments.get(&instrument).filter(|i| !i.retired);
-            let Some(lot_size) = known.map(|i| u64::from(i.lot_size)) else {
+            let Some(fits) = known.map(|i| can_trade(feature, value, i.lot_size, i.tick_size))
+            else {
                 return;
             };
             let is_plain = !parts.iter().any(|part| [293, 294].contains(&part.0));
@@ -109,14 +155,21 @@ impl Oracle {
                 "work_max",
             ];
             let is_venues = of_venue.contains(&feature.name);
-            let fits = feature.name != "quantity_max" || lot_size <= value;
             let in_range = (feature.lowest..=feature.highest).contains(&value);
             let is_ready = self.has_needed(feature, instrument);
             if !is_plain || is_venues || !fits || !in_range || !is_ready || own == Some(value) {
                 return;
             }
             self.features.own.insert(key, value);
-            FeatureChange::Activated
+            if restored.is_some() {
+                self.features.own_earlier.insert(key, None);
+                FeatureChange::Reverted
+            } else {
+                self.features
+                    .own_earlier
+                    .extend(own.map(|own| (key, Some(own))));
+                FeatureChange::Activated
+            }
         } else {
             let needs =
                 |(other, of): &(u32, u32)| *of == instrument && named(*other).needs == number;
@@ -125,6 +178,7 @@ impl Oracle {
                 return;
             }
             self.features.own.remove(&key);
+            self.features.own_earlier.remove(&key);
             FeatureChange::Reverted
         };
         self.tell_own(number, instrument, before, why);
@@ -136,6 +190,7 @@ impl Oracle {
         for (number, instrument) in all {
             if !self.instruments.contains_key(&instrument) {
                 let before = self.features.own.remove(&(number, instrument)).unwrap();
+                self.features.own_earlier.remove(&(number, instrument));
                 self.tell_own(number, instrument, before, FeatureChange::Retired);
             }
         }
@@ -153,12 +208,13 @@ impl Oracle {
         }));
     }
 
-    fn may_get(&self, feature: &Feature, value: u64) -> bool {
-        let lots = self.instruments.values().filter(|i| !i.retired);
-        let largest = lots.map(|i| u64::from(i.lot_size)).max();
-        let too_small = feature.name == "quantity_max" && largest > Some(value);
+    fn may_get(&self, feature: &Feature, value: u64, at: Option<u64>) -> bool {
+        let mut live = self.instruments.values().filter(|i| !i.retired);
+        let too_small = !live.all(|i| can_trade(feature, value, i.lot_size, i.tick_size));
         let same = value == self.feature(feature.name) || value == feature.default;
-        let may_change = !self.is_final(feature.number) && self.has_needed(feature, 0);
+        let needed = self.features.plans.get(&feature.needs);
+        let comes = matches!(needed, Some((Some(_), begin, _)) if is_no_later(*begin, at));
+        let may_change = !self.is_final(feature.number) && (self.has_needed(feature, 0) || comes);
         !same && may_change && value >= feature.lowest && value <= feature.highest && !too_small
     }
 
@@ -178,19 +234,35 @@ impl Oracle {
             most: u32::from_le_bytes(part.2[8..12].try_into().unwrap()),
             reason: u16::from_le_bytes(part.2[12..14].try_into().unwrap()),
             what: part.2[14],
-            count: 0,
+            firms: part.2[15].into(),
+            lifetime: u64::from_le_bytes(part.2[16..24].try_into().unwrap()),
+            warn_only: part.2[24] == 1,
+            since: self.now,
+            events: Vec::new(),
             start: 0,
         });
         let guards: Vec<Guard> = guards.collect();
         let is_same = is_active && value == Some(self.feature(feature.name));
-        if is_same && at.is_none() && !guards.is_empty() && !self.is_final(number) {
+        let is_stated = !guards.is_empty() || parts.iter().any(|part| part.0 == 310);
+        if is_same && at.is_none() && is_stated && !self.is_final(number) {
             let bounds = |guards: &[Guard]| -> Vec<_> {
-                let bounds = guards.iter();
-                bounds
-                    .map(|g| (g.what, g.reason, g.most, g.window))
+                let in_force = guards.iter().filter(|g| self.now < g.since + g.lifetime);
+                in_force
+                    .map(|g| {
+                        (
+                            g.what,
+                            g.reason,
+                            g.most,
+                            g.window,
+                            g.firms,
+                            g.lifetime,
+                            g.warn_only,
+                        )
+                    })
                     .collect()
             };
-            if bounds(&guards) != bounds(&self.features.guards[&number]) {
+            let is_restored = self.features.earlier.get(&number) == Some(&None);
+            if bounds(&guards) != bounds(&self.features.guards[&number]) && !is_restored {
                 self.features.guards.insert(number, guards);
                 let value = self.feature(feature.name);
                 self.tell_feature(feature, value, 0, FeatureChange::Activated);
@@ -202,7 +274,7 @@ impl Oracle {
             match self.features.earlier.get(&number).copied() {
                 _ if at.is_some() => return,
                 Some(Some(earlier)) => {
-                    if self.may_get(feature, earlier) {
+                    if self.may_get(feature, earlier, None) {
                         let why = FeatureChange::Reverted;
                         self.change_feature(number, Some(earlier), Vec::new(), why);
                     }
@@ -218,8 +290,8 @@ impl Oracle {
             }
         }
         match value {
-            Some(value) if !self.may_get(feature, value) => return,
-            None if self.is_final(number) || self.is_needed(number) => return,
+            Some(value) if !self.may_get(feature, value, at) => return,
+            None if self.is_final(number) || self.is_needed(number, at) => return,
             None if !is_active => {
                 if at.is_none() && self.features.plans.remove(&number).is_some() {
                     self.tell_feature(
@@ -279,10 +351,15 @@ impl Oracle {
         self.features.plans.remove(&feature.number);
         let refusal = match value {
             Some(_) if !self.has_needed(feature, 0) => Refusal::FeatureNeeds,
+            Some(_) if feature.name == "price_max" => Refusal::FeatureTick,
             Some(_) => Refusal::FeatureLot,
-            None if self.is_needed(feature.number) => Refusal::FeatureNeeded,
+            None if self.is_needed(feature.number, None) => Refusal::FeatureNeeded,
             None => Refusal::FeatureInactive,
         };
+        self.report_kept(feature, FeatureChange::Dropped, Some(refusal));
+    }
+
+    fn report_kept(&mut self, feature: &Feature, why: FeatureChange, refusal: Option<Refusal>) {
         let value = self.feature(feature.name);
         self.said.push(Said::Control(Control::FeatureChanged {
             feature: feature.number,
@@ -290,8 +367,8 @@ impl Oracle {
             before: value,
             after: value,
             at: Timestamp(0),
-            why: FeatureChange::Dropped,
-            refusal: Some(refusal),
+            why,
+            refusal,
         }));
     }
 
@@ -299,9 +376,10 @@ impl Oracle {
         &mut self,
         number: u32,
         value: Option<u64>,
-        guards: Vec<Guard>,
+        mut guards: Vec<Guard>,
         why: FeatureChange,
     ) {
+        guards.iter_mut().for_each(|guard| guard.since = self.now);
         let feature = named(number);
         let why = match (value, why) {
             (None, FeatureChange::Activated) => FeatureChange::Reverted,
@@ -353,6 +431,10 @@ impl Oracle {
                 .map(|(_, at, _)| *at)
         };
         let mut planned: Vec<&Feature> = REGISTRY.iter().filter(|f| time(f).is_some()).collect();
+        let ends = |feature: &&Feature| self.features.plans[&feature.number].0.is_none();
+        let (mut first, later): (Vec<_>, Vec<_>) = planned.into_iter().partition(ends);
+        first.reverse();
+        planned = [first, later].concat();
         planned.sort_by_key(time);
         for feature in planned {
             let (value, at, guards) = self.features.plans[&feature.number].clone();
@@ -362,10 +444,10 @@ impl Oracle {
                 at != 0 && at <= self.now
             };
             let is_possible = match value {
-                Some(value) => self.may_get(feature, value),
+                Some(value) => self.may_get(feature, value, None),
                 None => {
                     let is_active = self.features.values.contains_key(&feature.number);
-                    is_active && !self.is_needed(feature.number)
+                    is_active && !self.is_needed(feature.number, None)
                 }
             };
             if is_due && is_possible && self.fault != Fault::PlansForgotten {
@@ -399,59 +481,99 @@ impl Oracle {
         }
     }
 
-    pub(super) fn count_for_guards(&mut self, what: u8, reason: u16) {
-        for (number, guards) in &mut self.features.guards {
-            for guard in guards
-                .iter_mut()
-                .filter(|g| g.what == what && [0, reason].contains(&g.reason))
-            {
-                let longer = u64::from(self.fault == Fault::GuardWindowOffByOne);
-                if self.now - guard.start >= guard.window + longer {
-                    (guard.start, guard.count) = (self.now, 0);
-                }
-                guard.count += 1;
-                let slack = u32::from(self.fault == Fault::GuardOffByOne);
-                if guard.count > guard.most + slack && !self.features.exceeded.contains(number) {
-                    self.features.exceeded.push(*number);
-                }
+    /// The features that have guards, each with its value before the last change.
+    fn guarded(&self) -> Vec<(u32, u64)> {
+        let guarded = self
+            .features
+            .guards
+            .iter()
+            .filter(|(_, guards)| !guards.is_empty());
+        let previous = |number: u32| match self.features.earlier.get(&number) {
+            Some(earlier) => earlier.unwrap(),
+            None => named(number).default,
+        };
+        guarded
+            .map(|(number, _)| (*number, previous(*number)))
+            .collect()
+    }
+
+    /// A reject counts for a feature whose previous value would have let the order in.
+    pub(super) fn count_reject(
+        &mut self,
+        session: u32,
+        terms: &Terms,
+        options: &Read,
+        reason: RejectReason,
+    ) {
+        for (number, previous) in self.guarded() {
+            let in_force = self.features.values.clone();
+            self.features.values.insert(number, previous);
+            let is_caused = self.may_enter(session, terms, options).is_ok();
+            self.features.values = in_force;
+            if is_caused {
+                self.count_for_guards(number, b'R', reason as u16, session);
             }
         }
     }
 
-    /// Returns whether a feature was taken back.
+    /// An order that traded at several prices counts for a limit that was raised from below its quantity, or one of these prices.
+    pub(super) fn count_trade_through(&mut self, order: &Order, quantity: u32) {
+        for (number, previous) in self.guarded() {
+            let name = named(number).name;
+            let amount = match name {
+                "quantity_max" => u64::from(quantity),
+                "price_max" => *self.prices.iter().max().unwrap(),
+                _ => continue,
+            };
+            let has_own = self
+                .features
+                .own
+                .contains_key(&(number, order.terms.instrument));
+            if amount > previous && self.feature(name) > previous && !has_own {
+                self.count_for_guards(number, b'T', 0, order.session);
+            }
+        }
+    }
+
+    fn count_for_guards(&mut self, number: u32, what: u8, reason: u16, session: u32) {
+        let firm = self.sessions[&session].firm;
+        for guard in self.features.guards.get_mut(&number).unwrap() {
+            let is_expired = self.now >= guard.since + guard.lifetime;
+            if guard.what != what || ![0, reason].contains(&guard.reason) || is_expired {
+                continue;
+            }
+            let longer = u64::from(self.fault == Fault::GuardWindowOffByOne);
+            if self.now - guard.start >= guard.window + longer {
+                (guard.start, guard.events) = (self.now, Vec::new());
+            }
+            let slack = u32::from(self.fault == Fault::GuardOffByOne);
+            let was_exceeded = guard.is_exceeded(slack);
+            guard.events.push(firm);
+            if guard.is_exceeded(slack) && !was_exceeded {
+                *self.features.exceeded.entry(number).or_default() |= !guard.warn_only;
+            }
+        }
+    }
+
+    /// Returns whether a guard was exceeded.
     pub(super) fn revert_exceeded(&mut self) -> bool {
-        let mut exceeded = std::mem::take(&mut self.features.exceeded);
-        if exceeded.is_empty() {
-            return false;
-        }
-        // A feature that others need is a flag, so it has no earlier value and ends.
-        let mut followers = Vec::new();
-        for feature in &REGISTRY {
-            let is_active = self.features.values.contains_key(&feature.number);
-            if is_active && exceeded.contains(&feature.needs) {
-                exceeded.push(feature.number);
-                followers.push(feature.number);
-            }
-        }
-        exceeded.sort_unstable();
-        exceeded.dedup();
-        for number in exceeded.into_iter().rev() {
+        let exceeded = std::mem::take(&mut self.features.exceeded);
+        for (&number, &reverts) in &exceeded {
+            let feature = named(number);
             let earlier = self.features.earlier.get(&number).copied().flatten();
-            let earlier = earlier.filter(|value| {
-                self.may_get(named(number), *value)
-                    && !followers.contains(&number)
-                    && self.fault != Fault::EarlierValueForgotten
-            });
-            self.change_feature(number, earlier, Vec::new(), FeatureChange::Guarded);
-        }
-        let own: Vec<_> = self.features.own.keys().copied().collect();
-        for (number, instrument) in own {
-            if !self.has_needed(named(number), instrument) {
-                let before = self.features.own.remove(&(number, instrument)).unwrap();
-                self.tell_own(number, instrument, before, FeatureChange::Guarded);
+            let earlier = earlier.filter(|_| self.fault != Fault::EarlierValueForgotten);
+            if !reverts {
+                self.report_kept(feature, FeatureChange::Warned, None);
+            } else if earlier.is_some_and(|value| !self.may_get(feature, value, None)) {
+                let refusal = match feature.name {
+                    "price_max" => Refusal::FeatureTick,
+                    _ => Refusal::FeatureLot,
+                };
+                self.report_kept(feature, FeatureChange::Warned, Some(refusal));
+            } else {
+                self.change_feature(number, earlier, Vec::new(), FeatureChange::Guarded);
             }
         }
-        self.withdraw();
-        true
+        !exceeded.is_empty()
     }
 }

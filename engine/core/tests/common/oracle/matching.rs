@@ -166,9 +166,10 @@ impl Oracle {
         self.prices.clear();
         self.executions_left =
             self.feature("work_max") + u64::from(self.fault == Fault::WorkLimitOffByOne);
+        let quantity = order.open + order.executed;
         self.take_at(order, collar);
         if self.prices.first() != self.prices.last() {
-            self.count_for_guards(b'T', 0);
+            self.count_trade_through(order, quantity);
         }
         self.unprice_pegs(order.terms.instrument);
     }

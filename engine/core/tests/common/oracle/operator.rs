@@ -11,7 +11,7 @@ impl Oracle {
         let known = |tag: u16| {
             (256..=264).contains(&tag)
                 || (270..=275).contains(&tag)
-                || [280, 290, 291, 292, 293, 294, 300].contains(&tag)
+                || [280, 290, 291, 292, 293, 294, 300, 310].contains(&tag)
         };
         let unknown = |part: &&(u16, Policy, Vec<u8>)| !known(part.0) && part.1 == Policy::Reject;
         if command.parts.iter().any(|part| unknown(&part)) {
@@ -180,6 +180,7 @@ impl Oracle {
             || body.tick_size >= 1 << 31
             || body.lot_size == 0
             || u64::from(body.lot_size) > self.feature_for("quantity_max", id)
+            || u64::from(body.tick_size).min(1_999_999_900) > self.feature_for("price_max", id)
             || others.any(|(_, instrument)| instrument.symbol == body.symbol)
         {
             return;

@@ -194,7 +194,6 @@ impl Oracle {
         reason: RejectReason,
         id: [u8; 14],
     ) {
-        self.count_for_guards(b'R', reason as u16);
         self.say(
             session,
             What::Rejected(Rejected {

@@ -4,6 +4,7 @@ mod change;
 mod orders;
 mod present;
 mod story;
+mod warnings;
 
 pub use orders::orders_in;
 pub(super) use present::{all, operators};
@@ -55,6 +56,9 @@ pub(super) fn activate(wanted: &FeatureValue, instrument: u32) -> Result<Vec<u8>
     }
     let guards = wanted.guards.iter();
     parts.extend(guards.map(|guard| (PartTag::FEATURE_GUARD, guard_of(guard).bytes().to_vec())));
+    if wanted.no_guards {
+        parts.push((PartTag::FEATURE_NO_GUARDS, vec![1]));
+    }
     let without = wanted.without.iter();
     parts.extend(without.map(|node| (PartTag::FEATURE_WITHOUT, node.to_le_bytes().to_vec())));
     let body = feature.activation_for(InstrumentId(instrument), value);
@@ -74,7 +78,7 @@ pub(super) fn revert(wanted: &RevertFeature, instrument: u32) -> Result<Vec<u8>,
     let mut parts: Vec<_> = wanted.at.map(at_part).into_iter().collect();
     if wanted.planned {
         parts.push((PartTag::FEATURE_PLAN, vec![1]));
-    } else if !wanted.default && instrument == 0 {
+    } else if !wanted.default {
         parts.push((PartTag::FEATURE_LAST, vec![1]));
     }
     Ok(definition::record(&body, &parts, ""))
@@ -109,12 +113,18 @@ pub(super) fn set_operators(set: SetFeatureOperators) -> Result<Vec<u8>, Problem
 }
 
 fn at_part(at: FeatureTime) -> (PartTag, Vec<u8>) {
-    let at = match at {
-        FeatureTime::DayOpen => WITH_THE_DAY.0,
+    (
+        PartTag::FEATURE_AT,
+        timestamp_of(at).0.to_le_bytes().to_vec(),
+    )
+}
+
+fn timestamp_of(at: FeatureTime) -> Timestamp {
+    match at {
+        FeatureTime::DayOpen => WITH_THE_DAY,
         // 0 would mean the next day. The state machine refuses 1, because this time is over.
-        FeatureTime::Time(at) => at.max(1),
-    };
-    (PartTag::FEATURE_AT, at.to_le_bytes().to_vec())
+        FeatureTime::Time(at) => Timestamp(at.max(1)),
+    }
 }
 
 fn time_of(at: Timestamp) -> FeatureTime {
@@ -132,7 +142,12 @@ fn guard_of(guard: &FeatureGuard) -> Guard {
         FeatureEvent::TradesThrough => Guarded::TradesThrough,
     };
     let reason = guard.reason.unwrap_or(0);
-    Guard::new(counts, reason, guard.most, guard.window_ns)
+    Guard {
+        firms: guard.firms.unwrap_or(Guard::FIRMS_DEFAULT),
+        lifetime: guard.lifetime_ns.unwrap_or(Guard::LIFETIME_DEFAULT),
+        warn_only: guard.warn_only,
+        ..Guard::new(counts, reason, guard.most, guard.window_ns)
+    }
 }
 
 fn guard_view(guard: &Guard) -> FeatureGuard {
@@ -146,6 +161,9 @@ fn guard_view(guard: &Guard) -> FeatureGuard {
         reason: (guard.reason != 0).then_some(guard.reason),
         most: guard.most,
         window_ns: guard.window,
+        firms: Some(guard.firms),
+        lifetime_ns: Some(guard.lifetime),
+        warn_only: guard.warn_only,
     }
 }
 
@@ -154,32 +172,42 @@ struct Judged {
     before: String,
     after: String,
     refusal: Option<Refusal>,
+    warnings: Vec<String>,
 }
 
 /// Judges an activation as the state machine would, and changes nothing.
 fn judge(machine: &StateMachine, wanted: &FeatureValue) -> Result<Judged, Problem> {
     let (feature, value) = asked(wanted)?;
-    let (before, judged) = match &wanted.symbol {
+    let named = |symbol: &String| -> Result<InstrumentId, Problem> {
+        let instrument = views::instrument_named(machine, views::symbol(symbol)?);
+        instrument.ok_or_else(|| views::not_found(format!("no instrument {symbol:?}")))
+    };
+    let instrument = wanted.symbol.as_ref().map(named).transpose()?;
+    let (before, judged) = match instrument {
         None => (
             machine.features().value(feature),
             judge_for_venue(machine, feature, value, wanted),
         ),
-        Some(symbol) => {
-            let instrument = views::instrument_named(machine, views::symbol(symbol)?);
-            let instrument =
-                instrument.ok_or_else(|| views::not_found(format!("no instrument {symbol:?}")))?;
-            (
-                machine.value_for(feature.number, instrument),
-                machine.check_own_value(feature, instrument, value),
-            )
-        }
+        Some(instrument) => (
+            machine.value_for(feature.number, instrument),
+            machine.check_own_value(feature, instrument, value),
+        ),
     };
+    let unknown = unknown_node(machine.members(), &wanted.without).map(|_| Refusal::FeatureNode);
+    let mut warnings = Vec::new();
+    if judged.is_ok() {
+        warnings.extend(warnings::of_value(machine, feature, value, instrument));
+        let guards = wanted.guards.iter().map(guard_of);
+        warnings
+            .extend(guards.filter_map(|guard| warnings::of_guard(machine, feature, value, &guard)));
+    }
     let lacks = lacking_member(machine.members(), feature, &wanted.without);
     let lacks = lacks.map(|_| Refusal::FeatureMember);
     Ok(Judged {
         before: feature_value(feature, before),
         after: feature_value(feature, value),
-        refusal: judged.err().or(lacks),
+        refusal: unknown.or(judged.err()).or(lacks),
+        warnings,
     })
 }
 
@@ -192,8 +220,8 @@ fn judge_for_venue(
     let guards = wanted.guards.iter().map(|guard| guard_of(guard).bytes());
     let guards: Vec<_> = guards.collect();
     let guards = Guards::read(guards.iter().map(|guard| &guard[..]));
-    let is_planned = wanted.at.is_some();
-    machine.judge_activation(feature, value, guards.unwrap_or_default(), is_planned)?;
+    let stated = guards.filter(|guards| wanted.no_guards || !guards.is_empty());
+    machine.judge_activation(feature, value, stated, wanted.at.map(timestamp_of))?;
     guards.map(|_| ()).ok_or(Refusal::FeatureGuard)
 }
 
@@ -208,6 +236,7 @@ impl Judged {
             before: self.before,
             after: self.after,
             refusal,
+            warnings: self.warnings,
             orders: None,
             not_tried: None,
         }
@@ -249,4 +278,10 @@ fn lacking_member<'a>(
 ) -> Option<&'a Member> {
     let lacks = |member: &&Member| !member.has(feature) && !without.contains(&member.report.node);
     members.iter().find(lacks)
+}
+
+/// The first node that an activation excepts and that is not in the cluster.
+fn unknown_node(members: &[Member], without: &[u64]) -> Option<u64> {
+    let is_member = |node: &u64| members.iter().any(|member| member.report.node == *node);
+    without.iter().copied().find(|node| !is_member(node))
 }

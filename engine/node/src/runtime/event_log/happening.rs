@@ -223,6 +223,11 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
                 FeatureChange::Dropped => info("feature will not change"),
                 FeatureChange::Finalised => info("feature is final"),
                 FeatureChange::Retired => info("feature's value ended with its instrument"),
+                FeatureChange::Warned => Line::new(
+                    time,
+                    Level::Warning,
+                    "feature's guard exceeded; the value stays",
+                ),
                 FeatureChange::Guarded => {
                     Line::new(time, Level::Warning, "feature reverted by its guard")
                 }

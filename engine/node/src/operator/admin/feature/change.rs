@@ -5,7 +5,8 @@ use super::story::{Changed, Teller, explain, place, reverted_at_once};
 use super::{check, feature_of};
 use crate::operator::admin::commands::{Reply, json};
 use crate::operator::admin::protocol::{
-    AskedFor, AskedView, Command, Commanded, Problem, ProblemCode, RecordOutcome, RevertFeature,
+    AskedFor, AskedView, Command, Commanded, FeatureChecked, Problem, ProblemCode, RecordOutcome,
+    RevertFeature,
 };
 use crate::operator::admin::server::CommandContext;
 use crate::operator::admin::views;
@@ -37,7 +38,13 @@ impl CommandContext {
         }
         let command = &with_known_symbol(&self.queries, command).await?;
         let before = Present::now(&self.queries).await?;
-        self.check_request(command, &before).await?;
+        let checked = match command {
+            Command::ActivateFeature(wanted) => {
+                Some(check(&self.queries, &self.teller(), wanted).await?)
+            }
+            _ => None,
+        };
+        self.check_request(command, &before, checked.as_ref())?;
         let mut applied = self.log(command, identity).await?;
         let (mut notes, mut waits) = (Vec::new(), false);
         // If the engine does not answer any more, the result of the records is still known.
@@ -56,6 +63,7 @@ impl CommandContext {
             let mut all = applied.iter();
             if all.all(|record| record.outcome == RecordOutcome::Applied) {
                 notes = teller.outcome(command, &before, &after, &applied);
+                notes.extend(checked.into_iter().flat_map(|checked| checked.warnings));
                 waits = after.waiting_of(&applied).is_some();
             }
         }
@@ -81,12 +89,17 @@ impl CommandContext {
 
     /// Refuses to take back a value without which an instrument cannot trade. With two operators: refuses what could not be carried out
     /// anyway, before a second person is called for it, and a confirmation of something else than its operator has seen.
-    async fn check_request(&mut self, command: &Command, present: &Present) -> Result<(), Problem> {
+    fn check_request(
+        &self,
+        command: &Command,
+        present: &Present,
+        checked: Option<&FeatureChecked>,
+    ) -> Result<(), Problem> {
         let refused = |what: String| Err(Problem::new(ProblemCode::Refused, what));
         match command {
-            Command::ActivateFeature(wanted) if present.needs_confirmation => {
-                let checked = check(&self.queries, &self.teller(), wanted).await?;
-                checked.refusal.map_or(Ok(()), refused)
+            Command::ActivateFeature(_) if present.needs_confirmation => {
+                let why = checked.and_then(|checked| checked.refusal.clone());
+                why.map_or(Ok(()), refused)
             }
             Command::FinaliseFeature(wanted) if present.needs_confirmation => {
                 let why = why_not_final(present, feature_of(&wanted.name)?);
@@ -97,8 +110,9 @@ impl CommandContext {
                 name,
                 symbol: Some(symbol),
                 planned: false,
+                default,
                 ..
-            }) => match present.needs_own_value(feature_of(name)?, symbol) {
+            }) => match present.needs_own_value(feature_of(name)?, symbol, *default) {
                 None => Ok(()),
                 Some(why) => refused(format!(
                     "{}: {symbol} could not trade with the venue's {}. Give it another value (`feature activate {name}=VALUE --symbol \

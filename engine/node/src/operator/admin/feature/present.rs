@@ -21,6 +21,7 @@ struct Own {
     feature: u32,
     symbol: String,
     value: u64,
+    earlier: Earlier,
     /// Why the instrument could not trade without it.
     needed: Option<Refusal>,
 }
@@ -42,11 +43,18 @@ impl Present {
             feature: own.feature.number,
             symbol: symbol_of(machine, own.instrument).unwrap_or_default(),
             value: own.value,
+            earlier: own.earlier,
             needed: machine.check_without_own_value(own).err(),
         });
         Self {
             features: machine.features(),
-            states: REGISTRY.each_ref().map(|f| machine.feature_state(f)),
+            states: REGISTRY.each_ref().map(|feature| {
+                let mut state = machine.feature_state(feature);
+                if let Some(active) = &mut state.active {
+                    active.guards = active.guards.in_force(machine.last_timestamp());
+                }
+                state
+            }),
             own: own.collect(),
             members: machine.members().to_vec(),
             needs_confirmation: machine.needs_confirmation(),
@@ -88,9 +96,12 @@ impl Present {
         own.find(|own| own.feature == feature.number && own.symbol == symbol)
     }
 
-    /// Why an instrument could not trade without the value that it has of its own.
-    pub fn needs_own_value(&self, feature: &Feature, symbol: &str) -> Option<Refusal> {
-        self.own(feature, symbol)?.needed
+    /// Why an instrument could not trade after a revert, if that ends the value that it has of its own. `ends`: the revert is
+    /// of all changes.
+    pub fn needs_own_value(&self, feature: &Feature, symbol: &str, ends: bool) -> Option<Refusal> {
+        let own = self.own(feature, symbol)?;
+        own.needed
+            .filter(|_| ends || own.earlier == Earlier::Inactive)
     }
 
     /// The value of a feature for an instrument, or for the venue.
@@ -107,6 +118,11 @@ impl Present {
         own.map(|own| OwnValueView {
             symbol: own.symbol.clone(),
             value: feature_value(feature, own.value),
+            earlier: match own.earlier {
+                Earlier::Inactive => Some(self.value(feature, None)),
+                Earlier::Value(value) => Some(feature_value(feature, value)),
+                Earlier::Restored => None,
+            },
         })
         .collect()
     }
@@ -176,6 +192,22 @@ fn view_of(machine: &StateMachine, asked: &Asked) -> Option<AskedView> {
             ..FeatureValue::default()
         };
         (AskedFor::Finalise, Some(value))
+    } else if let Some(body) = record.body::<body::RevertFeature>() {
+        let feature = Feature::of_number(body.feature.to_native())?;
+        let instrument = InstrumentId(body.instrument.to_native());
+        let value = machine.value_after_revert(&record, body);
+        let value = value.unwrap_or_else(|| machine.value_for(feature.number, instrument));
+        let at = record.parts().find(PartTag::FEATURE_AT);
+        let value = FeatureValue {
+            name: feature.name.to_owned(),
+            value: feature_value(feature, value),
+            symbol: symbol_of(machine, instrument),
+            at: at
+                .and_then(|part| part.u64())
+                .map(|at| time_of(Timestamp(at))),
+            ..FeatureValue::default()
+        };
+        (AskedFor::Revert, Some(value))
     } else {
         (AskedFor::OneOperator, None)
     };
@@ -207,6 +239,7 @@ fn wanted(
         symbol: symbol_of(machine, instrument),
         at: at.map(|at| time_of(Timestamp(at))),
         guards: guards.map(|guard| guard_view(&guard)).collect(),
+        no_guards: parts(PartTag::FEATURE_NO_GUARDS).next().is_some(),
         without: parts(PartTag::FEATURE_WITHOUT)
             .filter_map(|part| part.u64())
             .collect(),
@@ -215,13 +248,7 @@ fn wanted(
 
 /// The value that is in force again if the last change is taken back. `None`: the last change cannot be taken back, or was taken back already.
 pub(super) fn earlier_value(feature: &Feature, active: &Active) -> Option<u64> {
-    match active.earlier {
-        _ if active.is_final => None,
-        Earlier::Value(value) => Some(value),
-        Earlier::Inactive => Some(feature.default),
-        // A guard that was set later has no other value to go back to.
-        Earlier::Restored => active.guards.iter().next().map(|_| feature.default),
-    }
+    active.earlier.value(feature).filter(|_| !active.is_final)
 }
 
 fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
@@ -249,6 +276,7 @@ fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
         is_final: active.is_some_and(|active| active.is_final),
         instruments: Vec::new(),
         guards,
+        guards_since: active.and_then(|active| Some(active.guards.iter().next()?.since.0)),
         planned: state.planned.map(|planned| PlannedView {
             value: text(planned.value.unwrap_or(feature.default)),
             at: time_of(planned.at),

@@ -10,7 +10,9 @@ use crate::operator::admin::protocol::{
 };
 use crate::operator::day::clock_text;
 use crate::runtime::notation::feature_value;
-use lockstep_core::{CONFIRMATION_TIME, Earlier, Feature, FeatureState, Guards, Planned, Since};
+use lockstep_core::{
+    CONFIRMATION_TIME, Earlier, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, Since,
+};
 use lockstep_record::event::Refusal;
 
 /// What is needed to say who did what and when.
@@ -46,6 +48,7 @@ pub(super) fn place(command: &Command) -> Option<(&'static Feature, Option<&str>
 fn command_of(asked: &AskedView) -> String {
     match (&asked.feature, asked.what) {
         (Some(feature), AskedFor::Finalise) => format!("feature finalise {}", feature.name),
+        (Some(feature), AskedFor::Revert) => format!("feature revert {}", feature.name),
         (Some(feature), _) => format!("feature activate {}={}", feature.name, feature.value),
         (None, _) => "feature operators 1".to_owned(),
     }
@@ -148,6 +151,26 @@ impl Teller<'_> {
                 "{} is the value without the feature: use `lockstep feature revert {name} --default`",
                 text(feature.default)
             ),
+            (Refusal::FeatureRestored, Command::ActivateFeature(_)) => {
+                format!("{general}, so a guard of {name} would have nothing to revert")
+            }
+            (Refusal::FeatureRestored, _) if symbol.is_some() => {
+                let (value, venue) = (present.value(feature, symbol), present.value(feature, None));
+                let symbol = symbol.unwrap_or_default();
+                format!(
+                    "{general}: {name} is {value} for {symbol}; `lockstep feature revert {name} --symbol {symbol} --default` gives it the \
+                     venue's {venue}"
+                )
+            }
+            (Refusal::FeatureGuard, _) => format!(
+                "{general}: window and lifetime must be above 0, and firms 1 to {GUARD_FIRMS_MAX}"
+            ),
+            (Refusal::FeatureNode, Command::ActivateFeature(wanted)) => {
+                let node = super::unknown_node(&present.members, &wanted.without).unwrap_or(0);
+                format!(
+                    "node {node} is not in the cluster: `lockstep feature members` lists the nodes that `--without` can name"
+                )
+            }
             (Refusal::FeatureRestored, _) => {
                 let since =
                     active.map_or_else(String::new, |active| self.since(feature, active.since));
@@ -167,7 +190,9 @@ impl Teller<'_> {
                 let scope = symbol.map_or_else(String::new, |symbol| format!(" for {symbol}"));
                 format!("{name} is not active{scope}: there is nothing to revert")
             }
-            (Refusal::FeatureLot, _) => format!("{general}: choose a higher value"),
+            (Refusal::FeatureLot | Refusal::FeatureTick, _) => {
+                format!("{general}: choose a higher value")
+            }
             (Refusal::FeatureTime, _) => {
                 format!("{general}: choose a later one, or leave `--at` out")
             }
@@ -176,7 +201,9 @@ impl Teller<'_> {
                 format!("{name} needs {needed}: make that one final first")
             }
             (Refusal::FeatureNeeds, _) => {
-                format!("{name} needs {needed}: activate that one first")
+                format!(
+                    "{name} needs {needed}: activate that one first, or plan it for the same time"
+                )
             }
             (Refusal::FeatureScope, _) if symbol.is_some() && !feature.per_instrument => {
                 format!("{name} applies to the whole venue: leave `--symbol` out")
@@ -205,6 +232,11 @@ impl Teller<'_> {
             let mut told = vec![format!(
                 "it has no effect until another user confirms it within ten minutes: `lockstep feature confirm {name}`"
             )];
+            if asked.what == AskedFor::Revert {
+                told.push(
+                    "one operator can only undo a feature's latest change, within 24 hours; every other revert needs two".to_owned(),
+                );
+            }
             if let Some(replaced) = &before.asked {
                 told.push(format!(
                     "it takes the place of `{}`, for which you had asked: nobody can confirm that any more",
@@ -278,8 +310,10 @@ impl Teller<'_> {
                     self.since(feature, active.since)
                 ));
                 let had_guards = active.guards.iter().next().is_some();
-                let guards = is.active.map(|active| active.guards);
-                if had_guards && guards.is_some_and(|guards| guards.iter().next().is_none()) {
+                let has_none = is.active.is_some_and(|active| active.guards.is_empty());
+                if had_guards && has_none && old == new {
+                    told.push("its guards are removed".to_owned());
+                } else if had_guards && has_none {
                     told.push(format!(
                         "the guards of the value before are gone: `lockstep feature activate {}={new} --guard …` sets new ones",
                         feature.name
@@ -310,7 +344,7 @@ impl Teller<'_> {
 
 /// To which value a guard or a revert goes back, where this is not clear from the rest of the answer.
 fn way_back(feature: &Feature, is: &FeatureState) -> Option<String> {
-    let has_guards = |guards: &Guards| guards.iter().next().is_some();
+    let has_guards = |guards: &Guards| guards.iter().any(|guard| !guard.warn_only);
     if is
         .planned
         .is_some_and(|planned| has_guards(&planned.guards))

@@ -19,6 +19,9 @@ pub struct FeatureValue {
     /// At most four.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<FeatureGuard>,
+    /// With the value in force: removes its guards.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub no_guards: bool,
     /// Nodes of the group that need not have the feature. They stop when it is activated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<u64>,
@@ -35,7 +38,7 @@ pub struct RevertFeature {
     /// Only together with `default`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<FeatureTime>,
-    /// Takes back all changes: matching works as without the feature.
+    /// Takes back all changes: matching works as without the feature, or the instrument has the venue's value.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub default: bool,
     /// Drops only what is planned or waits for a second operator. The value in force stays.
@@ -85,7 +88,7 @@ pub enum FeatureTime {
     Time(u64),
 }
 
-/// Takes a feature back when something happens more than `most` times in a window.
+/// Reverts a change when it causes more than `most` events in a window.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct FeatureGuard {
@@ -95,6 +98,15 @@ pub struct FeatureGuard {
     pub reason: Option<u16>,
     pub most: u32,
     pub window_ns: u64,
+    /// The events must come from so many firms, 1 to 8. If left out: 3.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firms: Option<u8>,
+    /// It expires so long after it takes effect. If left out: 24 hours.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lifetime_ns: Option<u64>,
+    /// It only writes a warning to the event log and the history.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub warn_only: bool,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -137,6 +149,9 @@ pub struct FeatureView {
     pub instruments: Vec<OwnValueView>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<FeatureGuard>,
+    /// When the guards took effect, in ns since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub guards_since: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned: Option<PlannedView>,
     /// A change that waits for a second operator.
@@ -172,13 +187,16 @@ pub struct FeatureMember {
 pub struct OwnValueView {
     pub symbol: String,
     pub value: String,
+    /// The value that `revert_feature` restores for the instrument. Absent if its last change was reverted already.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub earlier: Option<String>,
 }
 
 /// What an operator has asked for, and another one has to confirm.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct AskedView {
     pub what: AskedFor,
-    /// What the activation will set, as in `activate_feature`. Of a feature that becomes final: its present value. Absent for
+    /// What the activation or revert will set, as in `activate_feature`. Of a feature that becomes final: its present value. Absent for
     /// `one_operator`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature: Option<FeatureValue>,
@@ -194,6 +212,7 @@ pub struct AskedView {
 #[serde(rename_all = "snake_case")]
 pub enum AskedFor {
     Activate,
+    Revert,
     Finalise,
     /// From then on, one operator is enough.
     OneOperator,
@@ -234,6 +253,9 @@ pub struct FeatureChecked {
     /// Why the activation would be refused. Absent if it would not.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
+    /// Why the activation is probably a mistake, although it would be accepted.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub warnings: Vec<String>,
     /// What it means for the live orders. Absent if the feature concerns only new requests, or if `not_tried` says why.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orders: Option<FeatureOrders>,

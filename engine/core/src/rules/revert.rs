@@ -1,0 +1,210 @@
+//! Reverts a change of a feature on an operator's command, for the venue or for one instrument.
+//!
+//! **Invariant:** where two operators are required, one alone can only restore the values that were in force just before the
+//! feature's latest change, once, and within [`UNDO_TIME`] (decision 0061).
+
+use crate::rules::feature::planned_for;
+use crate::rules::outbox::Outbox;
+use crate::state::active::{Earlier, FeatureState, OwnValue};
+use crate::state::guard::Guards;
+use crate::state::machine::StateMachine;
+use crate::state::registry::Feature;
+use lockstep_record::command::ArchivedRevertFeature;
+use lockstep_record::event::{EventSink, FeatureChange, Refusal};
+use lockstep_record::{InstrumentId, PartTag, Record};
+
+/// For this time after a change takes effect, one operator can undo it: 24 hours, in ns of log time.
+pub const UNDO_TIME: u64 = 86_400_000_000_000;
+
+/// What a revert does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Revert {
+    /// The value in force stays.
+    DropPlan,
+    Restore(u64),
+    /// The venue gets the feature's default, or the instrument gets the venue's value.
+    End,
+}
+
+impl StateMachine {
+    /// Reverts a feature, or keeps the record until another operator has confirmed it. A revert that takes effect also drops
+    /// the request that waits for a second operator.
+    pub(crate) fn revert_or_ask<S: EventSink>(
+        &mut self,
+        record: &Record<'_>,
+        body: &ArchivedRevertFeature,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        if record.parts().find(PartTag::FEATURE_PLAN).is_some() {
+            return self.drop_waiting(body, out);
+        }
+        let (number, instrument) = (body.feature.to_native(), body.instrument.to_native());
+        match self.judge_revert(record, body) {
+            Ok((feature, revert)) => {
+                let is_exempt = planned_for(record)?.is_none()
+                    && self.is_undo(feature, InstrumentId(instrument), revert);
+                if self.confirmation.is_needed && !is_exempt {
+                    return self.ask(record, out);
+                }
+                self.revert_feature(record, body, out)?;
+                self.withdraw(number, instrument);
+                Ok(())
+            }
+            // If there is nothing in force to revert, the operator means the request.
+            Err(Refusal::FeatureInactive | Refusal::FeatureFinal | Refusal::FeatureRestored)
+                if self.withdraw(number, instrument) =>
+            {
+                Ok(())
+            }
+            Err(why) => Err(why),
+        }
+    }
+
+    /// The value that this record would put in force if it were applied now. `None` if it would change no value.
+    pub fn value_after_revert(
+        &self,
+        record: &Record<'_>,
+        body: &ArchivedRevertFeature,
+    ) -> Option<u64> {
+        match self.judge_revert(record, body).ok()? {
+            (_, Revert::DropPlan) => None,
+            (_, Revert::Restore(value)) => Some(value),
+            (feature, Revert::End) if body.instrument == 0 => Some(feature.default),
+            (feature, Revert::End) => Some(self.features.value(feature)),
+        }
+    }
+
+    /// Applies a revert that needs no further confirmation.
+    pub(super) fn revert_feature<S: EventSink>(
+        &mut self,
+        record: &Record<'_>,
+        body: &ArchivedRevertFeature,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        let (feature, revert) = self.judge_revert(record, body)?;
+        let instrument = InstrumentId(body.instrument.to_native());
+        let why = FeatureChange::Reverted;
+        match (revert, instrument.0) {
+            (Revert::DropPlan, _) => self.drop_plan(feature, None, out),
+            (Revert::Restore(value), 0) => {
+                self.change_feature(feature, Some(value), Guards::default(), why, out);
+            }
+            (Revert::End, 0) => {
+                let known = self.features.professional_customers;
+                self.command_feature(feature, None, record, out)?;
+                self.withdraw_if_unknown(known, out);
+            }
+            (Revert::Restore(value), _) => {
+                self.change_own_value(feature, instrument, Some(value), why, out)?;
+            }
+            (Revert::End, _) => self.change_own_value(feature, instrument, None, why, out)?,
+        }
+        Ok(())
+    }
+
+    fn judge_revert(
+        &self,
+        record: &Record<'_>,
+        body: &ArchivedRevertFeature,
+    ) -> Result<(&'static Feature, Revert), Refusal> {
+        // A feature that this binary does not have cannot be active here.
+        let feature = Feature::of_number(body.feature.to_native());
+        let feature = feature.ok_or(Refusal::FeatureInactive)?;
+        if self.is_final(feature) {
+            return Err(Refusal::FeatureFinal);
+        }
+        let at = planned_for(record)?;
+        let only_last = record.parts().find(PartTag::FEATURE_LAST).is_some();
+        let instrument = InstrumentId(body.instrument.to_native());
+        if instrument != InstrumentId(0) {
+            if at.is_some() {
+                return Err(Refusal::FeatureScope);
+            }
+            return Ok((
+                feature,
+                self.judge_own_revert(feature, instrument, only_last)?,
+            ));
+        }
+        if only_last && at.is_some() {
+            // By then, another change may be the last one.
+            return Err(Refusal::Value);
+        }
+        let FeatureState { active, planned } = self.active.get(feature);
+        let revert = match active.map(|active| active.earlier) {
+            Some(Earlier::Value(value)) if only_last => {
+                self.check_activation(feature, value, None)?;
+                Revert::Restore(value)
+            }
+            Some(Earlier::Restored) if only_last && planned.is_some() => Revert::DropPlan,
+            Some(Earlier::Restored) if only_last => return Err(Refusal::FeatureRestored),
+            _ if self.active.is_needed(feature, at) => return Err(Refusal::FeatureNeeded),
+            Some(_) => Revert::End,
+            None if planned.is_some() && at.is_none() => Revert::DropPlan,
+            None => return Err(Refusal::FeatureInactive),
+        };
+        Ok((feature, revert))
+    }
+
+    fn judge_own_revert(
+        &self,
+        feature: &Feature,
+        instrument: InstrumentId,
+        only_last: bool,
+    ) -> Result<Revert, Refusal> {
+        let own = self.active.own(feature, instrument);
+        let needs =
+            |own: &OwnValue| own.feature.needs == feature.number && own.instrument == instrument;
+        let is_active = self.active.get(feature).active.is_some();
+        match own.ok_or(Refusal::FeatureInactive)?.earlier {
+            Earlier::Value(value) if only_last => {
+                self.check_own_value(feature, instrument, value)?;
+                Ok(Revert::Restore(value))
+            }
+            Earlier::Restored if only_last => Err(Refusal::FeatureRestored),
+            _ if !is_active && self.active.own_values().iter().any(needs) => {
+                Err(Refusal::FeatureNeeded)
+            }
+            _ => Ok(Revert::End),
+        }
+    }
+
+    /// Returns whether one operator may do this where changes need two.
+    fn is_undo(&self, feature: &Feature, instrument: InstrumentId, revert: Revert) -> bool {
+        let restores = match revert {
+            Revert::DropPlan => return true,
+            Revert::Restore(value) => Earlier::Value(value),
+            Revert::End => Earlier::Inactive,
+        };
+        let venue = self
+            .active
+            .get(feature)
+            .active
+            .filter(|_| instrument.0 == 0);
+        let own = self.active.own(feature, instrument);
+        let change = (venue.map(|venue| (venue.is_latest, venue.earlier, venue.since)))
+            .or(own.map(|own| (own.is_latest, own.earlier, own.since)));
+        change.is_some_and(|(is_latest, earlier, since)| {
+            let age = self.position.timestamp.0.saturating_sub(since.timestamp.0);
+            is_latest && earlier == restores && age <= UNDO_TIME
+        })
+    }
+
+    /// Drops what is planned or waits for a second operator. The value in force stays.
+    fn drop_waiting<S: EventSink>(
+        &mut self,
+        body: &ArchivedRevertFeature,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        let (number, instrument) = (body.feature.to_native(), body.instrument.to_native());
+        let is_planned = |feature: &&Feature| self.active.get(feature).planned.is_some();
+        let planned = Feature::of_number(number).filter(is_planned);
+        let planned = planned.filter(|_| instrument == 0);
+        if let Some(feature) = planned {
+            self.drop_plan(feature, None, out);
+        }
+        match self.withdraw(number, instrument) || planned.is_some() {
+            true => Ok(()),
+            false => Err(Refusal::FeatureInactive),
+        }
+    }
+}

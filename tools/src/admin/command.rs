@@ -87,9 +87,11 @@ impl Show {
             Self::Carriers => Command::ShowCarriers,
             Self::Firm { firm } => Command::ShowFirm(ShowFirm {
                 id: connection.firm(firm)?,
+                code: None,
             }),
             Self::Session { session } => Command::ShowSession(ShowSession {
                 id: connection.session(session)?,
+                user: None,
             }),
             Self::Instrument { symbol } => Command::ShowInstrument(ShowInstrument {
                 symbol: symbol.clone(),

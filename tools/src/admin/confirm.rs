@@ -2,10 +2,10 @@
 //!
 //! `--yes` confirms in advance and skips the lookup, which is the quickest way in an emergency.
 
-use super::connection::NodeConnection;
+use super::connection::{NodeConnection, not_found};
 use lockstep_node::operator::admin::protocol::{
-    BookView, ClusterView, Command, Entry, FeatureView, FirmView, LEVELS_MAX, MassCancel, Scope,
-    SessionView, ShowBook, ShowTrade, StatusView, TradeView,
+    BookView, ClusterView, Command, Entry, FeatureView, FirmDetail, LEVELS_MAX, MassCancel, Scope,
+    SessionDetail, SessionView, ShowBook, ShowFirm, ShowSession, ShowTrade, StatusView, TradeView,
 };
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use lockstep_node::runtime::notation::escaped;
@@ -215,23 +215,19 @@ pub fn trade_text(trade: &TradeView) -> String {
     )
 }
 
-fn sessions(connection: &mut NodeConnection<'_>) -> Result<Vec<SessionView>, Fatal> {
-    connection.view(Command::ShowSessions)
+fn session(id: u32, connection: &mut NodeConnection<'_>) -> Result<SessionView, Fatal> {
+    let found =
+        connection.view::<SessionDetail>(Command::ShowSession(ShowSession { id, user: None }));
+    Ok(found.map_err(not_found)?.session)
 }
 
 fn session_name(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
-    let session = sessions(connection)?
-        .into_iter()
-        .find(|session| session.id == id);
-    let session = session.ok_or_else(|| undefined("session", id))?;
+    let session = session(id, connection)?;
     Ok(format!("session {id} ({})", escaped(&session.user)))
 }
 
 fn of_session(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
-    let session = sessions(connection)?
-        .into_iter()
-        .find(|session| session.id == id);
-    let session = session.ok_or_else(|| undefined("session", id))?;
+    let session = session(id, connection)?;
     let (orders, user) = (session.open_orders, escaped(&session.user));
     Ok(format!(
         "every open order of session {id} ({user}): {orders}"
@@ -241,16 +237,9 @@ fn of_session(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fa
 /// Describes what a command for a firm affects. Sessions of other firms may have entered orders for it; those are
 /// counted with their sessions.
 fn of_firm(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
-    let firms: Vec<FirmView> = connection.view(Command::ShowFirms)?;
-    let firm = firms.iter().find(|firm| firm.id == id);
-    let code = escaped(&firm.ok_or_else(|| undefined("firm", id))?.code).into_owned();
-    let all = sessions(connection)?;
-    let may = all
-        .iter()
-        .filter(|s| s.firm == id || s.permitted_firms.contains(&id));
-    let (count, orders) = may.fold((0, 0), |(count, orders), session| {
-        (count + 1, orders + session.open_orders)
-    });
+    let found = connection.view::<FirmDetail>(Command::ShowFirm(ShowFirm { id, code: None }));
+    let found = found.map_err(not_found)?;
+    let (code, count, orders) = (escaped(&found.firm.code), found.sessions, found.open_orders);
     Ok(format!(
         "all open orders of firm {id} ({code}), entered by {count} sessions with {orders} open orders"
     ))
@@ -310,11 +299,6 @@ fn orders_in(symbol: &str, connection: &mut NodeConnection<'_>) -> Result<String
     } else {
         format!("more than {counted}")
     })
-}
-
-fn undefined(what: &str, id: u32) -> Fatal {
-    let what = format!("admin: there is no {what} {id}; nothing was done");
-    Fatal::new(ExitCode::CheckFailed, what)
 }
 
 #[cfg(test)]

@@ -4,10 +4,11 @@
 //! lookup, so that a command in an emergency depends on as little as possible.
 
 use super::{PATIENCE, RELOAD_PATIENCE, Reach, client_fatal, read, socket};
-use lockstep_node::operator::admin::client::AdminClient;
-use lockstep_node::operator::admin::protocol::{Command, FirmView, SessionView};
+use lockstep_node::operator::admin::client::{AdminClient, ClientError};
+use lockstep_node::operator::admin::protocol::{
+    Command, FirmDetail, ProblemCode, SessionDetail, ShowFirm, ShowSession,
+};
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::escaped;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;
@@ -50,7 +51,22 @@ impl<'a> NodeConnection<'a> {
             }
         };
         let note = self.reach.note.as_deref();
-        client.ask_json(command, note).map_err(|e| client_fatal(&e))
+        let (has_acted, has_effect) = (&self.reach.has_acted, command.has_effect());
+        let answer = client.ask_json(command, note);
+        // Other errors have the exit code for an unknown result already, or mean that the node did not execute the request.
+        if has_effect && matches!(answer, Ok(_) | Err(ClientError::Answer(_))) {
+            has_acted.set(true);
+        }
+        answer.map_err(|error| {
+            let mut why = client_fatal(&error);
+            let is_deposed =
+                matches!(&error, ClientError::Problem(it) if it.code == ProblemCode::NotLeader);
+            if is_deposed && has_acted.get() {
+                // The next leader may complete what this one has begun.
+                why.code = ExitCode::Unconfirmed;
+            }
+            why
+        })
     }
 
     /// Ends the connection. The next question opens another.
@@ -67,13 +83,9 @@ impl<'a> NodeConnection<'a> {
         if let Some(id) = id(name) {
             return Ok(id);
         }
-        let firms: Vec<FirmView> = self.view(Command::ShowFirms).map_err(not_looked_up)?;
-        let found = firms
-            .iter()
-            .find(|firm| firm.code.eq_ignore_ascii_case(name));
-        found
-            .map(|firm| firm.id)
-            .ok_or_else(|| nobody("firm", name))
+        let code = Some(name.to_owned());
+        let found = self.view::<FirmDetail>(Command::ShowFirm(ShowFirm { id: 0, code }));
+        Ok(found.map_err(not_looked_up)?.firm.id)
     }
 
     /// The id of a session, given by its id or user.
@@ -81,14 +93,9 @@ impl<'a> NodeConnection<'a> {
         if let Some(id) = id(name) {
             return Ok(id);
         }
-        let sessions = self.view(Command::ShowSessions).map_err(not_looked_up);
-        let sessions: Vec<SessionView> = sessions?;
-        let found = sessions
-            .iter()
-            .find(|session| session.user.eq_ignore_ascii_case(name));
-        found
-            .map(|session| session.id)
-            .ok_or_else(|| nobody("session of user", name))
+        let user = Some(name.to_owned());
+        let found = self.view::<SessionDetail>(Command::ShowSession(ShowSession { id: 0, user }));
+        Ok(found.map_err(not_looked_up)?.session.id)
     }
 
     pub fn firms(&mut self, names: &[String]) -> Result<Vec<u32>, Fatal> {
@@ -106,14 +113,15 @@ fn not_looked_up(mut why: Fatal) -> Fatal {
     if why.code == ExitCode::Unconfirmed {
         why.code = ExitCode::CheckFailed;
         why.message += "; the name could not be looked up, nothing was done; an id needs no look";
+        return why;
     }
-    why
+    not_found(why)
 }
 
-fn nobody(what: &str, name: &str) -> Fatal {
-    let what = format!(
-        "admin: there is no {what} {}; nothing was done",
-        escaped(name)
-    );
-    Fatal::new(ExitCode::CheckFailed, what)
+/// The error of a lookup before a command. If the node does not know the firm or session, the command is not sent.
+pub fn not_found(mut why: Fatal) -> Fatal {
+    if why.code == ExitCode::CheckFailed {
+        why.message += "; nothing was done";
+    }
+    why
 }

@@ -24,7 +24,7 @@ use std::path::PathBuf;
 #[derive(Args)]
 pub struct FeatureArguments {
     #[command(flatten)]
-    reach: Reach,
+    pub(super) reach: Reach,
     /// Answer `list`, `show`, `check`, `operators`, `members` and `history` from this data directory and not from a running
     /// node; replays the log
     #[arg(long, value_name = "DIR", global = true, conflicts_with_all = ["config", "socket"])]

@@ -22,9 +22,9 @@ mod supervision;
 pub mod table;
 mod values;
 
-pub use cluster::{ClusterArguments, cluster};
+pub use cluster::ClusterArguments;
 pub use counters::{CountersArguments, counters};
-pub use feature::{FeatureArguments, feature};
+pub use feature::FeatureArguments;
 
 use clap::{Args, Subcommand};
 use command::{Show, StateName};
@@ -32,9 +32,10 @@ use connection::NodeConnection;
 use define::Define;
 use lockstep_node::operator::admin::client::ClientError;
 use lockstep_node::operator::admin::protocol::{
-    CloseDayIn, Command, Commanded, InstrumentView, LEVELS_MAX, OpenDayOf, Problem, ProblemCode,
+    CloseDayIn, Command, Commanded, LEVELS_MAX, OpenDayOf, Problem, ProblemCode,
 };
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -67,6 +68,28 @@ pub struct Reach {
     /// Give up if the node has not answered after this time; default: 10s, for a reload 60s
     #[arg(long, value_name = "DURATION", global = true, value_parser = patience)]
     timeout: Option<Duration>,
+    /// The node has received a request of this process that may have changed something.
+    #[arg(skip)]
+    has_acted: Cell<bool>,
+}
+
+impl Reach {
+    /// Once a request may have taken effect, no failure may claim that nothing was done, whatever fails later: a poll, the next
+    /// step, decoding or printing. A refusal keeps its exit code.
+    fn truthful(&self, result: Result<(), Fatal>) -> Result<(), Fatal> {
+        result.map_err(|mut why| {
+            if self.has_acted.get() {
+                why.message = why
+                    .message
+                    .replace("nothing was done", "earlier steps of the command stand");
+                if ![ExitCode::CheckFailed, ExitCode::Unconfirmed].contains(&why.code) {
+                    why.code = ExitCode::Unconfirmed;
+                    why.message += ". The command was sent before this, and may have taken effect";
+                }
+            }
+            why
+        })
+    }
 }
 
 #[derive(Subcommand)]
@@ -143,6 +166,18 @@ fn patience(text: &str) -> Result<Duration, String> {
 }
 
 pub fn run(arguments: &AdminArguments) -> Result<(), Fatal> {
+    arguments.reach.truthful(admin(arguments))
+}
+
+pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
+    arguments.reach.truthful(cluster::cluster(arguments))
+}
+
+pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
+    arguments.reach.truthful(feature::feature(arguments))
+}
+
+fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
     let reach = &arguments.reach;
     let mut connection = match arguments.command {
         AdminCommand::Reload { .. } => NodeConnection::for_reload(reach),
@@ -239,19 +274,9 @@ fn with_look(look: &'static str) -> impl Fn(Fatal) -> Fatal {
 
 fn put(reach: &Reach, request: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
     let look = look_for(&request);
-    let sets_state = matches!(request, Command::SetState(_));
     let answer = connection.ask(request).map_err(with_look(look))?;
     let commanded: Commanded = read(&answer)?;
-    // The symbols are looked up after the command. If this fails, the output has ids.
-    let symbols: Vec<InstrumentView> = match sets_state && !reach.json {
-        true => connection
-            .view(Command::ShowInstruments)
-            .unwrap_or_default(),
-        false => Vec::new(),
-    };
-    print(reach, &answer, || {
-        Ok(table::commanded(&commanded, &symbols))
-    })?;
+    print(reach, &answer, || Ok(table::commanded(&commanded)))?;
     table::verdict(&commanded).map_err(with_look(look))
 }
 
@@ -305,7 +330,7 @@ fn problem_code(problem: &Problem) -> ExitCode {
         ProblemCode::Malformed => ExitCode::Usage,
         ProblemCode::Version => ExitCode::NewerFormat,
         ProblemCode::Configuration => ExitCode::Configuration,
-        ProblemCode::TimedOut => ExitCode::Unconfirmed,
+        ProblemCode::TimedOut | ProblemCode::Unreported => ExitCode::Unconfirmed,
         ProblemCode::NotFound
         | ProblemCode::Stopping
         | ProblemCode::NotLeader

@@ -31,12 +31,19 @@ pub fn path(reach: &Reach, is_reload: bool) -> Result<PathBuf, Fatal> {
 
 /// The socket that a configuration file names. If the rest of the file is broken, prints a note.
 fn of_file(file: &Path) -> Result<PathBuf, Fatal> {
+    let text = std::fs::read(file).unwrap_or_default();
+    let text = String::from_utf8_lossy(&text);
+    let settings = without_definitions(&text);
+    if Config::parse(&settings).is_ok()
+        && let Some(path) = named(&settings, file)
+    {
+        return Ok(path);
+    }
     let why = match Config::load(file) {
         Ok(config) => return Ok(config.admin.socket_path(&config.data.directory)),
         Err(why) => why,
     };
-    let text = std::fs::read(file).unwrap_or_default();
-    match named(&String::from_utf8_lossy(&text), file) {
+    match named(&text, file) {
         Some(path) => {
             eprintln!("lockstep: {}", why.message);
             eprintln!(
@@ -51,6 +58,23 @@ fn of_file(file: &Path) -> Result<PathBuf, Fatal> {
             Err(Fatal::new(ExitCode::Configuration, what))
         }
     }
+}
+
+/// The text without the tables of firms, sessions and instruments. Parsing 20,000 of them would delay every command, and none
+/// says where the socket is.
+fn without_definitions(text: &str) -> String {
+    let mut is_definition = false;
+    let is_kept = |line: &&str| {
+        let line = line.trim();
+        if ["[[firm]]", "[[session]]", "[[instrument]]"].contains(&line) {
+            is_definition = true;
+        } else if line.starts_with('[') && !line.trim_start_matches('[').starts_with("instrument.")
+        {
+            is_definition = false;
+        }
+        !is_definition
+    };
+    text.split_inclusive('\n').filter(is_kept).collect()
 }
 
 /// Finds the socket through the few keys that define it, whatever else is wrong in the text.
@@ -144,6 +168,17 @@ mod tests {
         assert_eq!(elsewhere, Some("/run/venue.sock".into()));
         assert_eq!(at("[data]\ndirectory = 5\n"), None);
         assert_eq!(at(""), None);
+    }
+
+    /// Story: each command parsed the 20,000 instruments of the file first, only to find the socket.
+    #[test]
+    fn definitions_are_not_parsed() {
+        let instrument = "[[instrument]]\nid = 1\n[instrument.schedule]\ntrading = \"09:30\"\n";
+        let text = format!("[data]\na = 1\n{instrument}[admin]\nb = 2\n[[session]]\nid = 1\n");
+        assert_eq!(
+            without_definitions(&text),
+            "[data]\na = 1\n[admin]\nb = 2\n"
+        );
     }
 
     #[test]

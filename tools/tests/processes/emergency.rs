@@ -280,3 +280,89 @@ fn a_refusal_by_a_capacity_names_the_key_its_value_and_the_remedy() {
     good(folder, &["--yes", "break-trade", "2"]);
     stop_in_order(venue);
 }
+
+/// Story: `halt --all` halted 20,000 instruments and ended with the exit code for "nothing was done", because its response was too
+/// long. Halting one of them fetched all.
+#[test]
+fn commands_on_twenty_thousand_instruments_report_the_truth() {
+    let (fixture, venue) = Fixture::serving(VenuePlan {
+        symbols: (1..=20_000).map(|id| format!("C{id}")).collect(),
+        bounds: "instruments_max = 20000".to_owned(),
+        ..plan()
+    });
+    let folder = &fixture.folder;
+    let patiently =
+        |arguments: &[&str]| good(folder, &[&["--timeout", "200s"], arguments].concat());
+    for (command, state) in [("halt", "halted"), ("resume", "trading")] {
+        let said = patiently(&[command, "--all"]);
+        assert!(said.ends_with("applied: 19000 more records, which are not listed\n"));
+        let shown = patiently(&["show", "instruments"]);
+        assert_eq!(shown.matches(state).count(), 20_000);
+        assert!(
+            shown
+                .lines()
+                .last()
+                .is_some_and(|line| line.contains("C20000"))
+        );
+    }
+    assert!(patiently(&["halt", "C20000"]).ends_with(" C20000 halted\n"));
+    assert_eq!(json(folder, &["status"])["instruments"], 20_000);
+    stop_in_order(venue);
+}
+
+/// Runs a command against a node that gives these responses and then ends. Returns the exit code, the error and the requests.
+fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<String>) {
+    use std::io::{Read, Write};
+    let folder = tempfile::tempdir().expect("a directory");
+    let path = folder.path().join("admin.sock");
+    let listener = std::os::unix::net::UnixListener::bind(&path).expect("a socket");
+    let path = path.to_str().expect("UTF-8");
+    std::thread::scope(|scope| {
+        let node = scope.spawn(move || {
+            let (mut stream, _) = listener.accept().expect("a connection");
+            let mut requests = Vec::new();
+            let mut length = [0; 4];
+            let mut responses = responses.iter();
+            while stream.read_exact(&mut length).is_ok() {
+                let mut request = vec![0; u32::from_le_bytes(length) as usize];
+                stream.read_exact(&mut request).expect("a request");
+                requests.push(String::from_utf8(request).expect("UTF-8"));
+                let Some(response) = responses.next() else {
+                    break;
+                };
+                let response = format!(r#"{{"version":0,"id":1,{response}}}"#);
+                let frame = [&(response.len() as u32).to_le_bytes(), response.as_bytes()].concat();
+                stream.write_all(&frame).expect("a response");
+            }
+            requests
+        });
+        let output = run(&[arguments, &["--yes", "--socket", path]].concat());
+        // Ends the thread if the command never connected.
+        drop(UnixStream::connect(path));
+        let requests = node.join().expect("the node");
+        (output.status.code(), said(&output).1, requests)
+    })
+}
+
+/// Story: a command took effect, something failed afterwards, and the exit code said that nothing was done.
+#[test]
+fn a_failure_after_a_command_was_sent_never_says_that_nothing_was_done() {
+    let changing = r#""ok":{"node":3,"state":"changing"}"#;
+    let error =
+        |code: &str| format!(r#""error":{{"code":"{code}","message":"no; nothing was done"}}"#);
+    let (halt, remove) = (["admin", "halt", "AAPL"], ["cluster", "remove", "3"]);
+    for (responses, arguments) in [
+        (&[r#""ok":7"#][..], halt),
+        (&["not JSON"], halt),
+        (&[changing, &error("malformed")], remove),
+        (&[changing, &error("not_leader")], remove),
+    ] {
+        let (code, error, _) = against(responses, &arguments);
+        assert_eq!(code, Some(26), "{responses:?}: {error}");
+        assert!(!error.contains("nothing was done"), "{error}");
+    }
+    assert_eq!(against(&[&error("not_leader")], &remove).0, Some(1));
+    // A command for one instrument is one request.
+    let (code, _, requests) = against(&[r#""ok":{"records":[]}"#], &halt);
+    assert_eq!((code, requests.len()), (Some(0), 1), "{requests:?}");
+}

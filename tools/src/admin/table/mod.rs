@@ -8,9 +8,9 @@ pub mod site;
 use crate::journal::time::Utc;
 use crate::journal::{fields, readable};
 use lockstep_node::operator::admin::protocol::{
-    BookView, BoundsView, Command, Commanded, CounterView, DayView, FirmView, InstrumentView,
-    LevelView, LoginChange, LoginChanged, OrderView, PositionView, RecordOutcome, SessionView,
-    StatisticsView, StatusView,
+    Applied, BookView, BoundsView, Command, Commanded, CounterView, DayView, FirmView,
+    InstrumentView, LevelView, LoginChange, LoginChanged, OrderView, PositionView, RecordOutcome,
+    SessionView, StatisticsView, StatusView,
 };
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use lockstep_node::runtime::notation::{self, Price, escaped};
@@ -335,8 +335,8 @@ pub fn orders(orders: &[OrderView]) -> String {
 /// The names of trading states by their letter in a record.
 const STATES: &[(u8, &str)] = &[(b'T', "trading"), (b'H', "halted"), (b'C', "closed")];
 
-fn record_fields(hex: &str, known: &[InstrumentView]) -> String {
-    let Some(bytes) = super::unhex(hex) else {
+fn record_fields(applied: &Applied) -> String {
+    let Some(bytes) = super::unhex(&applied.record) else {
         return String::new();
     };
     // The parser needs memory aligned to 8 bytes.
@@ -348,12 +348,10 @@ fn record_fields(hex: &str, known: &[InstrumentView]) -> String {
         return String::new();
     };
     if let Some(set) = record.body::<SetInstrumentState>()
-        && let Some(seen) = known
-            .iter()
-            .find(|seen| seen.id == set.instrument.to_native())
+        && let Some(symbol) = &applied.symbol
         && let Some(state) = STATES.iter().find(|(letter, _)| *letter == set.state)
     {
-        return format!("{} {}", escaped(&seen.symbol), state.1);
+        return format!("{} {}", escaped(symbol), state.1);
     }
     let mut words: Vec<String> = fields::body(&record)
         .unwrap_or_default()
@@ -397,8 +395,8 @@ fn login_line(login: &LoginChanged) -> String {
     )
 }
 
-/// The results of a command's records, one line each. `known` has the symbols of instruments.
-pub fn commanded(commanded: &Commanded, known: &[InstrumentView]) -> String {
+/// The results of a command's records, one line each.
+pub fn commanded(commanded: &Commanded) -> String {
     let mut text = String::new();
     for record in &commanded.records {
         let place = match record.sequence {
@@ -407,10 +405,7 @@ pub fn commanded(commanded: &Commanded, known: &[InstrumentView]) -> String {
         };
         let why = record.reason.as_deref();
         let why = why.map_or_else(String::new, |why| format!(": {}", escaped(why)));
-        let (outcome, fields) = (
-            outcome(record.outcome),
-            record_fields(&record.record, known),
-        );
+        let (outcome, fields) = (outcome(record.outcome), record_fields(record));
         text += &format!("{outcome}{place}{why}  {} {fields}\n", record.kind);
         for change in &record.changes {
             text += &format!("    {}\n", escaped(change));
@@ -418,6 +413,17 @@ pub fn commanded(commanded: &Commanded, known: &[InstrumentView]) -> String {
     }
     for login in &commanded.logins {
         text += &format!("{}\n", login_line(login));
+    }
+    for (what, more) in [
+        ("records", &commanded.more_records),
+        ("logins", &commanded.more_logins),
+    ] {
+        for (result, count) in more {
+            text += &format!(
+                "{}: {count} more {what}, which are not listed\n",
+                outcome(*result)
+            );
+        }
     }
     let is_same = commanded.records.is_empty()
         && commanded.logins.is_empty()
@@ -446,13 +452,7 @@ pub fn commanded(commanded: &Commanded, known: &[InstrumentView]) -> String {
 
 /// Returns an error with exit code 1 unless every record was applied, or was only proposed.
 pub fn verdict(commanded: &Commanded) -> Result<(), Fatal> {
-    let count = |result| {
-        commanded
-            .records
-            .iter()
-            .filter(|r| r.outcome == result)
-            .count()
-    };
+    let count = |result| commanded.count(result);
     let refused = count(RecordOutcome::Refused) + count(RecordOutcome::Reverted);
     let unknown = count(RecordOutcome::Unknown);
     if refused + unknown == 0 {
@@ -462,7 +462,7 @@ pub fn verdict(commanded: &Commanded) -> Result<(), Fatal> {
         0 => ExitCode::CheckFailed,
         _ => ExitCode::Unconfirmed,
     };
-    let count = commanded.records.len();
+    let count = commanded.records.len() as u64 + commanded.more_records.values().sum::<u64>();
     let what = match (refused, unknown) {
         (_, 0) => format!("admin: refused: {refused} of {count} records"),
         (0, _) => format!("admin: not known what became of {unknown} of {count} records"),

@@ -106,10 +106,9 @@ impl Known for AskedState<'_> {
     }
 
     async fn instrument_ids(&self) -> Vec<u32> {
-        let all = views::instruments(self.queries).await;
+        let all = views::instrument_ids(self.queries, |it| !it.retired).await;
         self.failed.fetch_or(all.is_err(), Ordering::Relaxed);
-        let live = all.into_iter().flatten().filter(|i| !i.retired);
-        live.map(|instrument| instrument.id).collect()
+        all.unwrap_or_default()
     }
 
     async fn session_limits(&self, id: u32) -> Option<Limits> {

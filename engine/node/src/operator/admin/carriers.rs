@@ -4,7 +4,9 @@
 //! without blocking its thread.
 
 use super::commands::{Reply, json};
-use super::protocol::{CarrierView, CarriersView, PacketsView, Problem, ProblemCode, SetBypass};
+use super::protocol::{
+    CarrierView, CarriersView, ENTRIES_MAX, PacketsView, Problem, ProblemCode, SetBypass,
+};
 use super::reload::hex;
 use super::server::CommandContext;
 use super::views;
@@ -54,7 +56,7 @@ impl CommandContext {
             true => BypassOrder::LetLeave(set.session),
             false => BypassOrder::GiveBack(set.session),
         };
-        let view = self.carriers(order).await?;
+        let mut view = self.carriers(order).await?;
         let is_there = |id| view.sessions.iter().any(|it| it.session == id);
         if let Some(id) = set.session.filter(|&id| !is_there(id)) {
             return Err(views::not_found(format!("session {id} is not logged in")));
@@ -73,7 +75,21 @@ impl CommandContext {
             return Err(Problem::new(ProblemCode::Refused, what));
         }
         tracing::info!(identity, permitted, session, "kernel bypass was changed");
+        view.sessions.truncate(ENTRIES_MAX);
         json(&view)
+    }
+
+    /// The state with one page of the sessions, and the cursor of the next page.
+    pub(super) async fn show_carriers(
+        &mut self,
+        after: u32,
+    ) -> Result<(CarriersView, Option<u32>), Problem> {
+        let mut view = self.carriers(BypassOrder::Look).await?;
+        view.sessions.retain(|it| it.session > after);
+        let next =
+            (view.sessions.len() > ENTRIES_MAX).then(|| view.sessions[ENTRIES_MAX - 1].session);
+        view.sessions.truncate(ENTRIES_MAX);
+        Ok((view, next))
     }
 
     /// Copies packets from now on, and returns those since the last request.
@@ -95,8 +111,12 @@ impl CommandContext {
     /// Carries out `order`, and returns the state after it.
     pub(super) async fn carriers(&mut self, order: BypassOrder) -> Result<CarriersView, Problem> {
         let (report, answer) = self.carriers.ask(order).await?;
-        let sessions = views::sessions(&self.queries).await?;
-        let users: HashMap<u32, String> = sessions.into_iter().map(|it| (it.id, it.user)).collect();
+        let ids: Vec<u32> = answer
+            .sessions
+            .iter()
+            .map(|(session, _)| *session)
+            .collect();
+        let users = views::users(&self.queries, &ids).await?;
         Ok(CarriersView {
             interface: report.card.name.clone(),
             native: report.mode == XdpMode::Native,

@@ -70,20 +70,31 @@ impl AdminClient {
         })
     }
 
-    /// Sends a command and returns the answer as JSON.
+    /// Sends a command and returns the answer as JSON. Of a list, it requests all pages and joins them.
     pub fn ask_json(
         &mut self,
         command: Command,
         note: Option<&str>,
     ) -> Result<serde_json::Value, ClientError> {
-        let until = Instant::now() + self.patience;
-        self.last_id += 1;
-        let request = Request {
+        let mut request = Request {
             version: VERSION,
-            id: self.last_id,
+            id: 0,
             note: note.map(str::to_owned),
             command,
+            after: None,
         };
+        let mut whole = self.exchange(&mut request)?;
+        while request.after.is_some() {
+            append(&mut whole, self.exchange(&mut request)?);
+        }
+        Ok(whole)
+    }
+
+    /// Sends one request and returns its response. Sets `after` to the cursor of the next page.
+    fn exchange(&mut self, request: &mut Request) -> Result<serde_json::Value, ClientError> {
+        let until = Instant::now() + self.patience;
+        self.last_id += 1;
+        request.id = self.last_id;
         let content = request.content();
         let mut frame = Vec::with_capacity(content.len() + 4);
         write_frame(&mut frame, &content);
@@ -94,6 +105,7 @@ impl AdminClient {
             })?;
         let answer: Answer = serde_json::from_slice(&self.read_frame(until)?)
             .map_err(|e| ClientError::Answer(e.to_string()))?;
+        request.after = answer.next;
         match answer.outcome {
             Outcome::Ok(value) => Ok(value),
             Outcome::Error(problem) => Err(ClientError::Problem(problem)),
@@ -148,6 +160,22 @@ impl AdminClient {
                 Err(error) => return Err(not_answered(error)),
             }
         }
+    }
+}
+
+/// Adds a page to a list, or to the lists in an object.
+fn append(whole: &mut serde_json::Value, page: serde_json::Value) {
+    use serde_json::Value::{Array, Object};
+    match (whole, page) {
+        (Array(whole), Array(page)) => whole.extend(page),
+        (Object(whole), Object(page)) => {
+            for (name, part) in page {
+                if let Some(whole) = whole.get_mut(&name) {
+                    append(whole, part);
+                }
+            }
+        }
+        _ => {}
     }
 }
 

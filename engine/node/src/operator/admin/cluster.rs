@@ -283,7 +283,7 @@ impl CommandContext {
         let Some(to) = steps.wait_until(until_ns, TRANSFER_PAUSE, successor).await else {
             let what =
                 "the successor has not taken over; `lockstep cluster status` shows who leads";
-            return Err(Problem::new(ProblemCode::Refused, what));
+            return Err(Problem::new(ProblemCode::TimedOut, what));
         };
         json(&TransferView {
             from,

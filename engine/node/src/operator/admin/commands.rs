@@ -6,6 +6,7 @@ use super::protocol::{
     SnapshotState, SnapshotView, StatusView,
 };
 use super::server::CommandContext;
+use super::views::Page;
 use super::{feature, reload, translate, views};
 use crate::config;
 use crate::config::AcknowledgePolicy;
@@ -14,8 +15,7 @@ use crate::pipeline::questions;
 use crate::runtime::{counters, event_log};
 use crate::storage::snapshot::SnapshotRequest;
 use lockstep_core::{StateMachine, inspect};
-use lockstep_net::BypassOrder;
-use lockstep_record::Kind;
+use lockstep_record::{Kind, RECORD_HEADER_LENGTH};
 use lockstep_wire::soup::User;
 use serde::Serialize;
 
@@ -23,15 +23,55 @@ pub type Reply = Result<serde_json::Value, Problem>;
 
 pub(super) fn json(value: &impl Serialize) -> Reply {
     serde_json::to_value(value)
-        .map_err(|e| Problem::new(ProblemCode::Malformed, format!("answer: {e}")))
+        .map_err(|e| Problem::new(ProblemCode::Unreported, format!("answer: {e}")))
 }
 
 impl CommandContext {
-    /// Executes one command of the operator with this identity.
+    /// Executes one command of the operator with this identity. Of a list, it returns the first page.
     pub async fn execute(&mut self, command: &Command, identity: &str) -> Outcome {
-        match self.reply(command, identity).await {
-            Ok(value) => Outcome::Ok(value),
-            Err(problem) => Outcome::Error(problem),
+        self.execute_page(command, 0, identity).await.0
+    }
+
+    /// The same for the page of a list that follows the id `after`. Also returns the cursor of the next page.
+    pub(super) async fn execute_page(
+        &mut self,
+        command: &Command,
+        after: u32,
+        identity: &str,
+    ) -> (Outcome, Option<u32>) {
+        match self.page(command, after, identity).await {
+            Ok((value, next)) => (Outcome::Ok(value), next),
+            Err(problem) => (Outcome::Error(problem), None),
+        }
+    }
+
+    async fn page(
+        &mut self,
+        command: &Command,
+        after: u32,
+        identity: &str,
+    ) -> Result<(serde_json::Value, Option<u32>), Problem> {
+        fn listed<T: Serialize>(
+            page: &Page<T>,
+        ) -> Result<(serde_json::Value, Option<u32>), Problem> {
+            Ok((json(&page.entries)?, page.next))
+        }
+        let queries = &self.queries;
+        match command {
+            Command::ShowFirms => listed(&views::firms(queries, after).await?),
+            Command::ShowSessions => listed(&views::sessions(queries, after).await?),
+            Command::ShowInstruments => listed(&views::instruments(queries, after).await?),
+            Command::ShowPositions(asked) => {
+                listed(&views::positions(queries, asked, after).await?)
+            }
+            Command::ShowStatistics(asked) => {
+                listed(&views::statistics(queries, asked, after).await?)
+            }
+            Command::ShowCarriers => {
+                let (view, next) = self.show_carriers(after).await?;
+                Ok((json(&view)?, next))
+            }
+            _ => Ok((self.reply(command, identity).await?, None)),
         }
     }
 
@@ -43,18 +83,13 @@ impl CommandContext {
             Command::ShowDay => json(&views::day(queries, &self.config.day, &self.schedule).await?),
             Command::ShowBounds => json(&views::bounds(queries).await?),
             Command::ShowCounters => json(&self.counters()?),
-            Command::ShowFirms => json(&views::firms(queries).await?),
-            Command::ShowSessions => json(&views::sessions(queries).await?),
-            Command::ShowInstruments => json(&views::instruments(queries).await?),
             Command::ShowBook(asked) => json(&views::book(queries, asked).await?),
             Command::ShowOrders(asked) => json(&views::orders(queries, asked).await?),
-            Command::ShowFirm(asked) => json(&views::firm(queries, asked.id).await?),
-            Command::ShowSession(asked) => json(&views::session(queries, asked.id).await?),
+            Command::ShowFirm(asked) => json(&views::firm(queries, asked).await?),
+            Command::ShowSession(asked) => json(&views::session(queries, asked).await?),
             Command::ShowInstrument(asked) => {
                 json(&views::instrument(queries, &asked.symbol).await?)
             }
-            Command::ShowPositions(asked) => json(&views::positions(queries, asked).await?),
-            Command::ShowStatistics(asked) => json(&views::statistics(queries, asked).await?),
             Command::ShowTrade(asked) => json(&views::trade(queries, asked.match_number).await?),
             Command::ShowFeatures => json(&feature::all(queries).await?),
             Command::ShowFeatureMembers => json(&self.feature_members().await?),
@@ -72,14 +107,13 @@ impl CommandContext {
             Command::CloseDay => self.close_day(identity).await,
             Command::CloseDayIn(asked) => self.close_day_in(asked, identity).await,
             Command::KeepDay => self.keep_day(identity).await,
-            Command::Reload(asked) => json(&self.reload(asked.apply, identity).await?),
+            Command::Reload(asked) => json(&self.reload(asked.apply, identity).await?.bounded()),
             Command::TakeSnapshot => {
                 let ticket = self.snapshots()?.ask();
                 tracing::info!(ticket, identity, "a snapshot was asked for");
                 json(&self.snapshot(ticket)?)
             }
             Command::ShowSnapshot(asked) => json(&self.snapshot(asked.ticket)?),
-            Command::ShowCarriers => json(&self.carriers(BypassOrder::Look).await?),
             Command::SetBypass(set) => self.set_bypass(*set, identity).await,
             Command::CapturePackets => self.capture_packets(identity).await,
             Command::ShowCluster => self.show_cluster().await,
@@ -122,10 +156,24 @@ impl CommandContext {
         {
             self.rename_login(command);
         }
-        json(&Commanded {
+        let commanded = Commanded {
             records: applied,
             ..Commanded::default()
-        })
+        };
+        let mut commanded = commanded.bounded();
+        self.name_instruments(&mut commanded.records).await;
+        json(&commanded)
+    }
+
+    /// Adds symbols to changes of the trading state. They have taken effect, so a failed lookup is no error.
+    async fn name_instruments(&mut self, records: &mut [Applied]) {
+        let ids: Vec<u32> = records.iter().filter_map(state_changed).collect();
+        let mut symbols = views::symbols(&self.queries, &ids)
+            .await
+            .unwrap_or_default();
+        for record in records {
+            record.symbol = state_changed(record).and_then(|id| symbols.remove(&id));
+        }
     }
 
     /// After a change of a session's user, lets the new user log in with the session's password.
@@ -171,7 +219,7 @@ impl CommandContext {
             })
             .await;
         let seen = seen.flatten().ok_or_else(views::timed_out)?;
-        let sessions = views::sessions(&self.queries).await?;
+        let counts = views::counts(&self.queries).await?;
         let space = self.space.space();
         Ok(StatusView {
             version: env!("CARGO_PKG_VERSION").to_owned(),
@@ -193,10 +241,10 @@ impl CommandContext {
             timestamp: seen.timestamp,
             digest: format!("{:016x}", seen.digest),
             open_orders: seen.open_orders,
-            firms: views::firms(&self.queries).await?.len() as u32,
-            sessions: sessions.len() as u32,
-            sessions_connected: sessions.iter().filter(|s| s.connected).count() as u32,
-            instruments: views::instruments(&self.queries).await?.len() as u32,
+            firms: counts.firms,
+            sessions: counts.sessions,
+            sessions_connected: counts.sessions_connected,
+            instruments: counts.instruments,
             stale: seen.counters.stale,
             refused: seen.counters.refused,
             silent: seen.counters.silent,
@@ -274,8 +322,16 @@ fn applied(
         },
         reason,
         changes: Vec::new(),
+        symbol: None,
         record: reload::hex(record),
     }
+}
+
+/// The instrument whose trading state a record sets. Its id is the first field of the body.
+fn state_changed(record: &Applied) -> Option<u32> {
+    let digits = record.record.get(2 * RECORD_HEADER_LENGTH..)?.get(..8)?;
+    let id = u32::from_str_radix(digits, 16).ok()?.swap_bytes();
+    (Kind::SET_INSTRUMENT_STATE.name() == Some(&*record.kind)).then_some(id)
 }
 
 pub(super) fn kind_of(record: &[u8]) -> Kind {

@@ -8,6 +8,7 @@ use crate::config::DayConfig;
 use crate::config::definition::record;
 use crate::operator::day::{self, VenueDay};
 use crate::operator::schedule::Schedule;
+use lockstep_core::inspect::TradingState;
 use lockstep_record::command::{DayClose, Handover};
 
 /// One hour. A later close belongs in the calendar.
@@ -187,15 +188,14 @@ impl CommandContext {
             };
             tracing::warn!(next = %opens, "no trading day is open: members cannot log in");
         }
-        let all = views::instruments(&self.queries).await.unwrap_or_default();
-        let halted = all.iter().filter(|instrument| instrument.state == "halted");
-        let symbols: Vec<_> = halted
-            .map(|instrument| instrument.symbol.as_str())
-            .collect();
-        if !symbols.is_empty() {
+        let halted = views::instrument_ids(&self.queries, |it| it.state == TradingState::Halted);
+        let halted = halted.await.unwrap_or_default();
+        if !halted.is_empty() {
+            let first = views::symbols(&self.queries, &halted[..halted.len().min(10)]).await;
+            let first: Vec<_> = first.unwrap_or_default().into_values().collect();
             tracing::warn!(
-                count = symbols.len(),
-                first = %symbols[..symbols.len().min(10)].join(" "),
+                count = halted.len(),
+                first = %first.join(" "),
                 "instruments are halted: call an auction (`lockstep admin start-auction`) or resume them when members are back"
             );
         }

@@ -300,6 +300,7 @@ fn proposed(proposal: Proposal) -> Applied {
         outcome: RecordOutcome::Proposed,
         reason: None,
         changes: proposal.changes,
+        symbol: None,
         record: hex(&proposal.record),
     }
 }

@@ -291,7 +291,7 @@ impl Connection {
                 Ok(None) => return,
                 Err(too_long) => {
                     let problem = Problem::new(ProblemCode::Malformed, too_long.to_string());
-                    self.answer(0, Outcome::Error(problem));
+                    self.answer(0, Outcome::Error(problem), None);
                     self.ending = true;
                     return;
                 }
@@ -301,20 +301,23 @@ impl Connection {
                 self.ending = true;
                 return;
             }
-            let (id, outcome) = match self.admit(&content) {
+            let (id, outcome, next) = match self.admit(&content) {
                 Ok((request, identity)) => {
-                    let outcome = context.execute(&request.command, &identity).await;
+                    let after = request.after.unwrap_or(0);
+                    let (outcome, next) = context
+                        .execute_page(&request.command, after, &identity)
+                        .await;
                     if !self.steps.is_repetition(&request.command, &outcome) {
                         report::command(&self.peer, &identity, &request.command, &outcome);
                     }
-                    (request.id, outcome)
+                    (request.id, outcome, next)
                 }
                 Err((id, problem)) => {
                     report::not_permitted(context, &self.peer, &problem);
-                    (id, Outcome::Error(problem))
+                    (id, Outcome::Error(problem), None)
                 }
             };
-            self.answer(id, outcome);
+            self.answer(id, outcome, next);
             self.last_active = Instant::now();
         }
     }
@@ -340,16 +343,19 @@ impl Connection {
         Ok((request, identity))
     }
 
-    fn answer(&mut self, id: u64, outcome: Outcome) {
+    fn answer(&mut self, id: u64, outcome: Outcome, next: Option<u32>) {
         let answer = |outcome| Answer {
             version: VERSION,
             id,
             outcome,
+            next,
         };
         let mut content = serde_json::to_vec(&answer(outcome)).unwrap_or_default();
         if content.is_empty() || content.len() > ANSWER_LENGTH_MAX {
-            let what = format!("the answer is longer than {ANSWER_LENGTH_MAX} bytes");
-            let problem = Problem::new(ProblemCode::Malformed, what);
+            let what = format!(
+                "the request was executed, but its response is longer than {ANSWER_LENGTH_MAX} bytes"
+            );
+            let problem = Problem::new(ProblemCode::Unreported, what);
             content = serde_json::to_vec(&answer(Outcome::Error(problem))).unwrap_or_default();
         }
         write_frame(&mut self.out, &content);

@@ -11,7 +11,7 @@ use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder};
 use lockstep_record::event::{
     ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected,
 };
-use lockstep_record::{PartTag, Record};
+use lockstep_record::{Kind, PartTag, Record};
 
 /// The request of the present record, with the fields that a row for a reject or a login needs.
 #[derive(Clone, Copy, Debug)]

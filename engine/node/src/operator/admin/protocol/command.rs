@@ -151,6 +151,17 @@ impl Command {
             _ => false,
         }
     }
+
+    /// Returns whether the request can change anything. Besides views, the probing forms of cluster commands cannot.
+    pub fn has_effect(&self) -> bool {
+        match self {
+            Self::ReplaceNode(replace) => replace.by.is_some(),
+            Self::AddNode(add) => add.node.is_some(),
+            Self::SetPolicy(set) => !set.only_check,
+            Self::PromoteNode(promote) => !promote.only_check,
+            _ => !self.is_view(),
+        }
+    }
 }
 
 /// Asks for the state of a requested snapshot.
@@ -181,16 +192,22 @@ pub struct ShowInstrument {
     pub symbol: String,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
+#[serde(deny_unknown_fields, default)]
 pub struct ShowSession {
     pub id: u32,
+    /// Instead of `id`. Upper and lower case do not matter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
+#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
+#[serde(deny_unknown_fields, default)]
 pub struct ShowFirm {
     pub id: u32,
+    /// Instead of `id`. Upper and lower case do not matter.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub code: Option<String>,
 }
 
 /// Shows the positions of a firm, the positions in an instrument, or the one position of both. At least one must be

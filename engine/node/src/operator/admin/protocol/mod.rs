@@ -11,6 +11,7 @@ pub use cluster::*;
 pub use command::*;
 pub use feature::*;
 use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
 pub use view::*;
 
 /// Version of the protocol. A request of another version is refused.
@@ -21,6 +22,8 @@ pub const NOTE_LENGTH_MAX: usize = 120;
 pub const LEVELS_MAX: u32 = 1000;
 /// Highest number of orders in one answer.
 pub const ORDERS_MAX: u32 = 1000;
+/// Highest number of entries in one page of a list, and of records or logins in the response to a command.
+pub const ENTRIES_MAX: usize = 1000;
 
 /// One request.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
@@ -34,6 +37,9 @@ pub struct Request {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub note: Option<String>,
     pub command: Command,
+    /// For the following page of a list: `next` of the previous response.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub after: Option<u32>,
 }
 
 impl Request {
@@ -62,6 +68,9 @@ pub struct Answer {
     pub id: u64,
     #[serde(flatten)]
     pub outcome: Outcome,
+    /// The list continues: repeat the request with this as `after`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<u32>,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq)]
@@ -102,6 +111,8 @@ pub enum ProblemCode {
     Configuration,
     /// The engine or the log did not answer in time. A command may still take effect.
     TimedOut,
+    /// The request was executed, and its response cannot be sent.
+    Unreported,
     /// The node is stopping.
     Stopping,
     /// Another node of the group leads, or none does.
@@ -124,11 +135,14 @@ pub struct Applied {
     /// For a reload: what it changes in an existing entry, such as `static_collar 500 -> 600`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub changes: Vec<String>,
+    /// For `set_state`: the instrument's symbol.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub symbol: Option<String>,
     /// The record's bytes in hexadecimal (journal-format.md).
     pub record: String,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq, PartialOrd, Ord)]
 #[serde(rename_all = "snake_case")]
 pub enum RecordOutcome {
     /// Committed and applied.
@@ -157,6 +171,12 @@ pub struct LoginChanged {
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
 pub struct Commanded {
     pub records: Vec<Applied>,
+    /// The number of further records, by outcome.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub more_records: BTreeMap<RecordOutcome, u64>,
+    /// The number of further logins, by outcome.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub more_logins: BTreeMap<RecordOutcome, u64>,
     /// Logins that change.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub logins: Vec<LoginChanged>,
@@ -176,6 +196,36 @@ pub struct Commanded {
     /// `keep_day` and commands that open a day.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closes_at: Option<u64>,
+}
+
+impl Commanded {
+    /// Lists at most [`ENTRIES_MAX`] records and logins, and only counts the others.
+    pub fn bounded(mut self) -> Self {
+        self.more_records = keep_first(&mut self.records, |record| record.outcome);
+        self.more_logins = keep_first(&mut self.logins, |login| login.outcome);
+        self
+    }
+
+    /// The number of records with this outcome, listed or not.
+    pub fn count(&self, outcome: RecordOutcome) -> u64 {
+        let listed = self.records.iter().filter(|it| it.outcome == outcome);
+        listed.count() as u64 + self.more_records.get(&outcome).unwrap_or(&0)
+    }
+}
+
+/// Shortens a list, and counts what it drops. Failures are dropped last, because the operator must act on them.
+fn keep_first<T>(
+    entries: &mut Vec<T>,
+    outcome: impl Fn(&T) -> RecordOutcome,
+) -> BTreeMap<RecordOutcome, u64> {
+    let mut dropped = BTreeMap::new();
+    if entries.len() > ENTRIES_MAX {
+        entries.sort_by_key(|entry| outcome(entry) == RecordOutcome::Applied);
+        for entry in entries.drain(ENTRIES_MAX..) {
+            *dropped.entry(outcome(&entry)).or_default() += 1;
+        }
+    }
+    dropped
 }
 
 #[cfg(test)]

@@ -58,6 +58,7 @@ fn answers_are_decoded_as_encoded() {
             version: VERSION,
             id: 9,
             outcome,
+            next: Some(7),
         };
         let text = serde_json::to_string(&answer).unwrap();
         assert_eq!(serde_json::from_str::<Answer>(&text).unwrap(), answer);
@@ -79,8 +80,37 @@ fn views_never_command() {
     assert!(Command::ShowInstrument(ShowInstrument { symbol: symbol() }).is_view());
     assert!(Command::ShowPositions(ShowPositions::default()).is_view());
     assert!(Command::ShowStatistics(ShowStatistics::default()).is_view());
-    assert!(Command::ShowFirm(ShowFirm { id: 1 }).is_view());
-    assert!(Command::ShowSession(ShowSession { id: 1 }).is_view());
+    assert!(Command::ShowFirm(ShowFirm::default()).is_view());
+    assert!(Command::ShowSession(ShowSession::default()).is_view());
+}
+
+/// A refusal after the first thousand records must not vanish among those that are only counted.
+#[test]
+fn a_long_response_lists_its_failures_and_counts_every_record() {
+    let record = |sequence: u64| Applied {
+        kind: String::new(),
+        sequence,
+        outcome: match sequence {
+            2_500 => RecordOutcome::Refused,
+            _ => RecordOutcome::Applied,
+        },
+        reason: None,
+        changes: Vec::new(),
+        symbol: None,
+        record: String::new(),
+    };
+    let whole = Commanded {
+        records: (1..=3_000).map(record).collect(),
+        ..Commanded::default()
+    };
+    let sent = serde_json::to_value(whole.bounded()).unwrap();
+    let read: Commanded = serde_json::from_value(sent).unwrap();
+    assert_eq!(
+        (read.records.len(), read.records[0].sequence),
+        (ENTRIES_MAX, 2_500)
+    );
+    let counts = [RecordOutcome::Applied, RecordOutcome::Refused].map(|it| read.count(it));
+    assert_eq!(counts, [2_999, 1]);
 }
 
 proptest! {

@@ -287,6 +287,9 @@ pub struct ExposureView {
 pub struct FirmDetail {
     pub firm: FirmView,
     pub limits: LimitsView,
+    /// The sessions that may enter orders for the firm, and all their open orders.
+    pub sessions: u32,
+    pub open_orders: u64,
 }
 
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]

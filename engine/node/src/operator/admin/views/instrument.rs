@@ -4,18 +4,24 @@ use super::super::protocol::{
     DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ScheduleTimes,
     ShowStatistics, StatisticsView, TickBand,
 };
-use super::{bounds, by_id, find_instrument, letter, lower, not_found, text, timed_out};
+use super::{
+    Page, bounds, by_id, find_instrument, letter, lower, not_found, scan, text, timed_out,
+};
 use crate::config::definition::InstrumentDefinition;
 use crate::config::{AllocationConfig, CollarActionConfig};
 use crate::pipeline::questions::EngineQueries;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{self, Allocation, Schedule, Statistics};
 use lockstep_record::InstrumentId;
+use std::collections::BTreeMap;
 
-pub async fn instruments(queries: &EngineQueries) -> Result<Vec<InstrumentView>, Problem> {
-    let end = bounds(queries).await?.instruments_max.saturating_add(1);
+pub async fn instruments(
+    queries: &EngineQueries,
+    after: u32,
+) -> Result<Page<InstrumentView>, Problem> {
+    let last = bounds(queries).await?.instruments_max;
     let look = |machine: &StateMachine, id| machine.instrument(InstrumentId(id));
-    let instruments = by_id(queries, end, look).await?;
+    let instruments = by_id(queries, (after, last), look).await?;
     let view = |instrument: &inspect::InstrumentView| InstrumentView {
         id: instrument.instrument.0,
         symbol: text(&instrument.symbol),
@@ -24,7 +30,32 @@ pub async fn instruments(queries: &EngineQueries) -> Result<Vec<InstrumentView>,
         state: lower(instrument.state),
         retired: instrument.retired,
     };
-    Ok(instruments.iter().map(view).collect())
+    Ok(instruments.map(view))
+}
+
+/// The symbols of these instruments.
+pub async fn symbols(
+    queries: &EngineQueries,
+    ids: &[u32],
+) -> Result<BTreeMap<u32, String>, Problem> {
+    let add = |machine: &StateMachine, id, found: &mut Vec<_>| {
+        found.extend(
+            machine
+                .instrument(InstrumentId(id))
+                .map(|it| (id, it.symbol)),
+        );
+    };
+    let found = scan(
+        queries,
+        ids.iter().copied(),
+        Vec::with_capacity(ids.len()),
+        add,
+    )
+    .await?;
+    Ok(found
+        .iter()
+        .map(|(id, symbol)| (*id, text(symbol)))
+        .collect())
 }
 
 #[derive(Clone, Copy)]
@@ -135,21 +166,16 @@ fn day_of(machine: &StateMachine, id: u32) -> Option<Day> {
 pub async fn statistics(
     queries: &EngineQueries,
     asked: &ShowStatistics,
-) -> Result<Vec<StatisticsView>, Problem> {
-    let days = match &asked.symbol {
+    after: u32,
+) -> Result<Page<StatisticsView>, Problem> {
+    let ids = match &asked.symbol {
         Some(symbol) => {
             let id = find_instrument(queries, symbol).await?.0;
-            let answer = queries
-                .ask(None, move |machine, day| *day = day_of(machine, id))
-                .await;
-            answer.ok_or_else(timed_out)?.into_iter().collect()
+            (id - 1, id)
         }
-        None => {
-            let end = bounds(queries).await?.instruments_max.saturating_add(1);
-            by_id(queries, end, day_of).await?
-        }
+        None => (after, bounds(queries).await?.instruments_max),
     };
-    Ok(days.iter().map(statistics_view).collect())
+    Ok(by_id(queries, ids, day_of).await?.map(statistics_view))
 }
 
 fn statistics_view((symbol, day): &Day) -> StatisticsView {

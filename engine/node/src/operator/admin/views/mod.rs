@@ -6,18 +6,19 @@ mod orders;
 mod risk;
 mod session;
 
-use super::protocol::{BoundsView, DayView, FirmView, Problem, ProblemCode};
+use super::protocol::{BoundsView, DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode};
 use crate::config::DayConfig;
+use crate::config::definition::padded;
 use crate::operator::schedule::Schedule;
 use crate::pipeline::questions::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 pub use book::book;
-pub use instrument::{instrument, instruments, statistics};
+pub use instrument::{instrument, instruments, statistics, symbols};
 use lockstep_core::{StateMachine, inspect};
-use lockstep_record::InstrumentId;
 use lockstep_record::event::Refusal;
+use lockstep_record::{InstrumentId, SessionId};
 pub use orders::orders;
 pub use risk::{firm, positions, trade};
-pub use session::{session, sessions};
+pub use session::{session, sessions, users};
 
 pub fn timed_out() -> Problem {
     let what = "the engine did not answer in time; is the node overloaded or stopping?";
@@ -38,30 +39,142 @@ pub fn letter(byte: u8) -> String {
     char::from(byte).to_string()
 }
 
-/// Entries with ids 1, 2, … Each page shows one moment, but different pages may show different moments.
+/// A part of a list by id.
+#[derive(Debug)]
+pub struct Page<T> {
+    pub entries: Vec<T>,
+    /// The last id that was examined, if higher ones remain.
+    pub next: Option<u32>,
+}
+
+impl<T> Page<T> {
+    pub fn map<V>(self, view: impl Fn(&T) -> V) -> Page<V> {
+        Page {
+            entries: self.entries.iter().map(view).collect(),
+            next: self.next,
+        }
+    }
+}
+
+/// Highest number of ids that one page examines, so that a sparse table does not delay other operators' commands.
+const PAGE_IDS_MAX: u32 = 1 << 16;
+
+/// Entries with ids above `after`, up to `last`. Different parts of the page may show different moments.
 pub async fn by_id<R: Send + Copy + 'static>(
     queries: &EngineQueries,
-    ids_end: u32,
-    look: fn(&StateMachine, u32) -> Option<R>,
-) -> Result<Vec<R>, Problem> {
-    let mut found = Vec::new();
-    let mut from = 1;
-    while from < ids_end {
-        let page = (Vec::with_capacity(PAGE_ENTRIES), from);
-        let (entries, next) = queries
-            .ask(page, move |machine, (entries, next)| {
-                let end = from.saturating_add(PAGE_SCAN).min(ids_end);
-                while *next < end && entries.len() < PAGE_ENTRIES {
-                    entries.extend(look(machine, *next));
-                    *next += 1;
-                }
-            })
+    (after, last): (u32, u32),
+    look: impl Fn(&StateMachine, u32) -> Option<R> + Send + Copy + 'static,
+) -> Result<Page<R>, Problem> {
+    let page_end = after.saturating_add(PAGE_IDS_MAX).min(last);
+    let (mut found, mut done) = (Vec::new(), after);
+    while done < page_end && found.len() < ENTRIES_MAX {
+        let most = PAGE_ENTRIES.min(ENTRIES_MAX - found.len());
+        let end = done.saturating_add(PAGE_SCAN).min(page_end);
+        let (entries, examined) = queries
+            .ask(
+                (Vec::with_capacity(most), done),
+                move |machine, (entries, id)| {
+                    while *id < end && entries.len() < most {
+                        *id += 1;
+                        entries.extend(look(machine, *id));
+                    }
+                },
+            )
             .await
             .ok_or_else(timed_out)?;
         found.extend(entries);
-        from = next;
+        done = examined;
     }
-    Ok(found)
+    Ok(Page {
+        entries: found,
+        next: (done < last).then_some(done),
+    })
+}
+
+/// Visits these ids in the engine, [`PAGE_SCAN`] in each query. For counts and searches, which copy next to nothing. `visit` must
+/// not allocate.
+pub async fn scan<S: Send + 'static>(
+    queries: &EngineQueries,
+    mut ids: impl Iterator<Item = u32>,
+    mut seen: S,
+    visit: impl Fn(&StateMachine, u32, &mut S) + Send + Copy + 'static,
+) -> Result<S, Problem> {
+    loop {
+        let some: Vec<u32> = ids.by_ref().take(PAGE_SCAN as usize).collect();
+        if some.is_empty() {
+            return Ok(seen);
+        }
+        let answer = queries.ask(seen, move |machine, seen| {
+            some.iter().for_each(|id| visit(machine, *id, seen));
+        });
+        seen = answer.await.ok_or_else(timed_out)?;
+    }
+}
+
+/// How many entries the venue has.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    pub firms: u32,
+    pub sessions: u32,
+    pub sessions_connected: u32,
+    pub instruments: u32,
+}
+
+pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
+    let bounds = bounds(queries).await?;
+    let last = bounds
+        .firms_max
+        .max(bounds.sessions_max)
+        .max(bounds.instruments_max);
+    let count = |machine: &StateMachine, id, counts: &mut Counts| {
+        let session = machine.session(SessionId(id));
+        counts.firms += u32::from(machine.firm_of(id).is_some());
+        counts.sessions += u32::from(session.is_some());
+        counts.sessions_connected += u32::from(session.is_some_and(|it| it.connected));
+        counts.instruments += u32::from(machine.instrument(InstrumentId(id)).is_some());
+    };
+    scan(queries, 1..=last, Counts::default(), count).await
+}
+
+/// The ids of the instruments that `selects` chooses.
+pub async fn instrument_ids(
+    queries: &EngineQueries,
+    selects: fn(&inspect::InstrumentView) -> bool,
+) -> Result<Vec<u32>, Problem> {
+    let last = bounds(queries).await?.instruments_max;
+    let add = move |machine: &StateMachine, id, ids: &mut Vec<u32>| {
+        if machine
+            .instrument(InstrumentId(id))
+            .is_some_and(|it| selects(&it))
+        {
+            ids.push(id);
+        }
+    };
+    scan(queries, 1..=last, Vec::with_capacity(last as usize), add).await
+}
+
+/// The lowest id up to `last` whose padded name is `wanted`, in upper or lower case.
+async fn id_named<const N: usize>(
+    queries: &EngineQueries,
+    last: u32,
+    wanted: &str,
+    name_of: fn(&StateMachine, u32) -> Option<[u8; N]>,
+) -> Result<Option<u32>, Problem> {
+    if wanted.len() > N {
+        return Ok(None);
+    }
+    let wanted: [u8; N] = padded(wanted);
+    let compare = move |machine: &StateMachine, id, found: &mut Option<u32>| {
+        let is_it = name_of(machine, id).is_some_and(|name| name.eq_ignore_ascii_case(&wanted));
+        *found = found.or(is_it.then_some(id));
+    };
+    for first in (1..=last).step_by(PAGE_SCAN as usize) {
+        let ids = (first..=last).take(PAGE_SCAN as usize);
+        if let Some(id) = scan(queries, ids, None, compare).await? {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
 }
 
 pub async fn bounds(queries: &EngineQueries) -> Result<BoundsView, Problem> {
@@ -147,10 +260,10 @@ pub async fn day(
     Ok(day_view(&last_day(queries).await?, config, schedule))
 }
 
-pub async fn firms(queries: &EngineQueries) -> Result<Vec<FirmView>, Problem> {
-    let end = bounds(queries).await?.firms_max.saturating_add(1);
-    let firms = by_id(queries, end, |machine, id| machine.firm_of(id)).await?;
-    Ok(firms.iter().map(firm_view).collect())
+pub async fn firms(queries: &EngineQueries, after: u32) -> Result<Page<FirmView>, Problem> {
+    let last = bounds(queries).await?.firms_max;
+    let firms = by_id(queries, (after, last), StateMachine::firm_of).await?;
+    Ok(firms.map(firm_view))
 }
 
 fn firm_view(firm: &inspect::FirmView) -> FirmView {

@@ -1,14 +1,18 @@
 //! Shows the limits of firms, how much of them is used, and positions.
 
 use super::super::protocol::{
-    ExposureView, FirmDetail, LimitsView, PositionView, Problem, ProblemCode, ShowPositions,
-    TradeSideView, TradeView,
+    ExposureView, FirmDetail, LimitsView, PositionView, Problem, ProblemCode, ShowFirm,
+    ShowPositions, TradeSideView, TradeView,
 };
-use super::{bounds, find_instrument, firm_view, not_found, refusal_text, text, timed_out};
-use crate::pipeline::questions::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
+use super::{
+    Page, bounds, by_id, find_instrument, firm_view, id_named, not_found, refusal_text, scan, text,
+    timed_out,
+};
+use crate::pipeline::questions::EngineQueries;
+use crate::runtime::notation::escaped;
 use lockstep_core::{Exposure, Limits, StateMachine, inspect};
 use lockstep_record::event::Refusal;
-use lockstep_record::{FirmId, InstrumentId, MatchNumber};
+use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId};
 
 /// Limits of a session or a firm, and the totals that count against them.
 #[derive(Clone, Copy, Default)]
@@ -34,7 +38,16 @@ pub fn limits_view(account: &Account) -> LimitsView {
     }
 }
 
-pub async fn firm(queries: &EngineQueries, id: u32) -> Result<FirmDetail, Problem> {
+pub async fn firm(queries: &EngineQueries, asked: &ShowFirm) -> Result<FirmDetail, Problem> {
+    let bounds = bounds(queries).await?;
+    let id = match &asked.code {
+        Some(code) => {
+            let code_of = |machine: &StateMachine, id| Some(machine.firm_of(id)?.code);
+            let found = id_named(queries, bounds.firms_max, code, code_of).await?;
+            found.ok_or_else(|| not_found(format!("there is no firm {}", escaped(code))))?
+        }
+        None => asked.id,
+    };
     let seen = (None, Account::default());
     let seen = queries
         .ask(seen, move |machine: &StateMachine, (firm, account)| {
@@ -45,7 +58,21 @@ pub async fn firm(queries: &EngineQueries, id: u32) -> Result<FirmDetail, Proble
         .await;
     let (firm, account) = seen.ok_or_else(timed_out)?;
     let firm = firm.ok_or_else(|| not_found(format!("no firm {id}")))?;
+    let count = move |machine: &StateMachine, session, (sessions, orders): &mut (u32, u64)| {
+        let session = SessionId(session);
+        if let Some(seen) = machine.session(session)
+            && (seen.firm.0 == id
+                || machine
+                    .session_permitted_firms(session)
+                    .contains(&FirmId(id)))
+        {
+            (*sessions, *orders) = (*sessions + 1, *orders + u64::from(seen.open_orders));
+        }
+    };
+    let (sessions, open_orders) = scan(queries, 1..=bounds.sessions_max, (0, 0), count).await?;
     Ok(FirmDetail {
+        sessions,
+        open_orders,
         firm: firm_view(&firm),
         limits: limits_view(&account),
     })
@@ -135,11 +162,16 @@ fn position_at(machine: &StateMachine, pairs: Pairs, id: u32) -> Option<Seen> {
 pub async fn positions(
     queries: &EngineQueries,
     asked: &ShowPositions,
-) -> Result<Vec<PositionView>, Problem> {
+    after: u32,
+) -> Result<Page<PositionView>, Problem> {
     let bounds = bounds(queries).await?;
     if let Some(id) = asked.firm {
-        // Returns an error if the firm does not exist.
-        firm(queries, id).await?;
+        let exists = queries.ask(false, move |machine, exists| {
+            *exists = machine.firm_of(id).is_some()
+        });
+        if !exists.await.ok_or_else(timed_out)? {
+            return Err(not_found(format!("no firm {id}")));
+        }
     }
     let symbol = asked.symbol.as_deref();
     let instrument = match symbol {
@@ -155,27 +187,10 @@ pub async fn positions(
             return Err(Problem::new(ProblemCode::Malformed, what));
         }
     };
-    let mut found: Vec<Seen> = Vec::new();
-    let mut from = 1;
-    while from <= last {
-        let page = (Vec::with_capacity(PAGE_ENTRIES), from);
-        let answer = queries
-            .ask(
-                page,
-                move |machine, (entries, next): &mut (Vec<Seen>, _)| {
-                    let end = from.saturating_add(PAGE_SCAN).min(last + 1);
-                    while *next < end && entries.len() < PAGE_ENTRIES {
-                        entries.extend(position_at(machine, pairs, *next));
-                        *next += 1;
-                    }
-                },
-            )
-            .await;
-        let (entries, next) = answer.ok_or_else(timed_out)?;
-        found.extend(entries);
-        from = next;
-    }
-    Ok(found.iter().map(position_view).collect())
+    let look = move |machine: &StateMachine, id| position_at(machine, pairs, id);
+    Ok(by_id(queries, (after, last), look)
+        .await?
+        .map(position_view))
 }
 
 fn position_view((position, symbol, code): &Seen) -> PositionView {

@@ -1,12 +1,16 @@
 //! Shows sessions: a list by id, and one with its limits and their use.
 
-use super::super::protocol::{Problem, ProtectionView, SessionDetail, SessionView, ThrottleView};
+use super::super::protocol::{
+    Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
+};
 use super::risk::{Account, limits_view};
-use super::{bounds, by_id, lower, not_found, text, timed_out};
+use super::{Page, bounds, by_id, id_named, lower, not_found, scan, text, timed_out};
 use crate::config::SelfTradeModeConfig;
 use crate::pipeline::questions::{EngineQueries, PAGE_SCAN};
+use crate::runtime::notation::escaped;
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
 use lockstep_record::SessionId;
+use std::collections::HashMap;
 
 #[derive(Clone, Copy)]
 struct SessionEntry {
@@ -63,10 +67,29 @@ fn self_trade_mode(letter: u8) -> String {
     lower(mode.unwrap_or(SelfTradeModeConfig::None))
 }
 
-pub async fn sessions(queries: &EngineQueries) -> Result<Vec<SessionView>, Problem> {
-    let end = bounds(queries).await?.sessions_max.saturating_add(1);
-    let sessions = by_id(queries, end, session_entry).await?;
-    Ok(sessions.iter().map(session_view).collect())
+pub async fn sessions(queries: &EngineQueries, after: u32) -> Result<Page<SessionView>, Problem> {
+    let last = bounds(queries).await?.sessions_max;
+    let sessions = by_id(queries, (after, last), session_entry).await?;
+    Ok(sessions.map(session_view))
+}
+
+fn user_of(machine: &StateMachine, id: u32) -> Option<[u8; 6]> {
+    Some(machine.session(SessionId(id))?.user)
+}
+
+/// The users of these sessions.
+pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<HashMap<u32, String>, Problem> {
+    let add = |machine: &StateMachine, id, found: &mut Vec<_>| {
+        found.extend(user_of(machine, id).map(|user| (id, user)));
+    };
+    let found = scan(
+        queries,
+        ids.iter().copied(),
+        Vec::with_capacity(ids.len()),
+        add,
+    )
+    .await?;
+    Ok(found.iter().map(|(id, user)| (*id, text(user))).collect())
 }
 
 struct Seen {
@@ -77,7 +100,20 @@ struct Seen {
     more: bool,
 }
 
-pub async fn session(queries: &EngineQueries, id: u32) -> Result<SessionDetail, Problem> {
+pub async fn session(
+    queries: &EngineQueries,
+    asked: &ShowSession,
+) -> Result<SessionDetail, Problem> {
+    let id = match &asked.user {
+        Some(user) => {
+            let last = bounds(queries).await?.sessions_max;
+            let found = id_named(queries, last, user, user_of).await?;
+            found.ok_or_else(|| {
+                not_found(format!("there is no session of user {}", escaped(user)))
+            })?
+        }
+        None => asked.id,
+    };
     let most = PAGE_SCAN as usize;
     let seen = Seen {
         session: None,

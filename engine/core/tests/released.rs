@@ -21,7 +21,7 @@ use crate::common::*;
 use crate::scenarios;
 use lockstep_core::{Capacity, StateMachine, known_features};
 use lockstep_record::command::{
-    ConfirmFeature, Handover, ReportMember, SetFeatureOperators, SkipRecord,
+    ClusterCommand, ConfirmFeature, Handover, ReportMember, SetFeatureOperators, SkipRecord,
 };
 use lockstep_record::event::NullSink;
 use lockstep_record::{BatchInfo, Kind, PartTag, Record};
@@ -216,6 +216,11 @@ fn rare() -> Log {
         };
         give("uid 1", operator(report));
     }
+    let transfer = operator(ClusterCommand { node: 1 });
+    give(
+        "uid 1",
+        transfer.option(PartTag::COMMAND, "transfer_leadership"),
+    );
     let operators = |operators| {
         operator(SetFeatureOperators {
             operators,

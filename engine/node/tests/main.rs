@@ -2,6 +2,7 @@
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
 mod admin_document;
+mod audit;
 mod by_hand;
 mod clocks;
 mod cluster;

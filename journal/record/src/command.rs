@@ -525,6 +525,13 @@ bodies! {
         286 image_version: u16,
     }
 
+    /// The audit record of an operator's cluster command; command and operator are parts. It changes no state, and does not say
+    /// whether the command succeeded: the membership records and terms that follow it do.
+    ClusterCommand / ArchivedClusterCommand = CLUSTER_COMMAND v 1 Ignore, 8 bytes {
+        /// The node that received the command.
+        0 node: u64,
+    }
+
     /// An operator has taken a record out of the log, because applying it aborts the process. A replay applies this kind also
     /// in the place of the record that was taken out.
     SkipRecord / ArchivedSkipRecord = SKIP_RECORD v 1 Halt, 24 bytes {

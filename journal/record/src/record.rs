@@ -114,6 +114,7 @@ impl Kind {
     // The group of nodes
     pub const SET_MEMBERS: Self = Self(93);
     pub const REPORT_MEMBER: Self = Self(94);
+    pub const CLUSTER_COMMAND: Self = Self(110);
     // Repair
     pub const SKIP_RECORD: Self = Self(95);
     // Rules of matching
@@ -172,6 +173,7 @@ impl Kind {
             Self::SET_PROTOCOL_LEVEL => "set_protocol_level",
             Self::SET_MEMBERS => "set_members",
             Self::REPORT_MEMBER => "report_member",
+            Self::CLUSTER_COMMAND => "cluster_command",
             Self::SKIP_RECORD => "skip_record",
             _ => return None,
         })
@@ -270,6 +272,9 @@ impl PartTag {
 
     /// How the old site was cut off, as the operator says who forces a node to go on alone. In `SetMembers`.
     pub const CUT_OFF: Self = Self(296);
+
+    /// The admin request that a `ClusterCommand` records, as text: `set_policy policy=replicated`.
+    pub const COMMAND: Self = Self(311);
 
     /// u64 number which the sender of an operator's record chose. If it is not 0, the state machine reports the result
     /// of the record with this number.

@@ -47,7 +47,7 @@ pub mod record {
         DayOpen DayClose SetInstrumentState StartAuction SetSchedule SetReferencePrice SetDayTimes
         SetEntryState OperatorMassCancel OperatorCancel BreakTrade SetLimits SetThrottle SetProtection
         ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
-        ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember
+        ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
     }
 

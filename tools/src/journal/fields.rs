@@ -3,14 +3,14 @@
 //! Values are shown as they are in the journal, even if the protocol does not know them.
 
 use lockstep_record::command::{
-    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ConfirmFeature, DayClose, DayOpen,
-    DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
-    FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder, OperatorCancel,
-    OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember, ResetProtection,
-    RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState, SetFeatureOperators,
-    SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition, SetProtection,
-    SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SkipRecord,
-    StartAuction,
+    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ClusterCommand, ConfirmFeature,
+    DayClose, DayOpen, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect,
+    EnableEntry, EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder,
+    OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember,
+    ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState,
+    SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition,
+    SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle,
+    SkipRecord, StartAuction,
 };
 use lockstep_record::{Body, Kind, Part, PartTag, Policy, Record};
 use serde_json::{Map, Value};
@@ -242,6 +242,7 @@ pub fn body(record: &Record<'_>) -> Option<Fields> {
             leaving_stay as Small, lineage, highest_node
         }
         ConfirmFeature { feature }
+        ClusterCommand { node }
         SkipRecord { sequence, session, user_ref_num, user_ref_idx as Small }
         SetFeatureOperators { operators as Small }
         SetProtocolLevel { session, level as Small }
@@ -307,6 +308,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::EXPIRE_DATE_TIME => ("expire_date_time", Integer),
         PartTag::ATTRIBUTED => ("attributed", Text),
         PartTag::OPERATOR => ("operator", Text),
+        PartTag::COMMAND => ("command", Text),
         PartTag::OPERATOR_REQUEST => ("operator_request", Integer),
         PartTag::ALLOCATION => ("allocation", Text),
         PartTag::ALLOCATION_MINIMUM => ("allocation_minimum", Integer),

@@ -86,7 +86,7 @@ requests! {
     SetEntryState OperatorMassCancel OperatorCancel OperatorDisconnect BreakTrade SetLimits SetThrottle SetProtection
     ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
-    FinaliseFeature SetMembers ReportMember
+    FinaliseFeature SetMembers ReportMember ClusterCommand
     ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel
 }
 

@@ -387,6 +387,7 @@ impl<S: Storage> Pipeline<S> {
             watch,
             platform,
             featured: Vec::new(),
+            unfinished: Default::default(),
         };
         helpers.push(Box::new(OperatorHelper::new(OperatorParts {
             context,

@@ -1,6 +1,7 @@
 //! The path of an order between the gateway's rings: sequencer, journal, consensus, engine.
 
 pub mod addresses;
+pub mod audit;
 pub mod consensus;
 pub mod consensus_agent;
 pub mod digests;

@@ -1,6 +1,7 @@
 //! A few shared values by which agents inform each other, in addition to rings and the log buffer. Each has one writer.
 
 use crate::pipeline::addresses::Addresses;
+use crate::pipeline::audit::PendingAudit;
 use crate::pipeline::succession::Succession;
 use crate::runtime::clock;
 use lockstep_net::Waker;
@@ -58,6 +59,8 @@ pub struct Status {
     pub succession: Succession,
     /// In a group: where its nodes are.
     pub addresses: Addresses,
+    /// In a cluster: who accepted a data loss, until the log has it.
+    pub audit: PendingAudit,
     /// In a group: the disk is nearly full, so another node should lead.
     disk_is_full: AtomicBool,
     /// In a group: the term in which this node has seen to definitions and calendar, and takes logins.
@@ -102,6 +105,7 @@ impl Status {
             leader: AtomicU64::new(0),
             succession: Succession::default(),
             addresses: Addresses::default(),
+            audit: PendingAudit::default(),
             disk_is_full: AtomicBool::new(false),
             serving_term: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),

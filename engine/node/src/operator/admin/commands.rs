@@ -71,12 +71,17 @@ impl CommandContext {
                 let (view, next) = self.show_carriers(after).await?;
                 Ok((json(&view)?, next))
             }
-            _ => Ok((self.reply(command, identity).await?, None)),
+            _ => {
+                let reply = self.reply(command, identity).await;
+                self.unfinished.handle_reply(command, identity, &reply);
+                Ok((reply?, None))
+            }
         }
     }
 
     async fn reply(&mut self, command: &Command, identity: &str) -> Reply {
         self.check_leads(command)?;
+        self.audit(command, identity).await?;
         let queries = &self.queries;
         match command {
             Command::ShowStatus => json(&self.status().await?),

@@ -6,6 +6,7 @@
 
 mod asked;
 mod auction;
+mod audit;
 pub(crate) mod carriers;
 pub mod client;
 mod cluster;

@@ -7,6 +7,7 @@
     reason = "the simulator submits commands without a socket"
 )]
 
+use super::audit::Unfinished;
 use super::carriers::Carriers;
 use super::feature::FeatureChanged;
 use super::frame::{ANSWER_LENGTH_MAX, FrameReader, REQUEST_LENGTH_MAX, write_frame};
@@ -66,6 +67,7 @@ pub struct CommandContext {
     pub platform: SharedPlatform,
     /// The last changes of features that this node has carried out: their records, and who gave the command.
     pub featured: Vec<FeatureChanged>,
+    pub unfinished: Unfinished,
 }
 
 impl CommandContext {

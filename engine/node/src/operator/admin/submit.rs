@@ -60,6 +60,22 @@ impl Submitter {
         true
     }
 
+    /// Sends a record, and waits until the sequencer has given it its place in this term's log. Returns false if the term ends or
+    /// the time is up first.
+    pub async fn sequence(&mut self, record: &[u8]) -> bool {
+        let (tag, ring) = (self.status.term_tag(), &mut self.ring);
+        let until_ns = self.steps.now_ns() + RESULT_PATIENCE.as_nanos() as u64;
+        let mut is_sent = false;
+        let taken = || {
+            is_sent = is_sent || ring.push(tag, record);
+            let is_taken = is_sent && ring.depth_bytes() == 0;
+            // The sequencer drops the records of a term that has ended, so the term is read second.
+            let is_same_term = self.status.term_tag() == tag;
+            (is_taken || !is_same_term).then_some(is_same_term)
+        };
+        self.steps.wait_until(until_ns, RESULT_PAUSE, taken).await == Some(true)
+    }
+
     /// Reports refused records for whose result nobody waited.
     pub fn report_late(&mut self) {
         while let Some(result) = self.results.next_result() {

@@ -3,6 +3,7 @@
 //! The log has no calendar and no passwords: they come from this node's configuration file. It also looks at its own disks.
 
 use super::asked::AskedState;
+use super::audit::audit_record;
 use super::protocol::{Command, Problem, ProblemCode};
 use super::server::CommandContext;
 use super::{days, views};
@@ -59,6 +60,11 @@ impl CommandContext {
         };
         if let Some(watch) = &mut self.watch {
             watch.begin_term();
+        }
+        if let Some(entry) = self.status.audit.due(begun.handover.term)
+            && !self.submitter.push(&[audit_record(&entry)]).await
+        {
+            return false;
         }
         let has_new_file = self.read_file_again();
         let is_start = begun.handover.term.0 < self.status.succession.first_term();

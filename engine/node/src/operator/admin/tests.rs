@@ -469,7 +469,7 @@ fn every_operators_kind_has_a_command() {
     }
     // Bounds come from the file; days, the members of a group and records to skip have their own commands, and nodes report by
     // themselves.
-    given.extend([64, 68, 69, 74, 90, 92, 93, 94, 95]);
+    given.extend([64, 68, 69, 74, 90, 92, 93, 94, 95, 110]);
     given.sort_unstable();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());
     assert_eq!(given, known.collect::<Vec<u16>>());

@@ -170,6 +170,9 @@ impl<D: Driver> GroupConsensus<D> {
                     self.introduce_cut_off(Some(node));
                     self.tell_addresses(Some(node));
                 }
+                Heard::Notice(from, Notice::Audit(fragment)) => {
+                    self.status.audit.handle_fragment(from.0, &fragment);
+                }
                 Heard::Notice(_, Notice::Address(told)) => self.learn_address(told),
                 Heard::Notice(_, Notice::CutOff(told)) => {
                     if self.cut_off.learn(told) {

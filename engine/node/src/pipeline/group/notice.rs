@@ -7,6 +7,7 @@ use super::cut_off::{CutOffNode, Knows};
 use super::greeting::History;
 use super::reports;
 use crate::pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
+use crate::pipeline::audit::Fragment;
 use lockstep_group::NodeId;
 use lockstep_group::message::MESSAGE_LENGTH;
 use lockstep_journal::filling::{Copied, PieceAt};
@@ -49,6 +50,8 @@ pub enum Notice {
     Copied(Copied),
     /// A node that a promotion has cut off.
     CutOff(CutOffNode),
+    /// Who gave the command that `AcceptLoss` announces. It precedes that notice.
+    Audit(Fragment),
     /// The sender has heard that the group has gone on without it, and so without the receiver.
     Superseded(History),
     /// Requests a [`Place`] and then a [`Self::Pong`] with the same number.
@@ -255,6 +258,10 @@ impl Notice {
                 ];
                 (139, known.knows as u8, 0, words)
             }
+            Self::Audit(fragment) => {
+                let words = std::array::from_fn(|at| word_of(&fragment.bytes[8 * at..][..8]));
+                (155, fragment.index, fragment.last_term, words)
+            }
             Self::Superseded(by) => {
                 let words = [by.lineage, by.digits.into(), 0, 0, 0, 0, 0];
                 (140, 0, 0, words)
@@ -345,6 +352,11 @@ impl Notice {
                 since: words[5],
                 knows: Knows::of_number(bytes[3]).ok_or(NoticeError::Reserved)?,
             }),
+            155 => Self::Audit(Fragment {
+                index: bytes[3],
+                last_term: session,
+                bytes: std::array::from_fn(|at| bytes[8 + at]),
+            }),
             140 => Self::Superseded(History {
                 lineage: words[0],
                 digits: words[1] as u8,
@@ -408,7 +420,7 @@ fn word_of(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn notices() -> [Notice; 19] {
+    fn notices() -> [Notice; 20] {
         let address = |link: &str| {
             let known = NodeAddress {
                 node: 4,
@@ -480,6 +492,11 @@ mod tests {
             address("[2001:db8::4]:9100"),
             cut_off("10.0.0.4:9100", Knows::Told),
             cut_off("[2001:db8::4]:9100", Knows::Nothing),
+            Notice::Audit(Fragment {
+                index: 2,
+                last_term: 3,
+                bytes: std::array::from_fn(|at| at as u8),
+            }),
             Notice::Superseded(History {
                 lineage: 1,
                 digits: 2,

@@ -23,6 +23,10 @@ impl<D: Driver> GroupConsensus<D> {
         );
         self.core.member.accept_loss();
         let connections = self.driver.connections();
+        for fragment in self.status.audit.accept(self.core.last_tail().term as u32) {
+            self.peers
+                .notify(connections, |_| Some(Notice::Audit(fragment)));
+        }
         self.peers.notify(connections, |_| Some(Notice::AcceptLoss));
         Ok(())
     }

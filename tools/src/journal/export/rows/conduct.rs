@@ -219,6 +219,9 @@ impl Conduct {
                 _ if waits == Some(command.place.sequence) => {
                     Some("waits for another user".to_owned())
                 }
+                _ if Kind::CLUSTER_COMMAND.name() == Some(&*command.name) => {
+                    Some("requested".to_owned())
+                }
                 Some(None) => Some("done".to_owned()),
                 None => none_refused.then(|| "done".to_owned()),
             };

@@ -1,0 +1,167 @@
+//! The journal records who gave each cluster command.
+
+use super::group::Group;
+use super::site::{STANDBY, Venue};
+use lockstep_journal::folder::read_meta;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::storage::Storage;
+use lockstep_node::config::JOURNAL_FOLDER;
+use lockstep_node::operator::admin::protocol::{Command, Outcome};
+use lockstep_record::{Kind, PartTag, Record};
+use std::sync::mpsc::Receiver;
+use std::time::Duration;
+
+/// Longer than any election.
+const LONG: Duration = Duration::from_secs(2);
+const ANN: &str =
+    "uid 7 pid 8: TICKET-1, with a note that is too long for one control message between the nodes";
+
+/// Each record of this kind in a node's journal, as `COMMAND by OPERATOR`.
+fn recorded(group: &mut Group, at: usize, kind: Kind) -> Vec<String> {
+    group.run_for(LONG);
+    let journal = group.nodes[at].disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let meta = read_meta(&journal).unwrap();
+    let mut reader = JournalReader::new(journal, &meta, ReadOptions::ALL);
+    let mut found = Vec::new();
+    while let Some(batch) = reader.next_batch().unwrap() {
+        let mut rest = batch.body();
+        while let Ok((record, after)) = Record::parse(rest) {
+            let text = |tag| {
+                String::from_utf8_lossy(record.parts().find(tag).map_or(&[], |part| part.value))
+            };
+            if record.header().kind == kind {
+                found.push(format!(
+                    "{} by {}",
+                    text(PartTag::COMMAND),
+                    text(PartTag::OPERATOR)
+                ));
+            }
+            rest = after;
+        }
+    }
+    found
+}
+
+fn give(group: &Group, at: usize, command: &str) -> Receiver<Outcome> {
+    let command: Command = serde_json::from_str(command).expect(command);
+    group.nodes[at]
+        .running
+        .as_ref()
+        .unwrap()
+        .commands
+        .give(command, ANN)
+}
+
+/// Returns whether the node accepted the command.
+fn ask(group: &mut Group, at: usize, command: &str) -> bool {
+    let (response, mut outcome) = (give(group, at, command), None);
+    group.run("a response", |_| {
+        outcome = response.try_recv().ok();
+        outcome.is_some()
+    });
+    matches!(outcome, Some(Outcome::Ok(_)))
+}
+
+const REPLICATED: &str = r#"{"set_policy":{"policy":"replicated"}}"#;
+
+/// Story: an operator weakened durability and moved the site. The journal named `consensus` as the operator, and had no note.
+#[test]
+fn each_command_is_recorded_once_however_often_it_polls() {
+    let mut venue = Venue::with_standby();
+    let group = &mut venue.group;
+    let commands = [
+        (r#"{"transfer_leadership":{}}"#, "transfer_leadership"),
+        (r#"{"add_node":{"node":5}}"#, "add_node node=5"),
+        (r#"{"remove_node":{"node":5}}"#, "remove_node node=5"),
+        (REPLICATED, "set_policy policy=replicated"),
+        (r#"{"switch_site":{"to":4}}"#, "switch_site to=4"),
+    ];
+    for (command, _) in commands {
+        let leader = group.await_leader();
+        assert!(ask(group, leader, command), "{command}");
+        for _ in 0..3 * usize::from(command.contains("add_node")) {
+            assert!(ask(group, leader, command));
+        }
+        group.run_for(LONG);
+    }
+    // Like a refused admin command, a refused one is recorded too.
+    assert!(!ask(
+        group,
+        STANDBY,
+        r#"{"replace_node":{"by":6,"node":4}}"#
+    ));
+    let mut expected = vec!["add_node node=4 standby=true by a test".to_owned()];
+    expected.extend(commands.map(|(_, words)| format!("{words} by {ANN}")));
+    let mut found = recorded(group, 0, Kind::CLUSTER_COMMAND);
+    assert!(found.pop().unwrap().starts_with("replace_node "));
+    assert_eq!(found, expected);
+}
+
+#[test]
+fn a_change_that_outlives_its_leader_has_its_record() {
+    let (mut lost, mut survived) = (0, 0);
+    for steps in 0..100 {
+        let mut group = Group::new();
+        let leader = group.await_leader();
+        let _response = give(&group, leader, REPLICATED);
+        (0..steps).for_each(|_| group.step());
+        group.nodes[leader].running = None;
+        let next = group.await_leader();
+        let found = recorded(&mut group, next, Kind::CLUSTER_COMMAND);
+        if group.view(next).policy == "durable" {
+            lost += 1;
+            continue;
+        }
+        assert_eq!(
+            found,
+            [format!("set_policy policy=replicated by {ANN}")],
+            "after {steps} steps"
+        );
+        survived += 1;
+        if survived == 3 {
+            break;
+        }
+    }
+    assert!(lost > 0 && survived == 3, "{lost} {survived}");
+}
+
+#[test]
+fn a_promotion_has_its_operator() {
+    let mut venue = Venue::with_standby();
+    venue.lose_site();
+    venue.promote("the site burned").unwrap();
+    venue.await_standby();
+    let found = recorded(&mut venue.group, STANDBY, Kind::SET_MEMBERS);
+    assert_eq!(found.last().unwrap(), " by a test");
+}
+
+/// No node leads when the loss is accepted, and the node that accepts it dies before the election.
+#[test]
+fn an_accepted_loss_is_recorded_once_by_whichever_node_leads_next() {
+    let mut group = Group::new();
+    let leader = group.await_leader();
+    assert!(ask(&mut group, leader, REPLICATED));
+    group.run_for(LONG);
+    for node in &mut group.nodes {
+        node.lose_power();
+        node.start();
+    }
+    group.run_for(2 * LONG);
+    assert_eq!(group.leader(), None);
+    let asked = (0..3)
+        .find(|at| ask(&mut group, *at, r#"{"accept_loss":{"records":"unknown"}}"#))
+        .unwrap();
+    group.step();
+    assert_eq!(group.leader(), None);
+    group.nodes[asked].running = None;
+    let first = group.await_leader();
+    group.nodes[asked].start();
+    group.run_for(LONG);
+    // The other node that has the entry leads later, and does not write it again.
+    let second = 3 - asked - first;
+    let transfer = format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, second + 1);
+    assert!(ask(&mut group, first, &transfer));
+    let mut found = recorded(&mut group, second, Kind::CLUSTER_COMMAND);
+    found.retain(|line| line.starts_with("accept_loss"));
+    assert!(found.len() == 1 && found[0].ends_with(ANN), "{found:?}");
+}

@@ -189,7 +189,7 @@ fn a_check_tries_every_live_order_and_names_those_that_a_revert_would_cancel() {
     );
     assert_eq!(
         (&row["orders"], &row["first"]),
-        (&2.into(), &vec![2, 3].into())
+        (&2.into(), &vec!["2", "3"].into())
     );
     // Features for new requests need no look at the live ones.
     let limit = r#"{"check_feature":{"name":"quantity_max","value":"10"}}"#;

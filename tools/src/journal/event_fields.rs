@@ -55,7 +55,7 @@ fn letter(byte: u8) -> Value {
 
 fn terms(fields: &mut Fields, terms: &OrderTerms<'_>) {
     fields.extend([
-        ("order_reference", terms.order_reference.0.into()),
+        ("order_reference", terms.order_reference.to_string().into()),
         ("side", letter(terms.side)),
         ("quantity", terms.quantity.into()),
         ("symbol", trimmed(&terms.symbol).into()),
@@ -107,7 +107,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             ("quantity", e.quantity.into()),
             ("price", e.price.0.into()),
             ("liquidity", letter(e.liquidity)),
-            ("match_number", e.match_number.0.into()),
+            ("match_number", e.match_number.to_string().into()),
         ]),
         Event::ExecutedWith(e) => {
             // Without its user reference, which is there already.
@@ -120,7 +120,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             fields.push(("counterparty", trimmed(&e.counterparty).into()));
         }
         Event::Broken(e) => fields.extend([
-            ("match_number", e.match_number.0.into()),
+            ("match_number", e.match_number.to_string().into()),
             ("reason", letter(e.reason)),
         ]),
         Event::Rejected(e) => fields.extend([
@@ -132,7 +132,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
         Event::PriorityUpdate(e) => fields.extend([
             ("price", e.price.0.into()),
             ("display", letter(e.display)),
-            ("order_reference", e.order_reference.0.into()),
+            ("order_reference", e.order_reference.to_string().into()),
         ]),
         Event::Modified(e) => {
             fields.extend([("side", letter(e.side)), ("quantity", e.quantity.into())]);
@@ -143,7 +143,9 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             ("display_price", e.display_price.map(|price| price.0).into()),
             (
                 "secondary_reference",
-                e.secondary_reference.map(|reference| reference.0).into(),
+                e.secondary_reference
+                    .map(|reference| reference.to_string())
+                    .into(),
             ),
         ]),
         Event::MassCancelResponse(e) => fields.extend([

@@ -355,7 +355,7 @@ fn session_json(session: SessionView) -> Value {
 
 fn order_json((symbol, order): ([u8; 8], OrderView)) -> Value {
     json!({
-        "reference": order.reference.0,
+        "reference": order.reference.to_string(),
         "session": order.session.0,
         "user_ref_num": order.user_ref.number,
         "user_ref_idx": order.user_ref.index,

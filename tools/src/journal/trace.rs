@@ -424,7 +424,7 @@ impl<W: Write> EventSink for Telling<'_, W> {
                 self.matches
                     .insert((to.session.0, e.match_number.0), order.life);
             }
-            let more = json!({ "reference": order.reference.0, "open": order.open });
+            let more = json!({ "reference": order.reference.to_string(), "open": order.open });
             return self.tell_event(order.life, to, &event, &more);
         }
         // The event concerns an order that has ended, or a request without effect.

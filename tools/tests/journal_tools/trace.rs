@@ -136,14 +136,17 @@ fn an_order_has_the_same_history_under_each_identifier() {
         told.windows(2)
             .all(|two| two[0]["time_ns"].as_u64() <= two[1]["time_ns"].as_u64())
     );
-    let reference = |line: &Value| line["order"]["reference"].to_string();
+    let reference = |line: &Value| line["order"]["reference"].as_str().unwrap().to_owned();
     let (first, middle, last) = (
         reference(&told[1]),
         reference(&told[4]),
         reference(&told[9]),
     );
     assert!(first != middle && middle != last);
-    let by_match = format!("match:{}", told[2]["fields"]["match_number"]);
+    let by_match = format!(
+        "match:{}",
+        told[2]["fields"]["match_number"].as_str().unwrap()
+    );
     for name in [
         &first,
         &middle,

@@ -251,7 +251,7 @@ pub fn orders(o: &FeatureOrders) -> String {
 fn order_rows(o: &FeatureOrders) -> String {
     let mut rows = vec![heading(&["symbol", "firm", "orders", "order references"])];
     rows.extend(o.rows.iter().map(|row| {
-        let mut first: Vec<String> = row.first.iter().map(u64::to_string).collect();
+        let mut first = row.first.clone();
         if (first.len() as u64) < row.orders {
             first.push("…".to_owned());
         }

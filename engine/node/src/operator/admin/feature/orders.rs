@@ -109,7 +109,7 @@ fn view(tried: TriedOrders) -> FeatureOrders {
             symbol: views::text(&row.symbol),
             firm: views::text(&row.code),
             orders: row.orders,
-            first: row.first,
+            first: row.first.iter().map(u64::to_string).collect(),
         })
         .collect();
     rows.sort_by_key(|row| std::cmp::Reverse(row.orders));

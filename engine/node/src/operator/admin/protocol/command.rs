@@ -233,6 +233,7 @@ pub struct ShowStatistics {
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct ShowTrade {
+    #[serde(with = "super::id")]
     pub match_number: u64,
 }
 
@@ -254,6 +255,7 @@ pub struct OrderCursor {
     pub user_ref: u32,
     #[serde(default)]
     pub user_ref_index: u8,
+    #[serde(with = "super::id")]
     pub reference: u64,
 }
 
@@ -526,12 +528,14 @@ pub struct CancelOrder {
     pub user_ref_index: u8,
     /// If not 0, it must be the order's reference.
     #[serde(default)]
+    #[serde(with = "super::id")]
     pub reference: u64,
 }
 
 #[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
 pub struct BreakTrade {
+    #[serde(with = "super::id")]
     pub match_number: u64,
     /// `E` erroneous, `C` consent, `S` supervisory, `X` external.
     pub reason: char,

@@ -285,5 +285,5 @@ pub struct FeatureOrdersRow {
     pub firm: String,
     pub orders: u64,
     /// The order references of some of them.
-    pub first: Vec<u64>,
+    pub first: Vec<String>,
 }

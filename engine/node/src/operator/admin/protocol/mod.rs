@@ -4,6 +4,7 @@
 mod cluster;
 mod command;
 mod feature;
+mod id;
 mod view;
 
 pub use crate::gateway::credentials::LoginChange;

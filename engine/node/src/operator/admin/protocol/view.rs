@@ -335,6 +335,7 @@ pub struct ProtectionView {
 /// A trade that can be broken. `journal trace` shows its price.
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct TradeView {
+    #[serde(with = "super::id")]
     pub match_number: u64,
     pub symbol: String,
     /// Shares.
@@ -380,6 +381,7 @@ pub struct OrdersView {
 pub struct OrderView {
     pub user_ref: u32,
     pub user_ref_index: u8,
+    #[serde(with = "super::id")]
     pub reference: u64,
     pub instrument: u32,
     pub symbol: String,

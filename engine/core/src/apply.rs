@@ -67,10 +67,17 @@ impl StateMachine {
             after_outage: batch.kind == BatchKind::TermStartAfterOutage,
             changes_members: batch.kind == BatchKind::Membership,
         };
+        let (mut rest, mut record_count) = (records, batch.record_count);
         if batch.kind.begins_term() {
             self.end_term();
             // Connections end with the leader that held them; cancel-on-disconnect does not fire.
             self.begin_grace(batch.timestamp);
+            // This comes before what is due, whose messages and numbers must be those of the new timeline.
+            if record_count > 0
+                && let Some(after) = self.apply_start_timeline(rest, &mut out)?
+            {
+                (rest, record_count) = (after, record_count - 1);
+            }
         }
         self.position.term = batch.term;
         self.position.index = batch.index;
@@ -86,10 +93,9 @@ impl StateMachine {
         self.end_grace(&mut out);
         self.finish(&mut out);
         self.go_on_sweeping(&mut out);
-        let mut rest = records;
-        let mut ahead = LookAhead::new(records);
-        ahead.begin(self, batch.record_count, coming);
-        for _ in 0..batch.record_count {
+        let mut ahead = LookAhead::new(rest);
+        ahead.begin(self, record_count, coming);
+        for _ in 0..record_count {
             ahead.step(self);
             let sequence = Sequence(self.position.sequence.0 + 1);
             let parsed = Record::parse(rest);

@@ -30,5 +30,6 @@ mod scenarios;
 mod stops;
 mod supervision;
 mod sweep;
+mod timeline;
 mod views;
 mod workload;

@@ -263,7 +263,9 @@ fn rare() -> Log {
             _reserved: [0; 7],
         })]);
     }
-    driver.tell(&[command(1, 1, enter(3, b'S', 1, 10_000)), close_day()]);
+    driver.tell(&[command(1, 1, enter(3, b'S', 1, 10_000))]);
+    driver.start_timeline(7, 1 << 50);
+    driver.tell(&[close_day()]);
     driver.log.take().unwrap()
 }
 

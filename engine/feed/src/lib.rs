@@ -142,6 +142,14 @@ impl<O: Output> Feed<O> {
         self.publisher.system(SystemCode::StartOfMarketHours);
     }
 
+    /// Adds all live orders, oldest first. Their restatements come by session, which is not their priority.
+    fn show_book(&mut self) {
+        let live = self.ledger.live().map(|order| (order.reference, order.key));
+        let mut live: Vec<_> = live.collect();
+        live.sort_unstable_by_key(|(reference, _)| *reference);
+        live.iter().for_each(|(_, key)| self.refresh(key));
+    }
+
     fn end_session(&mut self) {
         self.publisher.system(SystemCode::EndOfMarketHours);
         self.publisher.system(SystemCode::EndOfSystemHours);
@@ -321,7 +329,16 @@ impl<O: Output> EventSink for Feed<O> {
                 session_name,
             } => {
                 let name = String::from_utf8_lossy(session_name);
+                // A session begins within the open day when a timeline starts.
+                let is_forked = self.open;
+                if is_forked {
+                    self.settle();
+                    self.end_session();
+                }
                 self.begin_session(*date, name.trim(), *midnight);
+                if is_forked {
+                    self.show_book();
+                }
             }
             Control::DayClosed { .. } if self.open => {
                 self.settle();

@@ -206,15 +206,22 @@ fn run(venues: &mut [Venue], what: &str, mut done: impl FnMut(&mut [Venue]) -> b
     panic!("waited in vain for {what}");
 }
 
+pub const SESSION_MARK: u8 = b'=';
+
 pub struct Client {
     stream: MemoryStream,
     unsent: Vec<u8>,
     /// Of the next order.
     client_order_id: [u8; 14],
     bytes: Vec<u8>,
-    /// Payloads of all numbered messages, over all connections.
+    /// Payloads of all numbered messages, over all connections. A session of a later timeline begins with [`SESSION_MARK`] and
+    /// its name.
     pub told: Vec<Vec<u8>>,
     pub is_in: bool,
+    /// The session name and the number in Login Accepted.
+    pub accepted: Option<([u8; 10], u64)>,
+    /// End of Session has come.
+    pub has_ended: bool,
     /// Debug text, and why a login was refused.
     pub said: String,
     /// The connection has ended.
@@ -228,7 +235,23 @@ impl Client {
         user: &str,
         told: Vec<Vec<u8>>,
     ) -> Self {
-        let login = Login::new(user, "secret", told.len() as u64 + 1).unwrap();
+        let received = told.iter().rev().take_while(|m| m[0] != SESSION_MARK);
+        let number = received.count() as u64 + 1;
+        Self::connect_to(network, address, user, ([b' '; 10], number), told)
+    }
+
+    /// Asks for this session name and number.
+    pub fn connect_to(
+        network: &MemoryNetwork,
+        address: SocketAddr,
+        user: &str,
+        (session, number): ([u8; 10], u64),
+        told: Vec<Vec<u8>>,
+    ) -> Self {
+        let login = Login {
+            session,
+            ..Login::new(user, "secret", number).unwrap()
+        };
         let mut request = [0; 64];
         let mut session = ClientSession::new(0, ClientTiming::default());
         let length = session.log_in(&login, 0, &mut request).unwrap();
@@ -239,6 +262,8 @@ impl Client {
             bytes: Vec::new(),
             told,
             is_in: false,
+            accepted: None,
+            has_ended: false,
             said: String::new(),
             is_lost: false,
         }
@@ -298,7 +323,16 @@ impl Client {
         }
         while let Some(frame) = split_server(&self.bytes).unwrap() {
             match frame.packet_type {
-                b'A' => self.is_in = true,
+                b'A' => {
+                    let (name, number) = frame.payload.split_first_chunk().unwrap();
+                    let number = String::from_utf8_lossy(number).trim().parse().unwrap();
+                    (self.is_in, self.accepted) = (true, Some((*name, number)));
+                    let mark = [&[SESSION_MARK], &name[..]].concat();
+                    if name[0] != b' ' && !self.told.contains(&mark) {
+                        self.told.push(mark);
+                    }
+                }
+                b'Z' => self.has_ended = true,
                 b'S' => self.told.push(frame.payload.to_vec()),
                 b'H' => {}
                 b'+' | b'J' => self.said += &String::from_utf8_lossy(frame.payload),

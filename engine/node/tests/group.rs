@@ -1,6 +1,6 @@
 //! A group of whole nodes on one thread, for tests.
 
-use super::by_hand::{Client, Place, STEP, TEN_O_CLOCK_NS, config_text, formatted};
+use super::by_hand::{Client, Place, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted};
 use lockstep_core::StateMachine;
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -311,16 +311,29 @@ impl Group {
         self.log_in_at(leader, told)
     }
 
-    /// At a node that takes logins.
+    /// At a node that takes logins. A client whose number is refused starts again at 1, but only on a new timeline.
     pub fn log_in_at(&mut self, at: usize, told: [Vec<Vec<u8>>; 2]) -> [Client; 2] {
         let address = self.nodes[at].address();
         let [alice, bob] = told;
         let mut clients = [("ALICE", alice), ("BOB", bob)]
             .map(|(user, told)| Client::connect(&self.network, address, user, told));
-        self.run("logins", |_| {
-            clients.iter_mut().for_each(|client| drop(client.hear()));
+        let mut refused_after = [None; 2];
+        self.run("logins", |group| {
+            for (at, user) in ["ALICE", "BOB"].into_iter().enumerate() {
+                clients[at].hear();
+                if clients[at].said == "S" {
+                    let told = std::mem::take(&mut clients[at].told);
+                    refused_after[at] = Some(told.len());
+                    let first = ([b' '; 10], 1);
+                    clients[at] = Client::connect_to(&group.network, address, user, first, told);
+                }
+            }
             clients.iter().all(|client| client.is_in)
         });
+        for (client, after) in clients.iter().zip(refused_after) {
+            let is_new = |at: usize| client.told.get(at).is_some_and(|m| m[0] == SESSION_MARK);
+            assert!(after.is_none_or(is_new), "messages are lost in one session");
+        }
         clients
     }
 

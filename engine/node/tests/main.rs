@@ -25,3 +25,4 @@ mod recovery;
 mod replacement;
 mod site;
 mod terms;
+mod timeline;

@@ -6,7 +6,7 @@ pub use left::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::folder::{
     AcknowledgementPolicy, FolderError, HARD_STATE_NAME, HardState, HardStateError, HardStateFile,
-    HardStateLoad, JournalFolder, JournalMeta, OWED_UNKNOWN, OpenOptions,
+    HardStateLoad, JournalFolder, JournalMeta, LOSS_TERM_NEXT, OWED_UNKNOWN, OpenOptions,
 };
 use crate::log_buffer::{DEFAULT_FOLDER, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
@@ -368,31 +368,51 @@ fn recover_and_apply<S: Storage>(
     if options.decides == Decides::InGroup && (has_lost_memory || is_copy) {
         recovery.owed_index = OWED_UNKNOWN;
     }
+    let (stored, tail) = (&recovery.hard_state, &recovery.tail);
+    let has_acknowledged_alone = match options.decides {
+        Decides::Alone => stored.term.max(tail.term) != 0,
+        // A new node has neither a membership nor a log yet.
+        Decides::InGroup => stored.is_only_copy() && (stored.group.is_group() || tail.index != 0),
+    };
+    let may_have_lost = has_acknowledged_alone && (has_lost_memory || is_copy);
+    let loss_term = match may_have_lost || stored.loss_term == LOSS_TERM_NEXT {
+        true => stored.term.max(tail.term) + 1,
+        false => stored.loss_term,
+    };
     let has_features = |batch: BatchHeader| batch.feature_set_version != 0;
     if let Some(verified) = verified.filter(|_| recovery.last.is_some_and(has_features)) {
         verified.await_applied()?;
     }
     folder.remove_unfinished()?;
-    note_owed(storage, meta, &recovery)?;
+    note_loss(storage, meta, &recovery, loss_term)?;
     let applied = recovery.apply(storage, meta, log_buffer)?;
     let used = previous.map(|previous| previous.path().to_owned());
     Ok((recovery, applied, used))
 }
 
-/// Stores in the hard state which batches other nodes may count on, before recovery cuts them.
-fn note_owed<S: Storage>(
+/// Stores in the hard state which batches other nodes may count on, before recovery cuts them, and that a new timeline is due.
+/// This must be the first write of a start: later ones erase the evidence.
+fn note_loss<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     recovery: &Recovery,
+    loss_term: u64,
 ) -> Result<(), OpenError> {
     let (owed_index, has_truncated_tail) = (recovery.owed_index, recovery.has_truncated_tail);
     let stored = &recovery.hard_state;
-    if (owed_index, has_truncated_tail) != (stored.owed_index, stored.has_truncated_tail) {
+    if (owed_index, has_truncated_tail, loss_term)
+        != (
+            stored.owed_index,
+            stored.has_truncated_tail,
+            stored.loss_term,
+        )
+    {
         let mut hard_state = HardStateFile::open(storage, meta)?;
         let state = *hard_state.state();
         hard_state.store(&HardState {
             owed_index,
             has_truncated_tail,
+            loss_term,
             ..state
         })?;
     }

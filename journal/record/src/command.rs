@@ -217,7 +217,8 @@ bodies! {
         0 midnight: u64,
         /// YYYYMMDD.
         8 date: u32,
-        /// SoupBinTCP session name of the day, padded left with spaces.
+        /// SoupBinTCP session name of the day, padded left with spaces. After a [`StartTimeline`] the state machine
+        /// derives the name itself, and this one only tells a reopening from a repeated opening.
         12 session_name: [u8; 10],
         22 _reserved: [u8; 10],
     }
@@ -225,6 +226,18 @@ bodies! {
     /// Closes the trading day: expires day orders and ends the outbound streams.
     DayClose / ArchivedDayClose = DAY_CLOSE v 1 Halt, 8 bytes {
         0 _reserved: u64,
+    }
+
+    /// The recovery record: acknowledged records may have been lost at this point of the log. It ends the SoupBinTCP session
+    /// and starts another one. It is valid only as the first record of a term's first batch, and is applied before anything that
+    /// is due at that batch's time.
+    StartTimeline / ArchivedStartTimeline = START_TIMELINE v 1 Halt, 24 bytes {
+        /// Order references and match numbers continue at these values or above; at most `FIRST_NUMBER_MAX`.
+        0 first_reference: u64,
+        8 first_match: u64,
+        /// Random, 1..=`TIMELINE_MAX`. It is part of every session name from now on.
+        16 timeline: u32,
+        20 _reserved: u32,
     }
 
     /// Sets an instrument's trading state at once: b'C' closed, b'P' pre-open, b'O' opening auction, b'T'

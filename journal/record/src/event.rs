@@ -327,6 +327,11 @@ pub enum LoginRejectReason {
     /// The client wants an earlier trading session of its own. A gateway that has the stream sends it; any other
     /// gateway answers `S`.
     EarlierSession = b'E',
+    /// Like `EarlierSession`, for a session from before a recovery with possible data loss. The client may have received more
+    /// messages than its stream has now.
+    EarlierTimeline = b'T',
+    /// The client wants a session that began after the fork, in the lost part of the log. None of its messages remain.
+    LostSession = b'L',
 }
 
 impl LoginRejectReason {
@@ -334,7 +339,10 @@ impl LoginRejectReason {
     pub const fn letter(self) -> u8 {
         match self {
             Self::NotAuthorized => b'A',
-            Self::SessionNotAvailable | Self::EarlierSession => b'S',
+            Self::SessionNotAvailable
+            | Self::EarlierSession
+            | Self::EarlierTimeline
+            | Self::LostSession => b'S',
         }
     }
 }
@@ -614,7 +622,8 @@ pub enum Control {
         epoch: ConnectionEpoch,
         why: ConnectionEnd,
     },
-    /// A trading day has opened. New outbound streams begin at number 1.
+    /// A trading session has begun: a day has opened, or a new timeline continues the open day. New outbound streams begin at
+    /// number 1.
     DayOpened {
         date: u32,
         midnight: u64,

@@ -34,15 +34,20 @@ newtype! {
     Term(u64);
     /// Nanoseconds since the Unix epoch, UTC.
     Timestamp(u64);
-    /// The venue's id of an order; never reset.
+    /// The venue's id of an order; never reset or reused. See [`PARTITION_SHIFT`].
     OrderReference(u64);
-    /// Number of a trade, which both sides get; never reset.
+    /// Number of a trade, which both sides get; never reset or reused. See [`PARTITION_SHIFT`].
     MatchNumber(u64);
     /// Unsigned price in 1/10,000 of the currency unit, as on the wire.
     Price(u64);
     /// Number of a message on a session's outbound stream, from 1 each trading day.
     StreamNumber(u64);
 }
+
+/// The top 8 bits of an order reference and of a match number are reserved for its [`Partition`].
+pub const PARTITION_SHIFT: u32 = 56;
+/// The highest value with which a timeline starts these numbers. It leaves 2^48 of them within the partition.
+pub const FIRST_NUMBER_MAX: u64 = (1 << PARTITION_SHIFT) - (1 << 48);
 
 impl SessionId {
     /// Stands for the operator and the system, which have no client session.

@@ -19,6 +19,7 @@ pub mod command;
 pub mod event;
 pub mod ids;
 pub mod record;
+pub mod session_name;
 
 pub use batch::BatchInfo;
 pub use ids::*;
@@ -26,3 +27,4 @@ pub use record::{
     Body, Gateway, Kind, PART_HEADER_LENGTH, Part, PartTag, Parts, Policy, RECORD_HEADER_LENGTH,
     RECORD_LENGTH_MAX, Record, RecordError, RecordHeader, RecordWriter, Source, write_part,
 };
+pub use session_name::SessionName;

@@ -95,6 +95,8 @@ impl Kind {
     pub const SET_SCHEDULE: Self = Self(72);
     pub const SET_REFERENCE_PRICE: Self = Self(73);
     pub const SET_DAY_TIMES: Self = Self(74);
+    // Recovery
+    pub const START_TIMELINE: Self = Self(77);
     // Protection, by the operator
     pub const OPERATOR_DISCONNECT: Self = Self(79);
     pub const SET_ENTRY_STATE: Self = Self(80);
@@ -151,6 +153,7 @@ impl Kind {
             Self::SET_SCHEDULE => "set_schedule",
             Self::SET_REFERENCE_PRICE => "set_reference_price",
             Self::SET_DAY_TIMES => "set_day_times",
+            Self::START_TIMELINE => "start_timeline",
             Self::OPERATOR_DISCONNECT => "operator_disconnect",
             Self::SET_ENTRY_STATE => "set_entry_state",
             Self::OPERATOR_MASS_CANCEL => "operator_mass_cancel",

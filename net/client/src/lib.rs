@@ -16,7 +16,7 @@
 //! traders     many traders on one driver
 //! ```
 //! The client trusts only the venue's answers. **Invariant:** it never counts an order that the venue did not
-//! acknowledge, and never forgets one that the venue did.
+//! acknowledge, and never forgets one that the venue did, unless the venue reports that it lost data.
 #![forbid(unsafe_code)]
 
 mod client;
@@ -34,6 +34,6 @@ pub use clock::{Clock, TimeSource};
 pub use memory::{Seen, StreamError, StreamMemory};
 pub use orders::{AccountError, Cause, Change, Order, OrderId, Orders, Tally};
 pub use outbox::{Outbox, OutboxError};
-pub use session::{Heard, Session, SessionEnd};
+pub use session::{CURRENT_SESSION, Heard, Session, SessionEnd};
 pub use trader::{Phase, Trader, TraderError, TraderLimits};
 pub use traders::{NewOrder, RequestError, Traders};

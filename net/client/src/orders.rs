@@ -6,7 +6,7 @@
 //! remembered.
 
 use lockstep_record::{MatchNumber, OrderReference, Price, Side};
-use lockstep_wire::ouch::Outbound;
+use lockstep_wire::ouch::{Appendage, OptionTag, Outbound};
 use serde::Serialize;
 use std::collections::HashMap;
 use thiserror::Error;
@@ -27,7 +27,9 @@ impl OrderId {
 /// What the answers say about an order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Order {
+    /// Meaningless if the symbol is blank.
     pub side: Side,
+    /// Blank if the order is known only from a restatement, which has neither side nor symbol.
     pub symbol: [u8; 8],
     pub price: Price,
     /// Shares acknowledged by Accepted or Replaced.
@@ -130,6 +132,8 @@ pub struct Tally {
 #[derive(Debug)]
 pub struct Orders {
     orders: HashMap<OrderId, Order>,
+    /// The orders that were live when the last trading session ended, and that the venue has not restated.
+    unconfirmed: HashMap<OrderId, Order>,
     orders_max: usize,
     remembers_ended: bool,
     tally: Tally,
@@ -140,6 +144,7 @@ impl Orders {
     pub fn new(orders_max: usize) -> Self {
         Self {
             orders: HashMap::new(),
+            unconfirmed: HashMap::new(),
             orders_max,
             remembers_ended: false,
             tally: Tally::default(),
@@ -169,6 +174,23 @@ impl Orders {
 
     pub fn live_count(&self) -> usize {
         self.orders.values().filter(|order| order.open > 0).count()
+    }
+
+    /// Another trading session begins within the day. Every order counts as ended until the venue restates it.
+    pub fn await_restatements(&mut self) {
+        for (id, order) in self.orders.iter_mut().filter(|(_, order)| order.open > 0) {
+            self.unconfirmed.insert(*id, *order);
+            order.open = 0;
+        }
+        if !self.remembers_ended {
+            self.orders.clear();
+        }
+    }
+
+    /// Orders that were live before [`Self::await_restatements`] and were not restated, in no particular order. When the session
+    /// has caught up, these are the orders that the venue does not have.
+    pub fn unconfirmed(&self) -> impl Iterator<Item = (&OrderId, &Order)> {
+        self.unconfirmed.iter()
     }
 
     /// Handles one answer.
@@ -206,6 +228,9 @@ impl Orders {
             ),
             Outbound::PriorityUpdate(update) => {
                 self.reprice(id(update.user_ref_num()), update.price())
+            }
+            Outbound::Restated(restated) => {
+                self.restate(id(restated.user_ref_num()), answer.appendage())
             }
             Outbound::Rejected(rejected) => {
                 self.tally.rejected += 1;
@@ -258,6 +283,41 @@ impl Orders {
             before,
             id,
             order,
+        })
+    }
+
+    /// Makes an order live that the venue restates at the beginning of a trading session. Earlier messages about it may have been
+    /// lost, so the restated quantity counts. It is the displayed one, which for a plain order is all that is open.
+    fn restate(&mut self, id: OrderId, options: Appendage<'_>) -> Result<Change, AccountError> {
+        self.tally.other += 1;
+        let reference = options.value::<u64>(OptionTag::SECONDARY_ORDER_REFERENCE);
+        let is_live = self.orders.get(&id).is_some_and(|order| order.open > 0);
+        let Some(order_reference) = reference.filter(|_| !is_live).map(OrderReference) else {
+            return Ok(Change::None);
+        };
+        let ended = self.orders.remove(&id);
+        let known = self.unconfirmed.remove(&id).or(ended);
+        let known = known.filter(|known| known.order_reference == order_reference);
+        let displayed = options.value::<u32>(OptionTag::DISPLAY_QUANTITY);
+        let open = displayed.filter(|displayed| *displayed != 0);
+        let open = open.or(known.map(|known| known.open)).unwrap_or(0);
+        let quantity = known.map_or(open, |known| known.quantity.max(open));
+        let executed = known.map_or(0, |known| known.executed.min(quantity - open));
+        let order = Order {
+            side: known.map_or(Side::Buy, |known| known.side),
+            symbol: known.map_or([b' '; 8], |known| known.symbol),
+            price: Price(options.value(OptionTag::DISPLAY_PRICE).unwrap_or(0)),
+            quantity,
+            executed,
+            canceled: quantity - open - executed,
+            open,
+            is_immediate: false,
+            order_reference,
+        };
+        self.insert(id, order, open > 0)?;
+        Ok(match open {
+            0 => Change::None,
+            _ => Change::Opened { id, order },
         })
     }
 

@@ -6,6 +6,9 @@
 //!
 //! A session knows nothing about orders. **Invariant:** it never skips a message number. If the venue continues the
 //! stream at another number than the session asked for, the connection ends with [`SessionEnd::Gap`].
+//!
+//! **Invariant:** it asks for a number only together with the name of the trading session to which that number belongs. When that
+//! one has ended, the next login asks for the current one from number 1 (docs/wire-protocol.md, "After possible data loss").
 
 use lockstep_net::CloseReason;
 use lockstep_record::StreamNumber;
@@ -27,6 +30,10 @@ pub enum SessionEnd {
     LoginRejected(u8),
     /// The trading session is over, or a newer login took the session.
     EndOfSession,
+    /// The trading session is over, and a recovery of the venue has lost the messages that were received from this number on.
+    Truncated {
+        first_lost: u64,
+    },
     Closed(CloseReason),
     /// The venue broke SoupBinTCP.
     Violation(ClientViolation),
@@ -60,7 +67,14 @@ pub struct Session {
     soup: ClientSession,
     /// Number of the next sequenced message, counted over all connections; 0 before the first login.
     next_number: u64,
+    /// The trading session in `login` has no more messages, so the next login asks for the current one.
+    has_ended: bool,
+    /// The connection has brought a Debug packet. A node that does not lead sends one before it refuses a login.
+    is_redirected: bool,
 }
+
+/// In a login: the current trading session.
+pub const CURRENT_SESSION: [u8; 10] = [b' '; 10];
 
 impl Session {
     /// `login.number` counts for the first connection: as in SoupBinTCP, 0 asks for new messages only.
@@ -70,18 +84,22 @@ impl Session {
             timing,
             soup: ClientSession::new(0, timing),
             next_number: 0,
+            has_ended: false,
+            is_redirected: false,
         }
     }
 
     /// Call this when a new connection is requested.
     pub fn begin(&mut self, now_ns: u64) {
         self.soup = ClientSession::new(now_ns, self.timing);
+        self.is_redirected = false;
     }
 
     /// The connection is open: writes the login request and returns its length. `None` if it was sent already.
     /// `out` must hold `LOGIN_REQUEST_FRAME_LENGTH` bytes.
     pub fn log_in(&mut self, now_ns: u64, out: &mut [u8]) -> Option<usize> {
         let login = Login {
+            session: self.asked_name(),
             number: self.asked_number(),
             ..self.login
         };
@@ -108,17 +126,32 @@ impl Session {
                 number,
             }) => {
                 let (asked, given) = (self.asked_number(), number.0);
+                if given < asked && self.asked_name() != CURRENT_SESSION {
+                    self.has_ended = true;
+                    return Err(SessionEnd::Truncated { first_lost: given });
+                }
                 if asked > 0 && asked != given {
                     return Err(SessionEnd::Gap { asked, given });
                 }
+                self.follow_day(day);
                 self.next_number = given;
                 Some(Heard::LoggedIn { day, number })
             }
             Some(ServerInput::LoginRejected(reason)) => {
+                // The leader does not have this trading session any more.
+                self.has_ended |=
+                    reason == b'S' && !self.is_redirected && self.asked_name() != CURRENT_SESSION;
                 return Err(SessionEnd::LoginRejected(reason));
             }
-            Some(ServerInput::EndOfSession) => return Err(SessionEnd::EndOfSession),
-            Some(ServerInput::Unsequenced(_) | ServerInput::Debug(_)) | None => None,
+            Some(ServerInput::EndOfSession) => {
+                self.has_ended = true;
+                return Err(SessionEnd::EndOfSession);
+            }
+            Some(ServerInput::Debug(_)) => {
+                self.is_redirected = true;
+                None
+            }
+            Some(ServerInput::Unsequenced(_)) | None => None,
         };
         Ok((taken.consumed, heard))
     }
@@ -153,7 +186,7 @@ impl Session {
 
     /// Makes the next connection ask for this trading session; spaces: the current one.
     pub fn follow_day(&mut self, day: [u8; 10]) {
-        self.login.session = day;
+        (self.login.session, self.has_ended) = (day, false);
     }
 
     #[inline]
@@ -166,9 +199,19 @@ impl Session {
         self.next_number
     }
 
+    /// The trading session that the next login asks for.
+    fn asked_name(&self) -> [u8; 10] {
+        if self.has_ended {
+            CURRENT_SESSION
+        } else {
+            self.login.session
+        }
+    }
+
     /// The number that the next login asks for.
     fn asked_number(&self) -> u64 {
         match self.next_number {
+            _ if self.has_ended => 1,
             0 => self.login.number,
             next => next,
         }
@@ -244,6 +287,33 @@ mod tests {
                 (heard, session.next_number()),
                 (vec![(3, b"c".to_vec())], 4)
             );
+        }
+    }
+
+    /// Story: the session resumed with a blank name, so after a recovery with data loss its number meant another message.
+    #[test]
+    fn a_session_resumes_by_name_and_moves_on_when_that_one_has_ended() {
+        let resumed = || {
+            let mut session = session(1);
+            let bytes = stream(&mut session, 1, &[b"a", b"b"]);
+            hear(&mut session, &bytes, 1000).expect("legal");
+            session
+        };
+        let asked = |session: &Session| (session.asked_name(), session.asked_number());
+        let mut session = resumed();
+        assert_eq!(asked(&session), (*b"     SESS1", 3));
+        let bytes = stream(&mut session, 2, &[]);
+        let truncated = SessionEnd::Truncated { first_lost: 2 };
+        assert_eq!(hear(&mut session, &bytes, 1000), Err(truncated));
+        assert_eq!(asked(&session), (CURRENT_SESSION, 1));
+
+        let (by_leader, by_follower) = (b"\0\x02JS", b"\0\x02+x\0\x02JS");
+        for (refusal, number) in [(&by_leader[..], 1), (&by_follower[..], 3)] {
+            let mut session = resumed();
+            stream(&mut session, 3, &[]);
+            let refused = Err(SessionEnd::LoginRejected(b'S'));
+            assert_eq!(hear(&mut session, refusal, 1000), refused);
+            assert_eq!(session.asked_number(), number);
         }
     }
 

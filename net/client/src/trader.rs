@@ -12,6 +12,7 @@ use crate::memory::{Seen, StreamError, StreamMemory};
 use crate::orders::{AccountError, Change, Orders};
 use crate::outbox::{Outbox, OutboxError};
 use crate::session::SessionEnd;
+use lockstep_record::SessionName;
 use lockstep_wire::ouch::{OuchError, Outbound};
 use thiserror::Error;
 
@@ -74,6 +75,8 @@ pub struct Trader {
     /// This number of the newest unanswered requests must still be sent again.
     resend_left: usize,
     last_end: Option<SessionEnd>,
+    /// The trading session to which `memory` belongs.
+    session_name: Option<[u8; 10]>,
 }
 
 impl Trader {
@@ -91,6 +94,7 @@ impl Trader {
             resent: 0,
             resend_left: 0,
             last_end: None,
+            session_name: None,
         }
     }
 
@@ -103,7 +107,23 @@ impl Trader {
         self.outbox = Outbox::new(self.limits.requests_max);
         self.phase = Phase::Down;
         self.next_user_ref = 1;
+        self.session_name = None;
         open
+    }
+
+    /// Call this with the name in Login Accepted, before [`Self::handle_logged_in`]. In another session of the same date, an order
+    /// is live only if the venue restates it. Numbers of requests continue, and requests in doubt are sent again.
+    pub fn handle_session(&mut self, name: &[u8; 10]) {
+        if let Some(before) = self.session_name.filter(|before| before != name) {
+            let date = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.date);
+            if date(&before) == date(name) {
+                self.orders.await_restatements();
+                self.memory = StreamMemory::new(self.limits.messages_max);
+            } else {
+                self.begin_day();
+            }
+        }
+        self.session_name = Some(*name);
     }
 
     pub fn phase(&self) -> Phase {

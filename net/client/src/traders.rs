@@ -7,7 +7,7 @@ use crate::request::{
     LimitOrder, REQUEST_LENGTH_MAX, encode_account_query, encode_cancel, encode_enter,
     encode_replace,
 };
-use crate::session::SessionEnd;
+use crate::session::{CURRENT_SESSION, SessionEnd};
 use crate::trader::{Phase, Trader, TraderError, TraderLimits};
 use lockstep_net::{Driver, NetError};
 use lockstep_record::{Price, Side, StreamNumber};
@@ -92,6 +92,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     /// orders of the old day were still open.
     pub fn begin_day(&mut self) -> usize {
         self.rewind();
+        (0..self.traders.len()).for_each(|trader| self.client.follow_day(trader, CURRENT_SESSION));
         self.traders.iter_mut().map(Trader::begin_day).sum()
     }
 
@@ -270,6 +271,10 @@ struct Adapter<'a> {
 }
 
 impl Listener for Adapter<'_> {
+    fn day(&mut self, session: usize, name: &[u8; 10]) {
+        self.traders[session].handle_session(name);
+    }
+
     fn logged_in(&mut self, session: usize, number: StreamNumber) {
         self.traders[session].handle_logged_in(number.0);
         self.joined.push(session);

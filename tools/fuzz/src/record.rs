@@ -49,6 +49,7 @@ pub mod record {
         ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
         ActivateFeature RevertFeature FinaliseFeature SetMembers ReportMember ClusterCommand
         ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel OperatorDisconnect
+        StartTimeline
     }
 
     pub fn run(data: &[u8]) {

@@ -19,7 +19,7 @@ impl Run {
         self.clients.begin();
         let calm = CALM_MS + u64::from(number) * 37 % 100;
         self.clients.trade(Duration::from_millis(calm))?;
-        // A client that has more than the standby would be refused there.
+        // Without `--accept-loss`, a standby that lags is not promoted.
         std::thread::sleep(SETTLE);
         site::await_alike(&self.group, leader, standby)?;
         let mut operator = site::operator(&self.group, standby)?;

@@ -302,8 +302,13 @@ impl Listener for Sessions {
         }
     }
 
-    fn ended(&mut self, session: usize, _: SessionEnd) {
+    fn ended(&mut self, session: usize, why: SessionEnd) {
         let one = &mut self.all[session];
+        if matches!(why, SessionEnd::EndOfSession | SessionEnd::Truncated { .. }) {
+            // This node leads, and has another trading session.
+            (one.is_in, one.asked_ns, one.answered_ns, one.due_ns) = (false, None, None, 0);
+            return;
+        }
         if one.is_in {
             self.lost_ns.get_or_insert(self.now_ns);
         }

@@ -10,7 +10,7 @@ use lockstep_record::command::{
     ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState,
     SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition,
     SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle,
-    SkipRecord, StartAuction,
+    SkipRecord, StartAuction, StartTimeline,
 };
 use lockstep_record::{Body, Kind, Part, PartTag, Policy, Record};
 use serde_json::{Map, Value};
@@ -124,6 +124,15 @@ impl Shown for Small {
     }
 }
 
+/// An order reference or a match number. It is a string, because many JSON parsers round integers above 2^53.
+struct Id(u64);
+
+impl Shown for Id {
+    fn shown(&self) -> Value {
+        self.0.to_string().into()
+    }
+}
+
 /// Bytes that are no text.
 struct Hex<const N: usize>([u8; N]);
 
@@ -201,6 +210,7 @@ pub fn body(record: &Record<'_>) -> Option<Fields> {
         DayOpen { midnight, date, session_name }
         SetDayTimes { date, times_from, evening_times_from, evening_ms, early_ms }
         DayClose {}
+        StartTimeline { timeline, first_reference as Id, first_match as Id }
         SetInstrumentState { instrument, state as Letter }
         StartAuction {
             instrument, duration_ms, random_end_ms, state as Letter, next_state as Letter
@@ -215,8 +225,8 @@ pub fn body(record: &Record<'_>) -> Option<Fields> {
         OperatorMassCancel {
             session, firm, instrument, group_id, by_group as Small, side as Letter
         }
-        OperatorCancel { reference, session, user_ref_num, user_ref_idx as Small }
-        BreakTrade { match_number, reason as Letter }
+        OperatorCancel { reference as Id, session, user_ref_num, user_ref_idx as Small }
+        BreakTrade { match_number as Id, reason as Letter }
         SetLimits {
             order_notional_max, open_notional_max, long_max, short_max, gross_max,
             order_quantity_max, open_orders_max, id, scope as Letter

@@ -221,7 +221,12 @@ struct Counts {
 }
 
 /// What each node and each leader writes by itself. It says nothing that anybody wanted.
-const OF_NO_OPERATOR: [Kind; 3] = [Kind::HANDOVER, Kind::SET_MEMBERS, Kind::REPORT_MEMBER];
+const OF_NO_OPERATOR: [Kind; 4] = [
+    Kind::HANDOVER,
+    Kind::SET_MEMBERS,
+    Kind::REPORT_MEMBER,
+    Kind::START_TIMELINE,
+];
 
 /// Prints the messages after the logs have parted.
 struct Lost<'a, W> {

@@ -112,7 +112,8 @@ fn what_a_copy_trades_never_turns_up_in_the_original() {
     trade(production.address, &fixture.folder, 6..7);
     // The killed rehearsal has kept its own trades, and both venues can run at the same time.
     let rehearsal = start(&copy);
-    assert_eq!(messages(rehearsal.address, &copy), traded + 7);
+    // The copy has a session of its own, which began by restating five orders.
+    assert_eq!(messages(rehearsal.address, &copy), 5 + 7);
     assert_eq!(messages(production.address, &fixture.folder), traded + 1);
     stop_in_order(rehearsal);
     stop_in_order(production);

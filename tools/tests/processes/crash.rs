@@ -161,7 +161,7 @@ fn a_journal_that_lost_an_acknowledged_order_fails_the_proof() {
         matches!(sessions, Err(ProofError::Session { .. })),
         "{sessions:?}"
     );
-    // A client which logs in notices it, too, because the venue cannot continue the client's stream.
+    // A client which logs in notices it, too, because its session has ended.
     let venue = fixture.start();
     let found = flow.connect(venue.address, Duration::from_secs(2));
     assert!(matches!(found, Err(FlowError::TooSlow { .. })), "{found:?}");

@@ -34,19 +34,17 @@ fn a_venue_starts_from_its_cold_copy_alone() {
     wait_until("the copy has all", || {
         fixture.counter(CounterId::CopiedSequence) >= applied
     });
-    let next = client.next_number();
     venue.kill().expect("its end");
     std::fs::remove_dir_all(folder.data()).expect("the fire");
     let _ = std::fs::remove_file(folder.log_buffer());
 
     run_page("Only the cold copy is left", &folder.path);
     let venue = fixture.start();
-    let mut client = Raw::logged_in(venue.address, folder, 1, next);
+    // The new session restates all orders.
+    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
+    (1..=50).for_each(|user_ref| drop(client.hear_of(b'R', user_ref)));
     client.message(&bid(51));
     client.hear_of(b'A', 51);
-    // All messages of the day are there.
-    let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    client.hear_of(b'A', 50);
     let (_, sequence) = stop_in_order(venue).state().expect("a state");
 
     // The copy of the restored venue goes on in the same folder.
@@ -224,7 +222,7 @@ fn restore_cluster(has_snapshot: bool) {
     let address = flow.find_leader(&group.addresses(), PATIENCE);
     assert_eq!(address.ok(), Some(group.nodes[leader].clients));
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
-    client.hear_of(b'A', 50);
+    client.hear_of(b'R', 50);
     client.message(&bid(51));
     client.hear_of(b'A', 51);
     let told = status(&folder).cut_off;

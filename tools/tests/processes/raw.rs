@@ -253,6 +253,7 @@ pub fn user_ref_of(payload: &[u8]) -> Option<u32> {
         Outbound::Canceled(m) => Some(m.user_ref_num()),
         Outbound::Executed(m) => Some(m.user_ref_num()),
         Outbound::Rejected(m) => Some(m.user_ref_num()),
+        Outbound::Restated(m) => Some(m.user_ref_num()),
         _ => None,
     }
 }

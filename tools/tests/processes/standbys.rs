@@ -69,15 +69,15 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
 
     // The link between the standbys is cut: while one works, the other one is frozen.
     let mut orders = 2;
-    for (at, other) in [(standbys[0], standbys[1]), (standbys[1], standbys[0])] {
+    for (at, other, count) in [(standbys[0], standbys[1], 4), (standbys[1], standbys[0], 5)] {
         let process = |at: usize| group.nodes[at].process.as_ref().expect("it runs");
         process(other).freeze().expect("a signal");
         process(at).thaw().expect("a signal");
         promote(&group, at);
         let folder = group.nodes[at].folder.clone();
-        // As many orders as there were promotions before, and one.
+        // With their own records both get between 8 and 15, which counts as equally much.
         let mut client = Raw::logged_in(group.nodes[at].clients, &folder, 1, 0);
-        for _ in 0..orders - 1 {
+        for _ in 0..count {
             client.message(&bid(orders));
             client.hear_of(b'A', orders);
             orders += 1;
@@ -91,7 +91,9 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     assert_end(&ended, 29, &["has gone on without node 5", "cluster loss"]);
     let (old, new) = (&group.nodes[later].folder, &group.nodes[earlier].folder);
     let listed = succeed(loss(&old.data()).arg("--new").arg(new.data()));
-    assert!(listed.contains("\n2 messages to 1 sessions"), "{listed}");
+    // Its session began by restating the first order.
+    let total = "\n6 messages to 1 sessions are lost: 5 accepted orders";
+    assert!(listed.contains(total), "{listed}");
     wait_until("the other one to serve", || status(new).serves);
     // The nodes of the lost site had nothing that the standbys lacked.
     let untouched = &group.nodes[0].folder;

@@ -13,7 +13,7 @@ use lockstep_record::command::{
     RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState, SetFeatureOperators,
     SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition, SetProtection,
     SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle, SkipRecord,
-    StartAuction,
+    StartAuction, StartTimeline,
 };
 use lockstep_record::event::{Control, EventSink, Refusal, RejectReason};
 use lockstep_record::{Body, Kind, PartTag, Partition, Policy, Record, SessionId};
@@ -150,6 +150,10 @@ impl StateMachine {
                 })?;
                 beyond.map_or(Ok(()), Err)
             }
+            // In its only valid place, `apply_start_timeline` takes it.
+            Kind::START_TIMELINE => {
+                self.operator::<StartTimeline, S>(record, out, |_, _, _, _| Err(Refusal::Value))
+            }
             Kind::SET_GRACE => self.operator::<SetGrace, S>(record, out, Self::set_grace),
             Kind::HANDOVER => self.operator::<Handover, S>(record, out, Self::set_handover),
             Kind::SET_MEMBERS => self.operator::<SetMembers, S>(record, out, Self::set_members),
@@ -177,6 +181,28 @@ impl StateMachine {
             }
             _ => self.unknown(record, out),
         }
+    }
+
+    /// Applies the first record of a term if it starts a timeline. Then returns the records after it.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn apply_start_timeline<'a, S: EventSink>(
+        &mut self,
+        records: &'a [u8],
+        out: &mut Outbox<'_, S>,
+    ) -> Result<Option<&'a [u8]>, ApplyError> {
+        let starts = |record: &Record<'_>| {
+            let header = record.header();
+            header.kind == Kind::START_TIMELINE && header.partition == Partition(0)
+        };
+        let first = Record::parse(records).ok();
+        let Some((record, after)) = first.filter(|(record, _)| starts(record)) else {
+            return Ok(None);
+        };
+        self.position.sequence.0 += 1;
+        out.sink.record(self.position.sequence, &record);
+        self.operator::<StartTimeline, S>(&record, out, Self::start_timeline)?;
+        Ok(Some(after))
     }
 
     /// Handles a record whose kind or version is not known, as its policy says. Records that only an inactive feature

@@ -506,8 +506,11 @@ fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: 
         date,
         midnight,
         session_name,
+        timeline,
+        forked_from,
         times,
     } = day;
+    let mut has_timeline = *timeline != 0;
     let mut is_operated = *handover != Handover::default();
     let [has_members, has_confirmation, has_featured] = more;
     walk_flags(
@@ -518,14 +521,26 @@ fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: 
             has_members,
             has_confirmation,
             has_featured,
+            &mut has_timeline,
         ],
     );
     walk.u32(date);
     walk.u64(midnight);
     walk.bytes(session_name);
+    if has_timeline {
+        walk_timeline(walk, timeline);
+        walk.bytes(forked_from);
+    }
     walk_day_times(walk, times);
     if is_operated {
         walk_handover(walk, handover);
+    }
+}
+
+fn walk_timeline(walk: &mut impl Walk, timeline: &mut u32) {
+    walk.u32(timeline);
+    if !(1..=lockstep_record::session_name::TIMELINE_MAX).contains(timeline) {
+        walk.refuse("a timeline is out of range");
     }
 }
 
@@ -598,6 +613,7 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         open_orders: _,
         user,
         other_user_until,
+        timeline,
         back_by,
         permitted,
         permitted_count,
@@ -612,7 +628,19 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     entry.walk(walk);
     let mut has_own_deadline = *back_by != Timestamp(0);
     let mut has_level = *level != 0;
-    walk_flags(walk, [away, &mut has_own_deadline, &mut has_level]);
+    let mut has_timeline = *timeline != 0;
+    walk_flags(
+        walk,
+        [
+            away,
+            &mut has_own_deadline,
+            &mut has_level,
+            &mut has_timeline,
+        ],
+    );
+    if has_timeline {
+        walk_timeline(walk, timeline);
+    }
     if has_own_deadline {
         walk.u64(&mut back_by.0);
         if !*away || *back_by == Timestamp(0) {

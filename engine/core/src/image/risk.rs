@@ -50,7 +50,7 @@ impl StateMachine {
             walk_position(writer, &mut position);
         }
         writer.u64(&mut trades.today.clone());
-        let known = trades.known(self.last_match);
+        let known = trades.known();
         writer.put(known.clone().count() as u32);
         for trade in known {
             walk_trade(writer, &mut trade.clone());
@@ -178,18 +178,19 @@ impl StateMachine {
     }
 
     fn read_trades(&mut self, reader: &mut Reader<'_>) -> Loaded {
-        let kept = u64::from(self.risk.bounds.trades_max);
         reader.u64(&mut self.risk.trades.today);
         let yesterday = self.risk.trades.today.saturating_sub(1);
         if yesterday > self.last_match {
             return Err(reader.wrong("the day's first match number is in the future"));
         }
-        let mut last = self.last_match.saturating_sub(kept).max(yesterday);
+        let mut last = yesterday;
         for _ in 0..reader.get()? {
             let mut trade = NO_TRADE;
             walk_trade(reader, &mut trade);
             reader.check()?;
-            if trade.match_number <= last || trade.match_number > self.last_match {
+            let trades = &self.risk.trades;
+            let has_place = trades.are_kept() && trades.in_place_of(trade.match_number) == 0;
+            if !has_place || trade.match_number <= last || trade.match_number > self.last_match {
                 return Err(reader.wrong("trades are not by match number, among the latest"));
             }
             last = trade.match_number;

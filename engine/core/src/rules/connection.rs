@@ -9,7 +9,9 @@ use lockstep_record::command::{
 use lockstep_record::event::{
     CancelReason, ConnectionEnd, Control, EventSink, LoginRejectReason, Refusal,
 };
-use lockstep_record::{ConnectionEpoch, Gateway, Record, SessionId, StreamNumber, Timestamp};
+use lockstep_record::{
+    ConnectionEpoch, Gateway, Record, SessionId, SessionName, StreamNumber, Timestamp,
+};
 
 /// `Disconnect.reason` when the node stops. It is not the client's doing, so no orders are cancelled.
 const NODE_STOP: u8 = 5;
@@ -64,6 +66,7 @@ impl StateMachine {
         let session = self.sessions.get_mut(id);
         session.epoch = ConnectionEpoch(session.epoch.0.wrapping_add(1));
         session.connected = true;
+        session.timeline = self.day.timeline;
         session.away = false;
         session.back_by = Timestamp(0);
         session.gateway = gateway;
@@ -87,22 +90,42 @@ impl StateMachine {
         let wanted = trim(&body.requested_session);
         if !wanted.is_empty() && wanted != trim(&self.day.session_name) {
             // Days on which this session id belonged to another user stay private.
-            let current = session_named(trim(&self.day.session_name));
-            let current = current.unwrap_or((self.day.date, 0));
-            let may_read = session_named(wanted)
-                .is_some_and(|named| named < current && named.0 > session.other_user_until);
-            return Err(if may_read {
-                LoginRejectReason::EarlierSession
-            } else {
-                LoginRejectReason::SessionNotAvailable
-            });
+            let named = SessionName::parse(wanted).filter(|n| n.date > session.other_user_until);
+            return Err(
+                named.map_or(LoginRejectReason::SessionNotAvailable, |named| {
+                    self.other_session(named)
+                }),
+            );
         }
+        // Without a name, the number may be that of a session which a recovery has ended.
+        let may_be_forked =
+            wanted.is_empty() && number > 1 && session.timeline != self.day.timeline;
         // The stream of a past day is sent only to clients that name it. A client that names no session wants to trade.
         let over = !self.day.open && wanted.is_empty();
-        if over || number > session.next_outbound {
+        if over || may_be_forked || number > session.next_outbound {
             return Err(LoginRejectReason::SessionNotAvailable);
         }
         Ok(())
+    }
+
+    /// Classifies a login that names another session than the current one.
+    fn other_session(&self, named: SessionName) -> LoginRejectReason {
+        let day = &self.day;
+        let current = SessionName::parse(&day.session_name);
+        let is_earlier = named.order() < current.map_or((day.date, 0), SessionName::order);
+        let is_other_timeline = day.timeline != 0 && named.timeline != day.timeline;
+        // In this log, every session after the fork is of the current timeline.
+        let is_after_fork = SessionName::parse(&day.forked_from)
+            .is_none_or(|forked| named != forked && named.order() >= forked.order());
+        if is_other_timeline && is_after_fork {
+            LoginRejectReason::LostSession
+        } else if !is_earlier {
+            LoginRejectReason::SessionNotAvailable
+        } else if is_other_timeline {
+            LoginRejectReason::EarlierTimeline
+        } else {
+            LoginRejectReason::EarlierSession
+        }
     }
 
     pub(crate) fn logout<S: EventSink>(
@@ -208,20 +231,6 @@ impl StateMachine {
         }
         self.sweep(id, &Which::ALL, CancelReason::System, out);
     }
-}
-
-/// Reads the name of a trading session: its date as a number, and the letter of a reopened date (`20261217B`) or 0.
-/// These pairs are in the order in which the sessions happened.
-fn session_named(name: &[u8]) -> Option<(u32, u8)> {
-    let (date, letter) = name.split_at_checked(8)?;
-    let letter = match letter {
-        [] => 0,
-        [letter @ b'B'..=b'Z'] => *letter,
-        _ => return None,
-    };
-    let is_date = date.iter().all(u8::is_ascii_digit);
-    let value = date.iter().fold(0, |n, d| 10 * n + u32::from(d & 15));
-    is_date.then_some((value, letter))
 }
 
 /// Removes spaces and NULs on either side.

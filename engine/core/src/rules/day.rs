@@ -8,7 +8,9 @@ use crate::state::session::owner_ref;
 use crate::table::NONE;
 use lockstep_record::command::{ArchivedDayClose, ArchivedDayOpen, ArchivedSetDayTimes};
 use lockstep_record::event::{Control, Event, EventSink, Refusal, Restated, SystemEventCode};
-use lockstep_record::{InstrumentId, OrderReference, PartTag, Price, Record, SessionId, Timestamp};
+use lockstep_record::{
+    InstrumentId, OrderReference, PartTag, Price, Record, SessionId, SessionName, Timestamp,
+};
 
 impl StateMachine {
     pub(crate) fn open_day<S: EventSink>(
@@ -43,12 +45,18 @@ impl StateMachine {
         };
         // A day that is opened again is not the next one.
         let is_next = date > self.day.date;
+        // A lost part of the log may have opened this date too, under the name in the record.
+        let session_name = match self.day.timeline {
+            0 => body.session_name,
+            timeline => SessionName::following(&self.day.session_name, date, timeline),
+        };
         self.day = Day {
             open: true,
             date,
             midnight,
-            session_name: body.session_name,
+            session_name,
             times,
+            ..self.day
         };
         self.sessions.begin_day();
         self.random.0 ^= out.timestamp.0;
@@ -58,7 +66,7 @@ impl StateMachine {
         out.control(&Control::DayOpened {
             date,
             midnight,
-            session_name: body.session_name,
+            session_name,
         });
         self.end_retired_values(out);
         if is_next {
@@ -144,9 +152,9 @@ impl StateMachine {
         }
     }
 
-    /// Reports the orders that outlived the last day again, by session, oldest order reference first. Marks their
+    /// Restates all live orders at the beginning of a trading session, by session, oldest order reference first. Marks their
     /// numbers as used.
-    fn carry_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+    pub(crate) fn carry_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {

@@ -47,6 +47,7 @@ pub(crate) mod settle;
 pub(crate) mod skip;
 pub(crate) mod stop;
 pub(crate) mod sweep;
+pub(crate) mod timeline;
 pub(crate) mod trade_or_rest;
 pub(crate) mod trading_state;
 pub(crate) mod withdrawal;

@@ -65,5 +65,9 @@ pub(crate) struct Day {
     /// ns since the Unix epoch.
     pub midnight: u64,
     pub session_name: [u8; 10],
+    /// Id of the timeline; 0 = the log has had no recovery with possible data loss.
+    pub timeline: u32,
+    /// The last session before this timeline; spaces = none.
+    pub forked_from: [u8; 10],
     pub times: DayTimes,
 }

@@ -159,6 +159,8 @@ impl StateMachine {
                 date: 0,
                 midnight: 0,
                 session_name: [b' '; 10],
+                timeline: 0,
+                forked_from: [b' '; 10],
                 times: DayTimes::of_midnight(0, 0),
             },
             handover: Handover::default(),

@@ -68,6 +68,8 @@ pub(crate) struct Session {
     /// Date of the last day on which another user had this id; 0 = none. This user must not read the streams up to that
     /// day.
     pub other_user_until: u32,
+    /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has ended.
+    pub timeline: u32,
     /// If it is away: when it loses its orders; [`NEVER`] = it has no deadline yet; 0 = at the deadline of
     /// [`Grace`](crate::state::risk::Grace), which is earlier than all others.
     pub back_by: Timestamp,
@@ -106,6 +108,7 @@ pub(crate) const UNDEFINED: Session = Session {
     permitted: [FirmId(0); PERMITTED_FIRMS_MAX],
     user: [b' '; 6],
     other_user_until: 0,
+    timeline: 0,
     back_by: Timestamp(0),
 };
 
@@ -295,6 +298,13 @@ impl Sessions {
             session.next_outbound = 1;
             session.number = 0;
             session.disabled = 0;
+        }
+    }
+
+    /// Begins new outbound streams within a day.
+    pub fn begin_streams(&mut self) {
+        for session in &mut self.table {
+            session.next_outbound = 1;
         }
     }
 

@@ -203,7 +203,7 @@ impl StateMachine {
 
     /// Match numbers of the trades that can be broken, in ascending order.
     pub fn known_trades(&self) -> impl Iterator<Item = MatchNumber> + '_ {
-        let known = self.risk.trades.known(self.last_match);
+        let known = self.risk.trades.known();
         let unbroken = known.filter(|trade| trade.quantity != 0);
         unbroken.map(|trade| MatchNumber(trade.match_number))
     }

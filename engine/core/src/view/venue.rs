@@ -108,6 +108,7 @@ impl StateMachine {
             midnight,
             session_name,
             times,
+            ..
         } = self.day;
         DayView {
             open,

@@ -87,7 +87,7 @@ requests! {
     ResetProtection SetPosition RetireInstrument SetRiskBounds SetGrace Handover
     StartAuction SetSchedule SetReferencePrice SetDayTimes ActivateFeature RevertFeature
     FinaliseFeature SetMembers ReportMember ClusterCommand
-    ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel
+    ConfirmFeature SetFeatureOperators SkipRecord SetProtocolLevel StartTimeline
 }
 
 pub const GATEWAY: u16 = 3;
@@ -476,6 +476,22 @@ impl Driver {
         self.term += 1;
         self.try_apply(BatchKind::TermStart, &Records::default())
             .unwrap()
+    }
+
+    /// Begins a term after possible data loss. Order references and match numbers continue at `first`.
+    pub fn start_timeline(&mut self, timeline: u32, first: u64) -> Vec<Said> {
+        let mut records = Records::default();
+        operator(StartTimeline {
+            first_reference: first,
+            first_match: first,
+            timeline,
+            _reserved: 0,
+        })
+        .write(&mut records);
+        self.term += 1;
+        let said = self.try_apply(BatchKind::TermStart, &records).unwrap();
+        self.machine.check_invariants().unwrap();
+        said
     }
 
     /// Begins a term in which auctions that were due before do not trade.

@@ -82,7 +82,17 @@ impl<S: StreamSource> Gateway<S> {
                 gateway,
                 connection,
                 reason: LoginRejectReason::EarlierSession,
-            } if gateway == self.id => self.find_earlier_day(ConnectionId(connection), out),
+            } if gateway == self.id => self.find_earlier_day(ConnectionId(connection), false, out),
+            Control::LoginRejected {
+                gateway,
+                connection,
+                reason: LoginRejectReason::EarlierTimeline,
+            } if gateway == self.id => self.find_earlier_day(ConnectionId(connection), true, out),
+            Control::LoginRejected {
+                gateway,
+                connection,
+                reason: LoginRejectReason::LostSession,
+            } if gateway == self.id => self.end_lost_session(ConnectionId(connection), out),
             Control::LoginRejected {
                 gateway,
                 connection,

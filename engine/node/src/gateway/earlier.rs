@@ -11,6 +11,7 @@ use lockstep_net::ConnectionId;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{SessionId, StreamNumber};
 use lockstep_wire::soup;
+use std::collections::VecDeque;
 
 /// Bytes sent in one step.
 const CHUNK_LENGTH: usize = 32 << 10;
@@ -38,6 +39,9 @@ pub(super) struct Readers {
     streams: EarlierStreams,
     readers: Vec<Reader>,
     readers_max: usize,
+    /// Logins to a session of an earlier timeline that wait for a free reader, at most one for each connection. After a
+    /// recovery all clients come at once, and one that is refused would go on without the rest of its stream.
+    waiting: VecDeque<ConnectionId>,
 }
 
 impl Readers {
@@ -46,6 +50,7 @@ impl Readers {
             streams,
             readers: Vec::with_capacity(readers_max),
             readers_max,
+            waiting: VecDeque::new(),
         }
     }
 
@@ -59,8 +64,14 @@ impl Readers {
 }
 
 impl<S: StreamSource> Gateway<S> {
-    /// Handles the state machine's answer that a login names an earlier day of this user.
-    pub(super) fn find_earlier_day(&mut self, id: ConnectionId, out: &mut impl Out) {
+    /// Handles the state machine's answer that a login names an earlier day of this user. `is_forked`: it is of an earlier
+    /// timeline.
+    pub(super) fn find_earlier_day(
+        &mut self,
+        id: ConnectionId,
+        is_forked: bool,
+        out: &mut impl Out,
+    ) {
         let Some(connection) = self.connection(id) else {
             return;
         };
@@ -77,8 +88,16 @@ impl<S: StreamSource> Gateway<S> {
         let earlier = &mut self.earlier;
         let has_room = earlier.readers.len() < earlier.readers_max;
         let number = login.requested_number;
-        if !has_room || !earlier.streams.find(id.0, day, session.0, number) {
-            self.refuse_earlier_day(id, out);
+        if !has_room
+            || !earlier
+                .streams
+                .find(id.0, day, session.0, number, is_forked)
+        {
+            if is_forked {
+                self.await_reader(id);
+            } else {
+                self.refuse_earlier_day(id, out);
+            }
             return;
         }
         earlier.readers.push(Reader {
@@ -89,6 +108,32 @@ impl<S: StreamSource> Gateway<S> {
             buffer: Some(vec![0; CHUNK_LENGTH].into_boxed_slice()),
             moved_ns: self.now_ns,
         });
+    }
+
+    fn await_reader(&mut self, id: ConnectionId) {
+        // An earlier connection in the same slot is closed.
+        let waiting = &mut self.earlier.waiting;
+        waiting.retain(|other| other.slot() != id.slot());
+        waiting.push_back(id);
+    }
+
+    /// Answers a login to a session that only the lost part of the log had: its stream is empty and has ended.
+    pub(super) fn end_lost_session(&mut self, id: ConnectionId, out: &mut impl Out) {
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let Some(PendingLogin { body: login, .. }) = connection.login else {
+            return;
+        };
+        let place = StreamPlace {
+            day: login.requested_session,
+            session: connection.verified.0,
+            number: 1,
+            offset: 0,
+            end: 0,
+        };
+        self.begin_earlier_day(id, place, out);
+        self.end_connection(id, true, out);
     }
 
     /// Sends what the helper thread has read, and asks for more if the client has room.
@@ -120,6 +165,12 @@ impl<S: StreamSource> Gateway<S> {
             } else {
                 self.earlier.readers.swap_remove(at);
             }
+        }
+        if !self.earlier.waiting.is_empty()
+            && self.earlier.readers.len() < self.earlier.readers_max
+            && let Some(id) = self.earlier.waiting.pop_front()
+        {
+            self.find_earlier_day(id, true, out);
         }
         self.counters.earlier.set(self.earlier.readers.len() as u64);
         work

@@ -168,6 +168,7 @@ pub fn build<S: Storage, N: Network + 'static>(
             term: Term(stored.term),
             vote: (stored.vote != 0).then_some(NodeId(stored.vote)),
         },
+        loss_term: stored.loss_term,
         journals: stored.members,
         first_lineage: log.meta.lineage,
         foreign_after,

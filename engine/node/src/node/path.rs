@@ -158,6 +158,8 @@ impl<S: Storage> OrderPath<S> {
         )
         .with_waker(waker)
         .with_hold(log.hold);
+        let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
+        let timeline = is_forked.then(|| crate::pipeline::timeline::start(&**platform));
         let member = log.member.map(|log| (log, Arc::<DigestTrail>::default()));
         let digests = member.as_ref().map(|(_, digests)| Arc::clone(digests));
         let engine = engine.with_digests(digests);
@@ -165,7 +167,7 @@ impl<S: Storage> OrderPath<S> {
             sequencer: SequencerAgent::new(sequencer, leadership),
             journal: JournalAgent::new(writer, Arc::clone(&buffer), Arc::clone(&status), counters),
             consensus,
-            alone: Solo::new(Term(log.term), policy, committed),
+            alone: Solo::new(Term(log.term), policy, committed).with_timeline(timeline),
             member,
             engine,
             ends: PathEnds {

@@ -7,6 +7,7 @@ use crate::config::AcknowledgePolicy;
 use crate::runtime::agent::Now;
 use crate::runtime::fatal::Fatal;
 use lockstep_journal::BatchView;
+use lockstep_record::command::StartTimeline;
 use lockstep_record::{LogIndex, Term};
 use std::time::Duration;
 
@@ -48,6 +49,11 @@ pub trait Consensus {
     /// Returns a record about the group which the sequencer must write next, in a batch of its own. Only a leader has one.
     #[inline]
     fn poll_order(&mut self) -> Option<Vec<u8>> {
+        None
+    }
+    /// Returns the record with which a new leader must begin, if acknowledged batches may have been lost before the end of its log.
+    /// Call it once for each term.
+    fn poll_timeline(&mut self) -> Option<StartTimeline> {
         None
     }
     /// Returns where a new leader continues the log. `told` is the end of the last batch that [`Self::handle_appended`]
@@ -96,6 +102,7 @@ pub struct Solo {
     in_flight: std::collections::VecDeque<LogEnd>,
     persisted: u64,
     committed: LogEnd,
+    timeline: Option<StartTimeline>,
 }
 
 impl Solo {
@@ -107,11 +114,21 @@ impl Solo {
             in_flight: std::collections::VecDeque::with_capacity(IN_FLIGHT_MAX),
             persisted: committed.position,
             committed,
+            timeline: None,
         }
+    }
+
+    /// Begins the term with this record.
+    pub fn with_timeline(self, timeline: Option<StartTimeline>) -> Self {
+        Self { timeline, ..self }
     }
 }
 
 impl Consensus for Solo {
+    fn poll_timeline(&mut self) -> Option<StartTimeline> {
+        self.timeline.take()
+    }
+
     fn poll_leadership(&mut self) -> Option<Term> {
         Some(self.term)
     }

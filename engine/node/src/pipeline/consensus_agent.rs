@@ -186,6 +186,7 @@ impl<C: Consensus> ConsensusAgent<C> {
                 term,
                 end,
                 begins_with,
+                timeline: self.consensus.poll_timeline(),
             };
             self.leadership.decide(term.map(lead));
             self.wake_others();

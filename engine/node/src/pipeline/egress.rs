@@ -267,6 +267,8 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
                 b'A' => LoginRejectReason::NotAuthorized,
                 b'S' => LoginRejectReason::SessionNotAvailable,
                 b'E' => LoginRejectReason::EarlierSession,
+                b'T' => LoginRejectReason::EarlierTimeline,
+                b'L' => LoginRejectReason::LostSession,
                 _ => return None,
             },
         },

@@ -9,6 +9,7 @@
 use super::consensus::LogEnd;
 use lockstep_record::Term;
 use lockstep_record::batch::BatchKind;
+use lockstep_record::command::StartTimeline;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
@@ -21,6 +22,8 @@ pub struct Lead {
     /// Kind of the first batch. The sequencer seals it at once, because batches of earlier terms are committed only
     /// together with it.
     pub begins_with: BatchKind,
+    /// The record of that batch, if acknowledged batches may have been lost. So no log has a batch after the fork without it.
+    pub timeline: Option<StartTimeline>,
 }
 
 /// The last decision of consensus, and the last one that the sequencer has seen.

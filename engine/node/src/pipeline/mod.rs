@@ -18,3 +18,4 @@ pub mod sequencer;
 pub mod sink;
 pub mod status;
 pub mod succession;
+pub mod timeline;

@@ -4,9 +4,11 @@
 //! turn, a limited number of records from each, so that none is neglected. `Sequencer` is a plain state machine over
 //! [`BatchLog`]; `SequencerAgent` runs it.
 
+use crate::config::definition::record;
 use crate::pipeline::consensus::LogEnd;
 use crate::pipeline::leadership::{Lead, Leadership};
 use crate::pipeline::status::{AppliedDigest, Status};
+use crate::pipeline::timeline;
 use crate::runtime::agent::{Agent, Now};
 use crate::runtime::clock::{BatchClock, LEAP_NS_MAX, WallClock};
 use crate::runtime::counters::{Counter, CounterId, Counters};
@@ -184,13 +186,13 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
     }
 
     /// Closes a batch with the one record that consensus has ordered. Returns false while the log buffer is full.
-    fn seal_members(&mut self, record: &[u8], now: Now) -> Result<bool, Fatal> {
+    fn seal_ordered(&mut self, kind: BatchKind, record: &[u8], now: Now) -> Result<bool, Fatal> {
         if !self.log.begin(record.len()) {
             return Ok(false);
         }
         let has_room = self.log.push(record);
         debug_assert!(has_room, "as much as was asked for");
-        self.seal(BatchKind::Membership, 1, now)?;
+        self.seal(kind, 1, now)?;
         Ok(true)
     }
 
@@ -295,6 +297,8 @@ pub struct SequencerAgent<L, C> {
     decision: u64,
     /// Kind of the term's first batch, until that batch is closed.
     begins_with: Option<BatchKind>,
+    /// The record of that batch, if it has one.
+    first_record: Option<Vec<u8>>,
 }
 
 impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
@@ -304,6 +308,7 @@ impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
             leadership,
             decision: 0,
             begins_with: None,
+            first_record: None,
         }
     }
 
@@ -316,6 +321,8 @@ impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
             self.sequencer.lead(lead);
         }
         self.begins_with = lead.map(|lead| lead.begins_with);
+        let timeline = lead.and_then(|lead| lead.timeline);
+        self.first_record = timeline.map(|body| record(&body, &[], timeline::IDENTITY));
         self.decision = decision;
         self.leadership.set_followed(decision);
         self.sequencer.status.wake_consensus();
@@ -335,13 +342,20 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
             return Ok(self.sequencer.drop_inputs());
         }
         if let Some(kind) = self.begins_with {
-            if self.sequencer.seal_empty(kind, now)? {
+            let is_sealed = match &self.first_record {
+                Some(record) => self.sequencer.seal_ordered(kind, record, now)?,
+                None => self.sequencer.seal_empty(kind, now)?,
+            };
+            if is_sealed {
                 self.begins_with = None;
             }
             return Ok(1);
         }
         if let Some(record) = self.leadership.take_order() {
-            if !self.sequencer.seal_members(&record, now)? {
+            if !self
+                .sequencer
+                .seal_ordered(BatchKind::Membership, &record, now)?
+            {
                 self.leadership.order(record);
             }
             return Ok(1);
@@ -483,6 +497,7 @@ mod tests {
                 position: next_sequence,
             },
             begins_with: BatchKind::TermStart,
+            timeline: None,
         }
     }
 

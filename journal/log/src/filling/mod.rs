@@ -143,14 +143,19 @@ impl Listed {
     }
 }
 
-/// Whether a folder has this name because of a trading session: a date, with a letter if the date was opened again.
+/// Whether a folder has this name because of a trading session: a date, with a letter if the date was opened again, or ten digits
+/// and capital letters on a later timeline.
 fn is_day(name: &str) -> bool {
-    let (date, letter) = name.split_at_checked(8).unwrap_or_default();
-    let is_letter = |letter: &str| letter.bytes().all(|byte| byte.is_ascii_uppercase());
-    !date.is_empty()
-        && date.bytes().all(|byte| byte.is_ascii_digit())
-        && letter.len() <= 1
-        && is_letter(letter)
+    let name = name.as_bytes();
+    let is_plain = |byte: &u8| byte.is_ascii_digit() || byte.is_ascii_uppercase();
+    let has_form = match name.len() {
+        8 | 9 => {
+            name[..8].iter().all(u8::is_ascii_digit) && name[8..].iter().all(u8::is_ascii_uppercase)
+        }
+        10 => name[0].is_ascii_uppercase(),
+        _ => false,
+    };
+    has_form && name.iter().all(is_plain)
 }
 
 #[cfg(test)]

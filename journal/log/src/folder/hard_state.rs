@@ -25,6 +25,7 @@ const STOPPED_INDEX: usize = 152;
 const OWED_INDEX: usize = 160;
 /// The path of the log buffer: its length (u16), then its bytes.
 const PATH: usize = 168;
+const LOSS_TERM: usize = PATH + 2 + PATH_LENGTH_MAX;
 /// At the end of the slot.
 const MEMBERS: usize = SLOT_LENGTH - members::LENGTH;
 const GROUP: usize = MEMBERS - members::GROUP_LENGTH;
@@ -39,7 +40,7 @@ const ACKNOWLEDGED: usize = HIGHEST_NODE - members::ACKNOWLEDGED_LENGTH;
 const PATH_LENGTH_MAX: usize = 1_022;
 
 // The bytes between them are for later fields.
-const _: () = assert!(PATH + 2 + PATH_LENGTH_MAX <= ACKNOWLEDGED);
+const _: () = assert!(LOSS_TERM + 8 <= ACKNOWLEDGED);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
@@ -62,6 +63,9 @@ pub struct HardState {
     /// Whether recovery has truncated the log since this node of a cluster last caught up. A torn write cannot be told from damage to
     /// an acknowledged batch, so its vote is restricted.
     pub has_truncated_tail: bool,
+    /// Acknowledged batches of terms before this one may have been lost; 0 = never. A leader whose log has no batch of this term or
+    /// a later one must start a new timeline. The value never decreases, so no crash can drop the obligation.
+    pub loss_term: u64,
     /// What the last run acknowledged by: if not `durable`, a power cut may have taken batches on which others rely. A run with
     /// another policy may follow, and must still know that.
     /// `None`: there was no run.
@@ -73,6 +77,27 @@ pub struct HardState {
 
 /// The `owed_index` of a member that cannot know how much it has lost. Its group decides when it has caught up.
 pub const OWED_UNKNOWN: u64 = u64::MAX;
+
+/// The `loss_term` that a tool stores when it cuts or restores the log. The next start replaces it by the next term.
+pub const LOSS_TERM_NEXT: u64 = u64::MAX;
+
+impl HardState {
+    /// Whether no other node has a copy of the log, so that what this one loses is lost for good.
+    pub fn is_only_copy(&self) -> bool {
+        let group = &self.group;
+        let nodes = [group.voters, group.leaving_voters, group.learners];
+        nodes.iter().flatten().filter(|node| **node != 0).count() <= 1
+    }
+
+    /// The `loss_term` after a tool has cut or restored the log. A replica gets the lost batches back from its cluster.
+    pub(crate) fn loss_term_after_repair(&self) -> u64 {
+        if self.is_only_copy() {
+            LOSS_TERM_NEXT
+        } else {
+            self.loss_term
+        }
+    }
+}
 
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum HardStateError {
@@ -312,6 +337,7 @@ fn encode(
         &state.stopped_index.to_le_bytes(),
     );
     put(&mut bytes, OWED_INDEX, &state.owed_index.to_le_bytes());
+    put(&mut bytes, LOSS_TERM, &state.loss_term.to_le_bytes());
     let path = log_buffer_path.as_os_str().as_bytes();
     if path.len() <= PATH_LENGTH_MAX {
         put(&mut bytes, PATH, &(path.len() as u16).to_le_bytes());
@@ -346,6 +372,7 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
         stopped_index: get_u64(bytes, STOPPED_INDEX),
         owed_index: get_u64(bytes, OWED_INDEX),
         has_truncated_tail: bytes[TRUNCATED_TAIL] != 0,
+        loss_term: get_u64(bytes, LOSS_TERM),
         policy: match bytes[POLICY] {
             0 => None,
             1 => Some(AcknowledgementPolicy::Durable),

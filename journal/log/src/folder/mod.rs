@@ -8,7 +8,8 @@ mod members;
 mod meta;
 
 pub use hard_state::{
-    HardState, HardStateError, HardStateFile, HardStateLoad, NamedLogBuffer, OWED_UNKNOWN,
+    HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer,
+    OWED_UNKNOWN,
 };
 pub(crate) use members::GROUP_LENGTH;
 pub use members::{
@@ -197,6 +198,15 @@ pub fn remake<S: Storage>(
             made.push(HARD_STATE_NAME);
         }
         Err(error) => return Err(error),
+    }
+    // The restored log may lack acknowledged batches. A copied hard state shows that already, and a write would hide it.
+    if !HardStateLoad::read(storage, meta)?.is_copy {
+        let mut file = HardStateFile::open(storage, meta)?;
+        let state = *file.state();
+        file.store(&HardState {
+            loss_term: state.loss_term_after_repair(),
+            ..state
+        })?;
     }
     match read_meta(storage) {
         Ok(_) => {}

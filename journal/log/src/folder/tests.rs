@@ -235,6 +235,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
         stopped_index: term * 20,
         owed_index: term * 30,
         has_truncated_tail: term % 2 == 0,
+        loss_term: term * 40,
         policy: Some(AcknowledgementPolicy::Replicated),
         group: GroupMembers {
             index: term,

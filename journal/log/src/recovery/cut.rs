@@ -35,7 +35,7 @@ pub fn cut_at<S: Storage>(
     let numbers = source.numbers()?;
     let remains = Remains::scan(&mut source, meta, &tail, &numbers)?;
     let mut hard_state = HardStateFile::open(storage, meta)?;
-    let state = *hard_state.state();
+    let mut state = *hard_state.state();
     let commit_index = state.commit_index.min(tail.index);
     let mut name = None;
     if let Some((begin, end)) = remains.range {
@@ -44,6 +44,14 @@ pub fn cut_at<S: Storage>(
         if name.is_none() {
             return Err(CutError::NotKept);
         }
+    }
+    // Stored before any batch is zeroed: after a crash in between, the log is shorter and looks whole.
+    state.loss_term = state.loss_term_after_repair();
+    if state.is_only_copy() {
+        hard_state.store(&state)?;
+    }
+    if let Some((begin, end)) = remains.range {
+        let length = end.0 - begin.0;
         for_each_segment(storage, meta, begin, length, zero)?;
     }
     let owed_index = match state.group.is_group() {

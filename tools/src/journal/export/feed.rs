@@ -70,6 +70,10 @@ impl Files {
         let is_plain = name.bytes().all(|byte| byte.is_ascii_alphanumeric());
         if is_plain && name.starts_with(&date_text) {
             name.to_owned()
+        } else if lockstep_record::SessionName::parse(name.as_bytes())
+            .is_some_and(|name| name.timeline != 0)
+        {
+            format!("{date_text}-{name}")
         } else if self.date == date {
             format!("{date_text}-{}", self.sessions.len() + 1)
         } else {

@@ -1,7 +1,7 @@
 //! The latest trades of the day, which the operator can break.
 //!
 //! A ring finds a trade by its match number. When it is full, each trade overwrites the oldest. Trades of earlier days
-//! are ignored. Nothing here allocates after `grow`.
+//! are ignored. No command allocates here after `grow`.
 
 use crate::table::grown;
 use alloc::vec::Vec;
@@ -76,8 +76,11 @@ impl Trades {
         }
         let before = core::mem::take(&mut self.ring);
         grown(&mut self.ring, trades_max as usize, NO_TRADE);
+        // Match numbers jump when a timeline starts, so two trades may get the same place. The later one stays.
         for trade in before.iter().filter(|trade| trade.match_number != 0) {
-            self.keep(trade);
+            if self.in_place_of(trade.match_number) < trade.match_number {
+                self.keep(trade);
+            }
         }
     }
 
@@ -91,6 +94,18 @@ impl Trades {
     pub fn keep(&mut self, trade: &Trade) {
         let at = self.place(trade.match_number);
         self.ring[at] = *trade;
+    }
+
+    /// The match number of the trade that this one would overwrite; 0 = none. Trades must be kept.
+    pub fn in_place_of(&self, match_number: u64) -> u64 {
+        self.ring[self.place(match_number)].match_number
+    }
+
+    /// Match numbers jump from `last` to at least `least`. Returns the first such number with the same place in the ring as
+    /// `last`, so that the oldest trade is still overwritten first.
+    pub fn align(&self, last: u64, least: u64) -> u64 {
+        let length = (self.ring.len() as u64).max(1);
+        last.saturating_add((least - last).div_ceil(length).saturating_mul(length))
     }
 
     /// Begins a day. Trades up to this match number are from earlier days.
@@ -118,9 +133,12 @@ impl Trades {
         (trade.match_number == match_number).then_some(trade)
     }
 
-    /// The stored trades of today, including broken ones, by match number. `last` is the last match number that was used.
-    pub fn known(&self, last: u64) -> impl Iterator<Item = &Trade> + Clone {
-        let first = last.saturating_sub(self.ring.len() as u64) + 1;
-        (first.max(self.today)..=last).filter_map(|number| self.get(number))
+    /// The stored trades of today, including broken ones, by match number. Only for images and views: it allocates.
+    pub fn known(&self) -> impl Iterator<Item = &Trade> + Clone {
+        let is_known = |trade: &&Trade| trade.match_number >= self.today.max(1);
+        let mut known: Vec<_> = self.ring.iter().filter(is_known).collect();
+        // The ring is at most a few ascending runs, which the stable sort merges in linear time.
+        known.sort_by_key(|trade| trade.match_number);
+        known.into_iter()
     }
 }

@@ -467,9 +467,9 @@ fn every_operators_kind_has_a_command() {
         given.extend(records.iter().map(|r| super::commands::kind_of(r).0));
         venue.put(&records);
     }
-    // Bounds come from the file; days, the members of a group and records to skip have their own commands, and nodes report by
-    // themselves.
-    given.extend([64, 68, 69, 74, 90, 92, 93, 94, 95, 110]);
+    // Bounds come from the file; days, the members of a group and records to skip have their own commands, and nodes report and
+    // start timelines by themselves.
+    given.extend([64, 68, 69, 74, 77, 90, 92, 93, 94, 95, 110]);
     given.sort_unstable();
     let known = (64..=u16::MAX).filter(|kind| lockstep_record::Kind(*kind).name().is_some());
     assert_eq!(given, known.collect::<Vec<u16>>());

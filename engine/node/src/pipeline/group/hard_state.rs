@@ -18,6 +18,8 @@ pub struct Memory {
     pub restriction: Option<Restriction>,
     /// Whether others may rely on batches that only its log buffer has.
     pub may_forget: bool,
+    /// See [`folder::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
+    pub loss_term: u64,
     /// Of the others.
     pub journals: MemberJournals,
     /// Who belongs to the group. Without voters: this node has not met all of them yet.
@@ -73,6 +75,7 @@ impl<S: Storage> HardStateHelper<S> {
             vote: memory.hard_state.vote.map_or(0, |node| node.0),
             owed_index,
             has_truncated_tail: memory.restriction == Some(Restriction::TruncatedTail),
+            loss_term: memory.loss_term,
             members: memory.journals,
             group: memory.group,
             policy: Some(match memory.may_forget {

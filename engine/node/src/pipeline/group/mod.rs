@@ -67,7 +67,7 @@ use lockstep_journal::folder::{GroupMembers, MemberJournals};
 use lockstep_journal::{BatchView, Follower, Lineage, LogTail};
 use lockstep_net::{Driver, Limits, Waker};
 use lockstep_record::Term;
-use lockstep_record::command::ReportMember;
+use lockstep_record::command::{ReportMember, StartTimeline};
 pub use logins::SharedLogins;
 pub use loss::AcceptedLoss;
 pub use notice::Place;
@@ -122,6 +122,8 @@ pub struct GroupParts {
     /// All members except this one.
     pub others: Vec<MemberAddress>,
     pub hard_state: HardState,
+    /// See [`Memory::loss_term`].
+    pub loss_term: u64,
     /// Which journals the others had when this node first met them.
     pub journals: MemberJournals,
     /// Of the log's first batch.
@@ -212,6 +214,7 @@ struct Remembered {
     group_index: u64,
     restriction: Option<Restriction>,
     may_forget: bool,
+    loss_term: u64,
 }
 
 /// The consensus of a member, with its connections.
@@ -299,6 +302,7 @@ impl<D: Driver> GroupConsensus<D> {
             hard_state: parts.hard_state,
             restriction: member.restriction(),
             may_forget: parts.may_forget,
+            loss_term: parts.loss_term,
             journals: parts.journals,
             group: parts.group,
             cut_off: parts.cut_off,
@@ -370,6 +374,7 @@ impl<D: Driver> GroupConsensus<D> {
         consensus.look_at_cut_off();
         consensus.peers.superseded_by = parts.superseded_by;
         consensus.peers.is_drill = parts.is_drill;
+        consensus.peers.loss_term = parts.loss_term;
         Ok(consensus)
     }
 
@@ -413,6 +418,7 @@ impl<D: Driver> GroupConsensus<D> {
             group_index: self.group.index,
             restriction: member.restriction(),
             may_forget: member.may_forget(),
+            loss_term: self.peers.loss_term,
         };
         // Nearly always. This is asked in each duty cycle, and the comparison below takes longer than a good part of one.
         if next.is_none() && self.nothing_to_store == Some(remembered) {
@@ -436,6 +442,7 @@ impl<D: Driver> GroupConsensus<D> {
             hard_state: next.unwrap_or(self.stored.hard_state),
             restriction: remembered.restriction,
             may_forget: remembered.may_forget,
+            loss_term: remembered.loss_term,
             journals,
             cut_off: self.cut_off,
             group: match is_settled && !has_left {
@@ -636,6 +643,13 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
             self.committed = committed;
         }
         self.committed
+    }
+
+    /// A promotion needs nothing on disk for this: it counts only after a later batch of the same log is committed.
+    fn poll_timeline(&mut self) -> Option<StartTimeline> {
+        let is_forked =
+            self.promotion.is_some() || self.core.last_tail().term < self.peers.loss_term;
+        is_forked.then(|| crate::pipeline::timeline::start(&*self.platform))
     }
 
     fn log_end(&self, _: LogEnd) -> LogEnd {

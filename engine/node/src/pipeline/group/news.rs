@@ -40,6 +40,13 @@ impl<D: Driver> GroupConsensus<D> {
         }
     }
 
+    /// Sends the loss term to all peers, if a loss was ever possible.
+    pub(super) fn send_loss_term(&mut self) {
+        let term = self.peers.loss_term;
+        let notice = (term != 0).then_some(Notice::LossTerm(term));
+        self.peers.notify(self.driver.connections(), |_| notice);
+    }
+
     /// Tells where all members are, as far as this node knows. `to`: one of them, or all.
     fn tell_addresses(&mut self, to: Option<NodeId>) {
         let connections = self.driver.connections();
@@ -161,9 +168,11 @@ impl<D: Driver> GroupConsensus<D> {
                 }
                 Heard::Notice(node, Notice::Ping(number)) => self.respond_to_ping(node, number),
                 Heard::Notice(node, Notice::Pong(number)) => self.peers.handle_pong(node, number),
+                Heard::Notice(_, Notice::LossTerm(_)) => self.send_loss_term(),
                 Heard::Notice(_, Notice::Proof(proof)) => self.logins.handle(proof),
                 Heard::Notice(node, Notice::Report(report)) => self.peers.set_report(node, report),
                 Heard::Connection(node) => {
+                    self.send_loss_term();
                     self.watch.handle(&heard);
                     self.core.limit_uncommitted(self.peers.shortest_ring());
                     self.introduce(node);

@@ -38,6 +38,9 @@ pub enum Notice {
     OtherJournal,
     /// An operator takes the loss of what the receiver may have forgotten.
     AcceptLoss,
+    /// Acknowledged batches of terms before this one may have been lost. It precedes the sender's votes on each connection, so
+    /// whoever they elect starts a new timeline.
+    LossTerm(u64),
     /// A new node, which has no log yet, asks for a part of the sender's files.
     WantPiece(PieceAt),
     /// The answer to it. The bytes follow the notice.
@@ -227,6 +230,7 @@ impl Notice {
             }
             Self::OtherJournal => (131, 0, 0, [0; WORDS]),
             Self::AcceptLoss => (132, 0, 0, [0; WORDS]),
+            Self::LossTerm(term) => (145, 0, 0, [*term, 0, 0, 0, 0, 0, 0]),
             Self::WantPiece(at) => (133, 0, 0, [at.list, at.file, at.offset, 0, 0, 0, 0]),
             Self::Ping(number) => (150, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
             Self::Pong(number) => (151, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
@@ -328,6 +332,7 @@ impl Notice {
             }
             131 => Self::OtherJournal,
             132 => Self::AcceptLoss,
+            145 => Self::LossTerm(words[0]),
             137 => Self::Unmet(words),
             150 => Self::Ping(words[0]),
             151 => Self::Pong(words[0]),
@@ -420,7 +425,7 @@ fn word_of(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn notices() -> [Notice; 20] {
+    fn notices() -> [Notice; 21] {
         let address = |link: &str| {
             let known = NodeAddress {
                 node: 4,
@@ -488,6 +493,7 @@ mod tests {
             Notice::Acknowledged(Acknowledged { term: 1, index: 2 }),
             Notice::OtherJournal,
             Notice::AcceptLoss,
+            Notice::LossTerm(9),
             address("10.0.0.4:9100"),
             address("[2001:db8::4]:9100"),
             cut_off("10.0.0.4:9100", Knows::Told),

@@ -21,6 +21,15 @@ impl<D: Driver> GroupConsensus<D> {
         tracing::warn!(
             "cluster: an operator accepts the loss of what this group may have forgotten"
         );
+        // A quorum is connected, so one of these nodes has seen the term of the last leader.
+        let terms = self
+            .known(now)
+            .connected
+            .into_iter()
+            .map(|(_, place)| place.term);
+        let term = terms.fold(self.core.member.term().0, u64::max);
+        self.peers.loss_term = self.peers.loss_term.max(term + 1);
+        self.send_loss_term();
         self.core.member.accept_loss();
         let connections = self.driver.connections();
         for fragment in self.status.audit.accept(self.core.last_tail().term as u32) {

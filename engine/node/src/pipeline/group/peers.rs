@@ -195,6 +195,8 @@ pub struct Peers {
     pub superseded_by: Option<History>,
     /// A drill connects to no node: the addresses that it knows are those of production.
     pub is_drill: bool,
+    /// The highest [`super::hard_state::Memory::loss_term`] of this node and its peers.
+    pub loss_term: u64,
     /// This node goes on alone, and that is not on its disk yet. Until then nobody may hear of it: the others would end, and after a crash
     /// this node would know nothing of it.
     is_parting: bool,
@@ -256,6 +258,7 @@ impl Peers {
             dismissed_index: 0,
             superseded_by: None,
             is_drill: false,
+            loss_term: 0,
             is_parting: false,
             heard: Vec::new(),
             first: 0,
@@ -689,6 +692,14 @@ impl Peers {
                 // operator may have accepted the loss.
                 Content::Notice(Notice::Acknowledged(acknowledged)) => {
                     peer.acknowledged = Some(acknowledged);
+                    None
+                }
+                // It takes effect at once: a vote in the same read may make this node the leader.
+                Content::Notice(notice @ Notice::LossTerm(term)) => {
+                    if term > self.loss_term {
+                        self.loss_term = term;
+                        self.heard.push(Heard::Notice(node, notice));
+                    }
                     None
                 }
                 Content::Notice(notice) => {

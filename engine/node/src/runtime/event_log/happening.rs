@@ -25,9 +25,9 @@ impl LoginRefusal {
             Self::WrongPassword => "wrong password",
             Self::TooMany => "too many failures or logins before",
             Self::Session(LoginRejectReason::NotAuthorized) => "the session is not defined",
-            Self::Session(
-                LoginRejectReason::SessionNotAvailable | LoginRejectReason::EarlierSession,
-            ) => "another trading session or number was asked for, or no day is open",
+            Self::Session(_) => {
+                "another trading session or number was asked for, or no day is open"
+            }
         }
     }
 }
@@ -184,7 +184,12 @@ impl Happening {
 fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
     let info = |event| Line::new(time, Level::Info, event);
     Some(match *control {
-        Control::DayOpened { date, .. } => info("day opened").with("date", u64::from(date)),
+        Control::DayOpened {
+            date, session_name, ..
+        } => {
+            let line = info("day opened").with("date", u64::from(date));
+            line.with("trading_session", text(&session_name).trim_start())
+        }
         Control::DayClosed { session_name } => {
             info("day closed").with("trading_session", text(&session_name).trim_start())
         }

@@ -56,6 +56,8 @@ pub struct Recovered<S: Storage = DirectStorage> {
 pub struct OpenLog<S: Storage = DirectStorage> {
     /// In a node alone, a new term that no earlier run has had. In a group, the last term that this member knows.
     pub term: u64,
+    /// See [`lockstep_journal::folder::HardState::loss_term`].
+    pub loss_term: u64,
     /// The end of the log.
     pub tail: LogTail,
     /// The end of the committed batches, which are all applied. In a group, the batches from here up to `tail` are in
@@ -290,6 +292,7 @@ pub fn recover_in<S: Storage>(
     } = replayed;
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.settle(machine.sessions().map(sent))?;
+    streams.remove_later_than(&machine.day().session_name)?;
     streams.forget_damage();
     // If this fails, the next start takes longer.
     let _ = life.begin(journal.buffer.identity().log_buffer_id);
@@ -388,6 +391,7 @@ fn open_log<S: Storage>(
     let appender = buffer.appender(lineage).map_err(|e| log_buffer_fatal(&e))?;
     Ok(OpenLog {
         term,
+        loss_term: journal.hard_state.state().loss_term,
         tail: journal.recovery.tail,
         committed: journal.recovery.committed,
         buffer,

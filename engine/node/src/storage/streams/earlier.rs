@@ -43,6 +43,7 @@ enum Question {
         reader: u64,
         place: StreamPlace,
         number: u64,
+        is_forked: bool,
     },
     /// Asks for packets, up to `room` bytes.
     Read {
@@ -121,8 +122,16 @@ impl EarlierStreams {
         asked
     }
 
-    /// Returns false if there are too many questions.
-    pub fn find(&mut self, reader: u64, day: [u8; 10], session: u32, number: u64) -> bool {
+    /// Returns false if there are too many questions. `is_forked`: the end of the stream may have been lost, so a number beyond
+    /// it stands for its end.
+    pub fn find(
+        &mut self,
+        reader: u64,
+        day: [u8; 10],
+        session: u32,
+        number: u64,
+        is_forked: bool,
+    ) -> bool {
         let place = StreamPlace {
             day,
             session,
@@ -135,6 +144,7 @@ impl EarlierStreams {
                 reader,
                 place,
                 number,
+                is_forked,
             })
     }
 
@@ -178,6 +188,7 @@ struct Search {
     reader: u64,
     place: StreamPlace,
     number: u64,
+    is_forked: bool,
     /// How long to wait for a missing end of the day.
     until_ns: u64,
     scan: Option<StreamScan>,
@@ -266,10 +277,12 @@ impl<S: Storage> Library<S> {
                 reader,
                 place,
                 number,
+                is_forked,
             } => self.searches.push_back(Search {
                 reader,
                 place,
                 number,
+                is_forked,
                 until_ns: now.monotonic_ns + END_PATIENCE.as_nanos() as u64,
                 scan: None,
             }),
@@ -333,7 +346,7 @@ impl<S: Storage> Library<S> {
                 return if waits { Ok(None) } else { not_there };
             };
             let mark = end.of(search.place.session);
-            if search.number == 0 {
+            if search.number == 0 || (search.is_forked && search.number > mark.packets) {
                 search.number = mark.packets + 1;
             }
             if search.number > mark.packets + 1 {
@@ -445,7 +458,7 @@ mod tests {
         };
         let (mut streams, mut library) = EarlierStreams::new(MemoryStorage::new(), &config);
         let day = *b"  20261121";
-        while streams.find(1, day, 1, 1) {}
+        while streams.find(1, day, 1, 1, false) {}
         let place = StreamPlace {
             day,
             session: 1,

@@ -8,6 +8,7 @@ use crate::storage::stream_agent::StreamStore;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamMark, StreamMarks};
+use lockstep_record::SessionName;
 
 impl<S: Storage> DayStreams<S> {
     /// Ends a day because another one begins: writes down what was sent, for logins that ask for this day.
@@ -37,6 +38,19 @@ impl<S: Storage> DayStreams<S> {
             let _ = prune(&self.root, keep, &next);
         }
         Ok(())
+    }
+
+    /// Ends a replay. Removes the folders of sessions after `current`, which the log does not have: they would be taken for the
+    /// current one. If the log was only behind, they are written again.
+    pub fn remove_later_than(&self, current: &[u8; 10]) -> Result<(), Fatal> {
+        let current = day_folder(current);
+        let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
+        let mut later = days.iter().filter(|day| **day > current);
+        match date_of(&current) {
+            Some(_) => later.try_for_each(|day| self.root.remove_folder(day)),
+            None => Ok(()),
+        }
+        .map_err(|e| storage_fatal(&e))
     }
 
     /// Returns the days before `current` whose files a crash has left incomplete, oldest first. Call it before a replay.
@@ -72,22 +86,16 @@ pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<Strin
     Ok(None)
 }
 
-/// Names of the folders of trading sessions, latest first: a date, with a letter if the date was opened again
-/// (`20261217B`). Other folders below `root` are ignored.
+/// Names of the folders of trading sessions ([`SessionName`]), latest first. Other folders below `root` are ignored.
 pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
     let mut names = root.list()?;
-    names.retain(|name| {
-        let date = date_of(name);
-        let is_date = date.len() == 8 && date.bytes().all(|letter| letter.is_ascii_digit());
-        is_date && name.len() <= 9
-    });
+    names.retain(|name| date_of(name).is_some());
     names.reverse();
     Ok(names)
 }
 
-/// The name of a trading session without the letter of a reopened date.
-fn date_of(name: &str) -> &str {
-    name.trim_end_matches(|letter: char| letter.is_ascii_uppercase())
+fn date_of(name: &str) -> Option<u32> {
+    SessionName::parse(name.as_bytes()).map(|name| name.date)
 }
 
 /// Number of different dates among the names from [`days`].
@@ -104,12 +112,12 @@ pub fn prune<S: Storage>(
     let mut removed = Vec::new();
     let mut bytes = day_bytes(root, current);
     let before = days(root)?.into_iter().filter(|day| day.as_str() < current);
-    let (mut dates, mut last_date) = (0, date_of(current).to_owned());
+    let (mut dates, mut last_date) = (0, date_of(current));
     for day in before {
         bytes += day_bytes(root, &day);
         if date_of(&day) != last_date {
             dates += 1;
-            date_of(&day).clone_into(&mut last_date);
+            last_date = date_of(&day);
         }
         let too_many = dates > keep.keep_days;
         let too_much = keep.keep_bytes != 0 && bytes > keep.keep_bytes;

@@ -144,7 +144,11 @@ impl Conduct {
             Some(LoginRejectReason::SessionNotAvailable) => {
                 ("refused", Some("session not available"))
             }
-            Some(LoginRejectReason::EarlierSession) => (
+            Some(LoginRejectReason::LostSession) => (
+                "reads_earlier_day",
+                Some("a trading session that was lost in a recovery"),
+            ),
+            Some(LoginRejectReason::EarlierSession | LoginRejectReason::EarlierTimeline) => (
                 "reads_earlier_day",
                 Some("the stream of an earlier trading day"),
             ),

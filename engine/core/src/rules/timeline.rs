@@ -1,0 +1,61 @@
+//! Starts a new timeline after a recovery that may have lost acknowledged records (docs/decisions/0054).
+//!
+//! **Invariant:** between the fork and this record nothing is sent and no number is given out. Orders, positions, trading states
+//! and user reference numbers do not change.
+
+use crate::rules::outbox::Outbox;
+use crate::state::machine::StateMachine;
+use lockstep_record::command::ArchivedStartTimeline;
+use lockstep_record::event::{Control, EventSink, Refusal};
+use lockstep_record::session_name::TIMELINE_MAX;
+use lockstep_record::{FIRST_NUMBER_MAX, Record, SessionName};
+
+impl StateMachine {
+    /// The term has just begun, so no session is connected.
+    pub(crate) fn start_timeline<S: EventSink>(
+        &mut self,
+        _: &Record<'_>,
+        body: &ArchivedStartTimeline,
+        out: &mut Outbox<'_, S>,
+    ) -> Result<(), Refusal> {
+        let (first_reference, first_match) = (
+            body.first_reference.to_native(),
+            body.first_match.to_native(),
+        );
+        let mut timeline = body.timeline.to_native();
+        if !(1..=TIMELINE_MAX).contains(&timeline)
+            || first_reference.max(first_match) > FIRST_NUMBER_MAX
+        {
+            return Err(Refusal::Value);
+        }
+        if timeline == self.day.timeline {
+            timeline = timeline % TIMELINE_MAX + 1;
+        }
+        self.last_reference = last_before(first_reference, self.last_reference, timeline);
+        let last_match = last_before(first_match, self.last_match, timeline);
+        self.last_match = self.risk.trades.align(self.last_match, last_match);
+        let day = &mut self.day;
+        (day.timeline, day.forked_from) = (timeline, day.session_name);
+        if day.open {
+            day.session_name = SessionName::following(&day.session_name, day.date, timeline);
+            out.control(&Control::DayOpened {
+                date: day.date,
+                midnight: day.midnight,
+                session_name: day.session_name,
+            });
+            self.sessions.begin_streams();
+            self.carry_orders(out);
+        }
+        Ok(())
+    }
+}
+
+/// The number before the first one of a new timeline. `first` comes from the wall clock. If the log is past it already, the clock
+/// was wrong at some time, and a wide random gap takes its place.
+fn last_before(first: u64, last: u64, timeline: u32) -> u64 {
+    if first > last.saturating_add(1) {
+        first - 1
+    } else {
+        last.saturating_add((1 << 32) + (u64::from(timeline) << 8))
+    }
+}

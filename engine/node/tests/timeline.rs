@@ -1,0 +1,251 @@
+//! After possible data loss a client gets a new session name, and after any other recovery it keeps the old one.
+
+use super::by_hand::{Client, SESSION_MARK};
+use super::group::Group;
+use super::recovery::ACCEPT_ANY_LOSS;
+use super::site::{STANDBY, Venue};
+use lockstep_node::config::{AcknowledgePolicy, ClusterConfig};
+use lockstep_node::operator::admin::protocol::{
+    AcceptedLoss, Command, OpenDayOf, Outcome, PromoteNode, SwitchSite,
+};
+use lockstep_record::SessionName;
+use lockstep_wire::ouch::Outbound;
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+const BLANK: [u8; 10] = [b' '; 10];
+/// Longer than any election.
+const LONG: Duration = Duration::from_secs(2);
+
+fn connect(group: &Group, at: usize, user: &str, asked: ([u8; 10], u64)) -> Client {
+    let address = group.nodes[at].address();
+    Client::connect_to(&group.network, address, user, asked, Vec::new())
+}
+
+/// Logs in, and reads what comes within a moment.
+fn log_in(group: &mut Group, at: usize, user: &str, asked: ([u8; 10], u64)) -> Client {
+    group.run("the node listens", |group| {
+        group.nodes[at].status().unwrap().listening().is_some()
+    });
+    let mut client = connect(group, at, user, asked);
+    group.run("the answer to a login", |_| {
+        client.hear();
+        client.is_in || client.is_lost
+    });
+    for _ in 0..50 {
+        group.step();
+        client.hear();
+    }
+    client
+}
+
+fn name(client: &Client) -> [u8; 10] {
+    client.accepted.expect("it is logged in").0
+}
+
+fn kinds(client: &mut Client) -> String {
+    let kinds = client.hear().into_iter();
+    kinds
+        .filter(|kind| *kind != SESSION_MARK)
+        .map(char::from)
+        .collect()
+}
+
+/// The order references and match numbers that a client has received.
+fn ids(client: &Client) -> Vec<(char, u64)> {
+    let id = |message: &Vec<u8>| match Outbound::parse(message).ok()? {
+        Outbound::Accepted(accepted) => Some(('A', accepted.order_reference().0)),
+        Outbound::Executed(executed) => Some(('E', executed.match_number().0)),
+        _ => None,
+    };
+    client.told.iter().filter_map(id).collect()
+}
+
+fn order(group: &mut Group, client: &mut Client, user_ref: u32, side: u8) {
+    let before = client.hear().len();
+    client.order(user_ref, side);
+    group.run("an answer", |_| client.hear().len() > before);
+}
+
+/// Story: the standby lacked a client's last order when it was promoted. Then the client's resting order traded, so its stream had
+/// the same length again. The client resumed without a sign: it believed in the lost order, and never got the execution.
+#[test]
+fn a_client_does_not_resume_across_a_lossy_promotion() {
+    let Venue {
+        mut group,
+        clients: [mut alice, _],
+        ..
+    } = Venue::with_standby();
+    order(&mut group, &mut alice, 1_000, b'B');
+    group.agree();
+    group.run_for(LONG);
+    group.nodes[STANDBY].running = None;
+    let (old, kept) = (name(&alice), alice.told.len() as u64);
+    order(&mut group, &mut alice, 1_001, b'B');
+    (0..STANDBY).for_each(|at| group.nodes[at].running = None);
+    group.nodes[STANDBY].start();
+    group.run_for(LONG);
+    let promote = Command::PromoteNode(PromoteNode {
+        cut_off: "it burned".to_owned(),
+        accept_loss: AcceptedLoss::Unknown,
+        ..PromoteNode::default()
+    });
+    let promoted = group.command(STANDBY, promote);
+    assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
+    group.await_leader();
+    let mut bob = log_in(&mut group, STANDBY, "BOB", (BLANK, 1));
+    order(&mut group, &mut bob, 1_000, b'S');
+    assert!(ids(&bob).iter().all(|id| !ids(&alice).contains(id)));
+
+    for restarts in [false, true] {
+        if restarts {
+            group.nodes[STANDBY].running = None;
+            group.nodes[STANDBY].start();
+            group.await_leader();
+        }
+        let beyond = log_in(&mut group, STANDBY, "ALICE", (old, kept + 2));
+        assert_eq!(beyond.accepted, Some((old, kept + 1)));
+        assert!(beyond.has_ended && beyond.told.is_empty());
+        let rest = log_in(&mut group, STANDBY, "ALICE", (old, 2));
+        assert!(rest.has_ended && rest.told == alice.told[1..kept as usize]);
+        assert_eq!(log_in(&mut group, STANDBY, "ALICE", (BLANK, 2)).said, "S");
+    }
+    let lost = log_in(&mut group, STANDBY, "ALICE", (*b"  20261218", 5));
+    assert!(lost.has_ended && lost.accepted == Some((*b"  20261218", 1)));
+    let mut alice = log_in(&mut group, STANDBY, "ALICE", (BLANK, 1));
+    assert!(name(&alice) != old && name(&alice) == name(&bob));
+    assert_eq!(kinds(&mut alice), "RE");
+    assert!(log_in(&mut group, STANDBY, "ALICE", (BLANK, 3)).is_in);
+}
+
+/// The node on which the operator accepts the loss fails at each moment after that, and so do the others.
+#[test]
+fn an_accepted_loss_starts_a_timeline_whoever_leads_and_a_failover_does_not() {
+    for (steps, all_fail) in [
+        (3, false),
+        (3, true),
+        (20, false),
+        (150, true),
+        (600, false),
+    ] {
+        let mut group = Group::with(|config| {
+            config.acknowledge.policy = AcknowledgePolicy::Replicated;
+        });
+        let mut clients = group.log_in(Default::default());
+        group.trade(&mut clients, 1);
+        group.run_for(Duration::from_millis(300));
+        group.nodes.iter_mut().for_each(|node| {
+            node.lose_power();
+            node.start();
+        });
+        group.run_for(LONG);
+        let accepts = |at: &usize| matches!(group.command(*at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
+        let asked = (0..3).find(accepts).expect("one has the longest log");
+        (0..steps).for_each(|_| group.step());
+        for at in (0..3).filter(|at| all_fail || *at == asked) {
+            group.nodes[at].running = None;
+            if all_fail {
+                group.nodes[at].start();
+            }
+        }
+        let leader = group.await_leader();
+        let new = name(&log_in(&mut group, leader, "BOB", (BLANK, 1)));
+        assert_ne!(new, name(&clients[0]), "{steps} steps");
+        if !all_fail {
+            group.nodes[asked].start();
+        }
+        group.agree();
+        group.run_for(Duration::from_millis(300));
+        group.nodes[leader].running = None;
+        let leader = group.await_leader();
+        assert_eq!(log_in(&mut group, leader, "ALICE", (BLANK, 2)).said, "S");
+        assert_eq!(name(&log_in(&mut group, leader, "BOB", (BLANK, 1))), new);
+    }
+}
+
+#[test]
+fn a_site_switch_keeps_the_session() {
+    let mut venue = Venue::with_standby();
+    let (old, leader) = (name(&venue.clients[0]), venue.group.leader().unwrap());
+    let moved = venue
+        .group
+        .command(leader, Command::SwitchSite(SwitchSite { to: 4 }));
+    assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+    venue.await_standby();
+    venue.log_in_at(STANDBY);
+    assert_eq!(name(&venue.clients[0]), old);
+}
+
+fn single_node(policy: AcknowledgePolicy) -> Group {
+    Group::of(&[1], |config| {
+        config.cluster = ClusterConfig::default();
+        config.acknowledge.policy = policy;
+        config.streams.readers_max = 1;
+    })
+}
+
+/// Both users trade once. Returns the buyer.
+fn trade(group: &mut Group, user_ref: u32) -> Client {
+    let [mut bob, mut alice] = ["BOB", "ALICE"].map(|user| log_in(group, 0, user, (BLANK, 0)));
+    order(group, &mut bob, user_ref, b'S');
+    order(group, &mut alice, user_ref, b'B');
+    group.run("the execution", |_| kinds(&mut alice) == "AE");
+    alice
+}
+
+#[test]
+fn a_single_node_starts_a_timeline_only_if_it_may_have_lost_acknowledged_orders() {
+    use AcknowledgePolicy::{Durable, Local};
+    for (policy, loses_power) in [(Local, false), (Durable, true), (Local, true)] {
+        let mut group = single_node(policy);
+        let old = name(&trade(&mut group, 1));
+        group.run_for(Duration::from_millis(300));
+        group.nodes[0].running = None;
+        if loses_power {
+            group.nodes[0].lose_power();
+        }
+        // The first start is killed before it writes a batch. The second one finds a log buffer with everything.
+        group.nodes[0].start();
+        group.nodes[0].running = None;
+        group.nodes[0].start();
+        let new = name(&trade(&mut group, 2));
+        assert_eq!(new != old, policy == Local && loses_power, "{policy:?}");
+        group.nodes[0].running = None;
+        group.nodes[0].start();
+        assert_eq!(name(&trade(&mut group, 3)), new);
+        if new != old {
+            // All clients come at once, and there is one reader.
+            let mut both = ["ALICE", "BOB"].map(|user| connect(&group, 0, user, (old, 1)));
+            group.run("the end of both streams", |_| {
+                both.iter_mut().for_each(|client| drop(client.hear()));
+                both.iter().all(|client| client.has_ended)
+            });
+            assert_eq!(both.each_mut().map(kinds), ["SAE", "SAE"]);
+        }
+    }
+}
+
+/// Story: match number 1036 named two different trades, one before a restore and one after it.
+#[test]
+fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
+    let mut group = single_node(AcknowledgePolicy::Durable);
+    trade(&mut group, 1);
+    group.stop(0);
+    let backup = group.nodes[0].disk.backup();
+    let (mut names, mut numbers) = (BTreeSet::new(), BTreeSet::new());
+    for is_restored in [false, true, true] {
+        if is_restored {
+            group.nodes[0].lose_power();
+            group.nodes[0].disk = backup.backup();
+        }
+        group.nodes[0].start();
+        for date in [20_261_217, 20_261_218] {
+            let alice = trade(&mut group, 2);
+            assert_eq!(SessionName::parse(&name(&alice)).unwrap().date, date);
+            assert!(names.insert(name(&alice)), "{names:?}");
+            assert!(ids(&alice).into_iter().all(|id| numbers.insert(id)));
+            group.tell(0, "\"close_day\"");
+            group.command(0, Command::OpenDayOf(OpenDayOf { date: 20_261_218 }));
+        }
+    }
+}

@@ -5,6 +5,7 @@
 //! When a feature is reverted, it continues from the image of its state, as a node that starts then. So it sees what a feature
 //! left behind in the tables of the running nodes.
 
+use crate::forks::Key;
 use crate::machine::Recovery;
 use crate::rule::{Broken, Rule};
 use lockstep_core::image::{ImageSink, Section};
@@ -21,17 +22,50 @@ use lockstep_node::runtime::fatal::ExitCode;
 use lockstep_node::storage::replay::Replayer;
 use lockstep_record::Record;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
-use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
+use lockstep_wire::ouch::{Outbound, SEQUENCED_LENGTH_MAX, encode_sequenced};
 use lockstep_wire::soup::FRAME_HEADER_LENGTH;
 use std::collections::BTreeMap;
 
 /// One message of a session's stream, from the log or from a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Told {
-    pub date: u32,
+    /// Of the trading session.
+    pub name: [u8; 10],
     pub session: u32,
     pub number: u64,
     pub fingerprint: u64,
+    /// The order reference or match number that it introduces, and a fingerprint of what that stands for.
+    pub id: Option<(Key, u64)>,
+}
+
+impl Told {
+    pub fn of(name: [u8; 10], session: u32, number: u64, payload: &[u8]) -> Self {
+        let whole = fingerprint(payload);
+        let order = |reference: u64| (Key::OrderReference(reference), whole ^ u64::from(session));
+        let id = match Outbound::parse(payload) {
+            Ok(Outbound::Accepted(accepted)) => Some(order(accepted.order_reference().0)),
+            Ok(Outbound::Replaced(replaced)) => Some(order(replaced.order_reference().0)),
+            Ok(Outbound::Executed(e)) => {
+                // What both sides have in common.
+                let terms = [e.timestamp(), e.price().0, e.quantity().into()];
+                let terms = fingerprint(terms.map(u64::to_le_bytes).as_flattened());
+                Some((Key::MatchNumber(e.match_number().0), terms))
+            }
+            _ => None,
+        };
+        Self {
+            name,
+            session,
+            number,
+            fingerprint: whole,
+            id,
+        }
+    }
+}
+
+/// The name of a trading session without its padding.
+pub fn text(name: &[u8; 10]) -> String {
+    String::from_utf8_lossy(name).trim().to_owned()
 }
 
 /// Calculates FNV-1a.
@@ -43,10 +77,12 @@ pub fn fingerprint(payload: &[u8]) -> u64 {
 /// The streams that follow from the log: fingerprints by session, from message 1.
 #[derive(Debug, Default)]
 struct Streams {
-    date: u32,
+    name: [u8; 10],
     now: BTreeMap<u32, Vec<u64>>,
-    /// The streams of all earlier trading days, by date: a client may read any of them.
-    earlier: BTreeMap<u32, BTreeMap<u32, Vec<u64>>>,
+    /// The streams of all earlier trading sessions, by name: a client may read any of them.
+    earlier: BTreeMap<[u8; 10], BTreeMap<u32, Vec<u64>>>,
+    /// The messages since the last [`Auditor::take_messages`].
+    new: Vec<Told>,
     gap: Option<String>,
     /// Whether a feature was reverted in the last batch.
     has_reverted: bool,
@@ -70,15 +106,15 @@ impl ImageSink for Image {
 
 impl Streams {
     fn get(&self, told: &Told) -> Option<u64> {
-        let stream = self.day(told.date)?.get(&told.session)?;
+        let stream = self.day(told.name)?.get(&told.session)?;
         stream.get(told.number as usize - 1).copied()
     }
 
-    fn day(&self, date: u32) -> Option<&BTreeMap<u32, Vec<u64>>> {
-        if date == self.date {
+    fn day(&self, name: [u8; 10]) -> Option<&BTreeMap<u32, Vec<u64>>> {
+        if name == self.name {
             Some(&self.now)
         } else {
-            self.earlier.get(&date)
+            self.earlier.get(&name)
         }
     }
 }
@@ -94,19 +130,20 @@ impl EventSink for Streams {
                 format!("session {session}: the log gives number {number} where {expected} is due");
             self.gap.get_or_insert(what);
         }
-        stream.push(fingerprint(&packet[FRAME_HEADER_LENGTH..length]));
+        let payload = &packet[FRAME_HEADER_LENGTH..length];
+        let told = Told::of(self.name, to.session.0, to.number.0, payload);
+        stream.push(told.fingerprint);
+        self.new.push(told);
     }
 
     fn control(&mut self, control: &Control) {
         if let Control::FeatureChanged { why, .. } = control {
             self.has_reverted |= matches!(why, FeatureChange::Reverted | FeatureChange::Guarded);
         }
-        if let Control::DayOpened { date, .. } = control
-            && *date != self.date
-        {
+        if let Control::DayOpened { session_name, .. } = control {
             self.earlier
-                .insert(self.date, std::mem::take(&mut self.now));
-            self.date = *date;
+                .insert(self.name, std::mem::take(&mut self.now));
+            self.name = *session_name;
         }
     }
 }
@@ -218,6 +255,11 @@ impl Auditor {
         Ok(())
     }
 
+    /// The messages that the log has given since the last call.
+    pub fn take_messages(&mut self) -> Vec<Told> {
+        std::mem::take(&mut self.streams.new)
+    }
+
     /// Adds a message that a client got.
     pub fn hear(&mut self, told: Told) {
         self.heard.push(told);
@@ -285,9 +327,9 @@ impl Auditor {
         }
     }
 
-    /// The number of messages that the log gives to a session on a day.
-    pub fn sent(&self, date: u32, session: u32) -> u64 {
-        let stream = self.streams.day(date).and_then(|day| day.get(&session));
+    /// The number of messages that the log gives to a session in a trading session.
+    pub fn sent(&self, name: [u8; 10], session: u32) -> u64 {
+        let stream = self.streams.day(name).and_then(|day| day.get(&session));
         stream.map_or(0, |stream| stream.len() as u64)
     }
 
@@ -296,19 +338,10 @@ impl Auditor {
         self.digest_after(applied.index.0) == Some(applied.digest)
     }
 
-    /// Whether both logs give a session the same first `count` messages of a day.
-    pub fn agrees(&self, other: &Self, date: u32, session: u32, count: u64) -> bool {
-        let [ours, theirs] = [self, other].map(|auditor| {
-            let stream = auditor.streams.day(date)?.get(&session)?;
-            stream.get(..count as usize)
-        });
-        count == 0 || ours.is_some() && ours == theirs
-    }
-
     /// The number of messages of the present day that only this log gives, and not `other`.
     pub fn messages_without(&self, other: &Self) -> usize {
         let lacking = |(session, ours): (&u32, &Vec<u64>)| {
-            let theirs = other.streams.day(self.streams.date);
+            let theirs = other.streams.day(self.streams.name);
             let theirs = theirs.and_then(|day| day.get(session));
             let theirs = theirs.map_or(&[][..], Vec::as_slice);
             let alike = ours.iter().zip(theirs).take_while(|(a, b)| a == b);
@@ -359,7 +392,10 @@ impl Auditor {
             Some(told) => {
                 let what = format!(
                     "session {} got message number {} on day {}, but {log} does not contain it; that log is at day {}",
-                    told.session, told.number, told.date, self.streams.date
+                    told.session,
+                    told.number,
+                    text(&told.name),
+                    text(&self.streams.name)
                 );
                 Err(Broken::new(Rule::NothingLost, what))
             }

@@ -20,6 +20,7 @@ mod aim;
 mod auditor;
 pub mod cli;
 mod diary;
+mod forks;
 mod journals;
 mod log_observer;
 mod machine;

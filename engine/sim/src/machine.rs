@@ -38,7 +38,7 @@ pub struct Recovery {
     pub state_hash: [u8; 32],
     /// For each session, the number of its next message.
     pub next_numbers: Vec<(u32, u64)>,
-    pub date: u32,
+    pub session_name: [u8; 10],
 }
 
 /// An agent that found nothing to do in this number of turns waits for others or for time to pass. It must be more than
@@ -304,7 +304,7 @@ impl Machine {
             digest: machine.digest(),
             state_hash: machine.state_hash(),
             next_numbers: sessions.collect(),
-            date: machine.day().date,
+            session_name: machine.day().session_name,
         };
         let log = LogObserver::new(&recovered.log.buffer, recovered.log.committed)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("log buffer: {e}")))?;

@@ -1,6 +1,6 @@
 //! One client of the venue: it trades, loses its connection, comes back, and remembers every answer.
 
-use crate::auditor::{Told, fingerprint};
+use crate::auditor::{Told, text};
 use crate::diary::Diary;
 use crate::random::Random;
 use crate::rule::{Broken, Rule};
@@ -14,7 +14,7 @@ use lockstep_client::{
     TraderLimits,
 };
 use lockstep_net::{Limits, MemoryDriver, MemoryNetwork};
-use lockstep_record::{Price, Side, StreamNumber};
+use lockstep_record::{Price, SessionName, Side, StreamNumber};
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::Login;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -52,7 +52,7 @@ const TRADER_LIMITS: TraderLimits = TraderLimits {
 const CLIENT_ORDER_ID: std::ops::Range<usize> = 31..45;
 const POISON: &[u8; 14] = b"poison-planted";
 /// The name of the trading session that is open now, whichever it is.
-const NO_DAY: [u8; 10] = [b' '; 10];
+const NO_DAY: [u8; 10] = lockstep_client::CURRENT_SESSION;
 /// With more live orders than this, a member mostly cancels.
 const ORDERS_MANY: usize = 60;
 
@@ -63,10 +63,12 @@ pub struct Venue<'a> {
     pub addresses: &'a [SocketAddr],
     /// The node that takes logins.
     pub leader: Option<usize>,
-    /// The latest day that the auditor knows, as YYYYMMDD.
-    pub today: u32,
+    /// The latest trading session that the auditor knows.
+    pub today: [u8; 10],
     /// Whether anything has happened that can take the stream files of earlier days. They are not synced at once.
     pub may_lose_days: bool,
+    /// Whether anything has happened that can take acknowledged records.
+    pub may_lose_data: bool,
 }
 
 /// In a group another node may have become the leader just after it has refused a login.
@@ -81,6 +83,10 @@ pub struct Member {
     day: [u8; 10],
     /// True after the last message of that day.
     is_day_over: bool,
+    /// The venue has ended that session without the end of the day, so the next login may bring another one.
+    may_move: bool,
+    /// How often the venue has reported that messages which it had received are lost.
+    pub truncations: u32,
     reconnect_ns: u64,
     /// The node to which it connects.
     pub node: usize,
@@ -106,16 +112,6 @@ impl std::fmt::Debug for Member {
     }
 }
 
-/// The name of a trading session without its padding.
-fn text(day: &[u8; 10]) -> String {
-    String::from_utf8_lossy(day).trim().to_owned()
-}
-
-/// The name of a trading session is its date.
-fn date_of(day: &[u8; 10]) -> u32 {
-    text(day).parse().unwrap_or(0)
-}
-
 fn is_end_of_day(payload: &[u8]) -> bool {
     matches!(Outbound::parse(payload), Ok(Outbound::SystemEvent(event)) if event.code() == b'E')
 }
@@ -125,6 +121,7 @@ struct Ear<'a> {
     session: u32,
     day: &'a mut [u8; 10],
     is_day_over: &'a mut bool,
+    may_move: &'a mut bool,
     trader: &'a mut Trader,
     diary: &'a Diary,
     told: &'a mut dyn FnMut(Told),
@@ -137,11 +134,12 @@ struct Ear<'a> {
 
 impl Listener for Ear<'_> {
     fn day(&mut self, _: usize, name: &[u8; 10]) {
-        if *self.day != NO_DAY && self.day != name {
+        if !std::mem::take(self.may_move) && *self.day != NO_DAY && self.day != name {
             let (asked, given) = (text(self.day), text(name));
             self.wrong_day = Some(format!("asked for the day {asked} and is given {given}"));
         }
         *self.day = *name;
+        self.trader.handle_session(name);
     }
 
     fn logged_in(&mut self, _: usize, number: StreamNumber) {
@@ -156,18 +154,14 @@ impl Listener for Ear<'_> {
     }
 
     fn answer(&mut self, _: usize, number: StreamNumber, payload: &[u8], _: u64) {
-        let fingerprint = fingerprint(payload);
-        let (session, date, number) = (self.session, date_of(self.day), number.0);
+        let (session, number) = (self.session, number.0);
+        let told = Told::of(*self.day, session, number, payload);
+        let fingerprint = told.fingerprint;
         let kind = char::from(payload.first().copied().unwrap_or(b'?'));
         self.diary.note(format_args!(
             "session {session} hears {number}: {kind} {fingerprint:016x}"
         ));
-        (self.told)(Told {
-            date,
-            session,
-            number,
-            fingerprint,
-        });
+        (self.told)(told);
         *self.is_day_over = is_end_of_day(payload);
         match self.trader.handle_message(number, payload) {
             Ok(Change::None | _) => {}
@@ -206,6 +200,8 @@ impl Member {
             trader: Trader::new(TRADER_LIMITS, true),
             day: NO_DAY,
             is_day_over: false,
+            may_move: false,
+            truncations: 0,
             reconnect_ns: 0,
             node: 0,
             history: 0,
@@ -222,9 +218,17 @@ impl Member {
         self.trader.phase() == Phase::Ready
     }
 
-    /// The trading day to which its memory belongs, as YYYYMMDD; 0: none yet.
-    pub fn date(&self) -> u32 {
-        date_of(&self.day)
+    /// The trading session to which its memory belongs; spaces: none yet.
+    pub fn session_name(&self) -> [u8; 10] {
+        self.day
+    }
+
+    /// Whether its trading session is older than `today`, or of another timeline.
+    fn is_before(&self, today: &[u8; 10]) -> bool {
+        let names = SessionName::parse(&self.day).zip(SessionName::parse(today));
+        names.is_some_and(|(own, today)| {
+            own.order() < today.order() || own.timeline != today.timeline
+        })
     }
 
     /// When it will connect again, if it is not connected.
@@ -249,6 +253,7 @@ impl Member {
             session: self.session,
             day: &mut self.day,
             is_day_over: &mut self.is_day_over,
+            may_move: &mut self.may_move,
             trader: &mut self.trader,
             diary,
             told,
@@ -300,11 +305,23 @@ impl Member {
             );
             return Err(Broken::new(Rule::Streams, what));
         }
-        if let Some(SessionEnd::LoginRejected(b'S')) = end
-            && (1..venue.today).contains(&self.date())
-            && venue.leader == Some(self.node)
-        {
-            self.handle_lost_day(venue, diary)?;
+        match end {
+            Some(SessionEnd::EndOfSession) => self.may_move = true,
+            Some(SessionEnd::Truncated { first_lost }) => {
+                if !venue.may_lose_data {
+                    let what = format!("session {}: message {first_lost} is lost", self.session);
+                    return Err(Broken::new(Rule::NothingLost, what));
+                }
+                (self.may_move, self.truncations) = (true, self.truncations + 1);
+            }
+            Some(SessionEnd::LoginRejected(b'S')) if !self.may_move && self.day != NO_DAY => {
+                // It insists on its session, so that a stream which the venue has lost is noticed.
+                self.client.follow_day(0, self.day);
+                if self.is_before(&venue.today) && venue.leader == Some(self.node) {
+                    self.handle_lost_day(venue, diary)?;
+                }
+            }
+            _ => {}
         }
         if end.is_some() && venue.addresses.len() > 1 {
             self.node = self.random.below(venue.addresses.len() as u64) as usize;
@@ -352,30 +369,15 @@ impl Member {
 
     /// Its next login asks for the present day from the first message on.
     fn forget_day(&mut self) {
+        // After a recovery the day goes on, and with it the numbers of requests.
+        let next = self.trader.next_user_ref();
         self.trader.begin_day();
-        self.client.rewind(0, 1);
-        (self.day, self.is_day_over) = (NO_DAY, false);
-    }
-
-    /// Goes on with another history of the log. `has_all`: that one has every message which this client knows.
-    pub fn follow(&mut self, history: u32, has_all: bool, diary: &Diary) {
-        self.history = history;
-        let what = match has_all {
-            true => "has lost nothing",
-            false => "begins the day again",
-        };
-        diary.note(format_args!(
-            "session {} comes to the other site: it {what}",
-            self.session
-        ));
-        if !has_all {
-            // Numbers that it has used may be in the log.
-            let next = self.trader.next_user_ref();
-            self.forget_day();
-            while self.trader.next_user_ref() < next {
-                self.trader.take_user_ref();
-            }
+        while self.trader.next_user_ref() < next {
+            self.trader.take_user_ref();
         }
+        self.client.rewind(0, 1);
+        self.client.follow_day(0, NO_DAY);
+        (self.day, self.is_day_over) = (NO_DAY, false);
     }
 
     /// Connects to another node than the one that it has tried.
@@ -406,6 +408,7 @@ impl Member {
                 return Err(Broken::new(Rule::NothingLost, what));
             }
             self.client.rewind(0, 1);
+            self.client.follow_day(0, NO_DAY);
         } else if self.random.happens(30) {
             diary.note(format_args!(
                 "session {} wants to hear everything again",
@@ -413,7 +416,6 @@ impl Member {
             ));
             self.client.rewind(0, 1);
         }
-        self.client.follow_day(0, self.day);
         Ok(self.client.connect(0, address).is_ok())
     }
 

@@ -278,6 +278,14 @@ pub const SCENARIOS: &[Scenario] = &[
         ..PLAIN
     },
     Scenario {
+        name: "local-power",
+        about: "power cuts take acknowledged orders under the policy `local`; clients must never see a fork",
+        troubles: &[Kill, PowerCut, Stop, SlowDisk, Members, Operator, Days],
+        essential: &[PowerCut],
+        policy: AcknowledgePolicy::Local,
+        ..PLAIN
+    },
+    Scenario {
         name: "steady",
         about: "trading and a kill each 100 s: measures how quick the simulator is",
         troubles: &[Kill],

@@ -13,6 +13,7 @@ mod sites;
 
 use crate::auditor::Auditor;
 use crate::diary::Diary;
+use crate::forks::Meanings;
 use crate::machine::{Duty, Machine};
 use crate::member::{Member, Venue};
 use crate::operator::Operator;
@@ -69,6 +70,9 @@ pub struct World {
     has_sites: bool,
     pub(crate) sites: sites::Sites,
     has_lost_power: bool,
+    meanings: Meanings,
+    /// A power cut under `local` may have taken acknowledged batches, and the log has not grown beyond this index since then.
+    lost_after: Option<u64>,
     /// The first node that led in each term of a history.
     leaders: BTreeMap<(u32, u64), usize>,
     raft: raft::RaftChecker,
@@ -155,6 +159,8 @@ impl World {
             starts: 0,
             is_over: false,
             has_lost_power: false,
+            meanings: Meanings::default(),
+            lost_after: None,
             leaders: BTreeMap::new(),
             raft: raft::RaftChecker::default(),
             cluster_operator,
@@ -323,7 +329,14 @@ impl World {
                         None => Ok(()),
                     };
                 }
-                self.compare_members(&recovery)?;
+                if self.lost_after.is_some() {
+                    // What clients have received beyond this log is only checked for forks.
+                    self.lost_after = Some(recovery.index);
+                    self.check_forks()?;
+                    self.auditor = Auditor::default();
+                } else {
+                    self.compare_members(&recovery)?;
+                }
                 self.auditor.compare_recovered(&disk, &recovery)
             }
             Err(fatal) => self.node_ended(at, &fatal),
@@ -335,7 +348,7 @@ impl World {
         for member in self
             .members
             .iter()
-            .filter(|member| member.date() == recovery.date && member.date() != 0)
+            .filter(|member| member.session_name() == recovery.session_name)
         {
             let next = recovery
                 .next_numbers
@@ -379,6 +392,12 @@ impl World {
                 self.diary.count_fault(Trouble::Poison);
                 self.skip_while_stopped(at)
             }
+            // Under `local` nothing is synced, so a power cut may leave a hole before complete batches.
+            ExitCode::JournalDamaged if self.lost_after == Some(u64::MAX) => {
+                self.diary.note("the operator cuts the log at the damage");
+                let cut = crate::forks::cut_at_damage(self.machines[at].disk.inner());
+                cut.map_err(|e| Broken::new(Rule::Refusals, format!("{fatal}; no cut: {e}")))
+            }
             ExitCode::JournalDamaged if self.machines[at].lies() > 0 => {
                 self.diary
                     .note("the only copy was damaged, and the node says so: the run ends");
@@ -397,6 +416,9 @@ impl World {
     pub(crate) fn cut_power(&mut self, at: usize) -> Result<(), Broken> {
         self.diary.note(format_args!("host {at} loses power"));
         self.has_lost_power = true;
+        if self.is_local() {
+            self.lost_after = Some(u64::MAX);
+        }
         let cut = self.machines[at].cut_power();
         cut.map_err(|e| Broken::new(Rule::Refusals, format!("the simulator's own memory: {e}")))?;
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_secs(1));
@@ -454,8 +476,10 @@ impl World {
         let venue = Venue {
             addresses: &self.machines.iter().map(address).collect::<Vec<_>>(),
             leader: self.leader(),
-            today: self.auditor.day().date,
-            may_lose_days: self.has_lost_power || self.has_disk_trouble,
+            today: self.auditor.day().session_name,
+            // After a second promotion the venue no longer knows which names the first one lost.
+            may_lose_days: self.has_lost_power || self.has_disk_trouble || self.sites.history > 1,
+            may_lose_data: self.sites.history > 0 || (self.has_lost_power && self.is_local()),
         };
         let mut work = 0;
         for member in &mut self.members {
@@ -463,10 +487,29 @@ impl World {
                 true => &mut self.auditor,
                 false => self.sites.before(),
             };
-            let mut hear = |told| auditor.hear(told);
-            work += member.poll(self.now_ns, &venue, &self.diary, &mut hear)?;
+            let mut forked = Ok(());
+            let mut hear = |told| {
+                if forked.is_ok() {
+                    forked = self.meanings.check(&told);
+                }
+                auditor.hear(told);
+            };
+            let polled = member.poll(self.now_ns, &venue, &self.diary, &mut hear);
+            work += forked.and(polled)?;
         }
         Ok(work)
+    }
+
+    fn is_local(&self) -> bool {
+        self.machines[0].config.acknowledge.policy == AcknowledgePolicy::Local
+    }
+
+    /// Compares the messages that the log has given meanwhile with those of all histories.
+    fn check_forks(&mut self) -> Result<(), Broken> {
+        let messages = self.auditor.take_messages();
+        messages
+            .iter()
+            .try_for_each(|told| self.meanings.check(told))
     }
 
     /// The auditor reads the committed batches.
@@ -485,6 +528,9 @@ impl World {
                 auditor.follow(&disk, committed)?;
             }
         }
+        let index = self.auditor.index();
+        self.lost_after.take_if(|after| index > *after);
+        self.check_forks()?;
         self.check_before()?;
         self.auditor.compare_heard()
     }

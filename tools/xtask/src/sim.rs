@@ -30,6 +30,7 @@ const SCENARIOS: &[(&str, u64, Part, u64)] = &[
     ("absences", 15, Part::Node, 500),
     ("lying-disk", 15, Part::Node, 1_000),
     ("local", 15, Part::Node, 500),
+    ("local-power", 8, Part::Node, 500),
     ("steady", 4, Part::Node, 100),
     ("poison-alone", 15, Part::Node, 500),
     ("journals", 15, Part::Node, 1_000),

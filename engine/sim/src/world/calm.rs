@@ -164,11 +164,11 @@ mod tests {
             }
         }
         assert_eq!(world.auditor.day().date, 20_261_219);
-        assert_eq!(absent.date(), 20_261_217);
+        assert_eq!(&absent.session_name(), b"  20261217");
         absent.come_back(world.now_ns);
         world.members.push(absent);
         let until_ns = world.now_ns + SERVES_WITHIN.as_nanos() as u64;
-        let is_back = |world: &World| world.members[3].date() == 20_261_219;
+        let is_back = |world: &World| &world.members[3].session_name() == b"  20261219";
         let back = world.step_until(until_ns, "session 4 is back", is_back);
         assert!(back.is_ok(), "{back:?}: {:#?}", world.diary.last_events());
         world
@@ -189,14 +189,34 @@ mod tests {
     fn a_message_of_an_earlier_day_that_is_not_in_the_log_breaks_a_rule() {
         for (number, rule) in [(1, Rule::Streams), (1_000_000, Rule::NothingLost)] {
             let mut world = venue_with_a_client_two_days_behind();
-            world.auditor.hear(Told {
-                date: 20_261_217,
-                session: 4,
-                number,
-                fingerprint: 0,
-            });
+            world
+                .auditor
+                .hear(Told::of(*b"  20261217", 4, number, b"?"));
             assert_eq!(world.end().unwrap_err().rule, rule);
         }
+    }
+
+    /// Story: a power cut under `local` took acknowledged orders. The streams went on under the same name, so their numbers and
+    /// match numbers got a second meaning.
+    #[test]
+    fn clients_see_no_fork_when_a_power_cut_takes_acknowledged_orders() {
+        let scenario = Scenario::named("local-power").unwrap();
+        let mut truncations = 0;
+        for seed in 1..=3 {
+            let mut world = World::new(seed, scenario, &[], &Diary::default()).unwrap();
+            for _ in 0..3 {
+                trade(&mut world, 3);
+                world.rush_until_ns = world.now_ns + 20_000_000;
+                while world.now_ns < world.rush_until_ns {
+                    world.step().unwrap();
+                    world.make_requests();
+                }
+                world.cut_power(0).unwrap();
+            }
+            world.end().unwrap();
+            truncations += world.members.iter().map(|m| m.truncations).sum::<u32>();
+        }
+        assert!(truncations > 0, "no acknowledged order was lost");
     }
 
     /// Story: the faults ended while a command to close the day was in progress. The operator had checked the day

@@ -48,7 +48,7 @@ impl World {
             node.is_some_and(|node| node.status.applied().index.0 == last)
         };
         let has_everything = |member: &Member| {
-            let sent = self.auditor.sent(member.date(), member.session);
+            let sent = self.auditor.sent(member.session_name(), member.session);
             member.trader.memory().next_number() == sent + 1
         };
         let mut nodes = self.machines.iter().filter(|m| m.duty != Duty::Free);

@@ -628,14 +628,12 @@ impl World {
         Ok(is_old)
     }
 
-    /// A client connects to a node of another history than it knows. If that log lacks messages which it has, it was told so, and begins the
-    /// day again.
+    /// A client connects to a node of another history than it knows. It is not told: it must find out from the protocol.
     pub(super) fn guide_members(&mut self) {
         let history = self.sites.history;
         if history == 0 {
             return;
         }
-        let before = self.sites.before.as_ref().map(|(auditor, _)| auditor);
         for member in &mut self.members {
             let is_due = member.reconnect_ns().is_some_and(|at| at <= self.now_ns);
             let to = self.machines[member.node].history;
@@ -646,14 +644,7 @@ impl World {
                 member.choose_another(self.machines.len(), self.now_ns);
                 continue;
             }
-            let heard = member.trader.memory().next_number() - 1;
-            let has_all = to == history
-                && member.history + 1 == to
-                && before.is_some_and(|before| {
-                    let (date, session) = (member.date(), member.session);
-                    self.auditor.agrees(before, date, session, heard)
-                });
-            member.follow(to, has_all, &self.diary);
+            member.history = to;
         }
     }
 

@@ -140,10 +140,12 @@ def check_gone(events, told, venue):
     rejected = {(user, message.ref) for user, messages in told.items() for message in messages if message.kind == "J"}
     kept = {(event["user"], event["original"]) for event in events
             if event["event"] == "send" and "original" in event and (event["user"], event["ref"]) in rejected}
+    last = {(user, message.ref): (number, message) for user, messages in told.items()
+            for number, message in enumerate(messages, 1) if message.kind in "EC"}
     for event in events:
         user = event.get("user")
         gone = {ref for ref in event.get("gone", []) if (user, ref) not in kept}
-        late = [message for message in told[user][event["number"]:] if message.kind in "EC" and message.ref in gone] if gone else []
+        late = [last[user, ref][1] for ref in gone if (user, ref) in last and last[user, ref][0] > event["number"]]
         check(not late, f"{user} had cancelled or replaced an order, and was told later: {late[:1]}")
         check(not any(venue.live(user, ref) for ref in gone), f"{user} had cancelled or replaced one of {gone}, and it is live")
 

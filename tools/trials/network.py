@@ -30,9 +30,9 @@ class Network:
             ip("link", "set", "dev", bridge, "up")
         ip("address", "add", "10.87.2.254/24", "dev", CLIENTS)
         for node in nodes:
-            self._add(node)
+            self.add(node)
 
-    def _add(self, node):
+    def add(self, node):
         # The namespace lives as long as this process, which ends with ours: it waits for input.
         holder = subprocess.Popen(["unshare", "--net", "cat"], stdin=subprocess.PIPE,
                                   stdout=subprocess.DEVNULL)

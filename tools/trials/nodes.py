@@ -35,22 +35,47 @@ class Group:
         made = subprocess.run([self.binary, "admin", "hash-password"], input=PASSWORD + "\n",
                               text=True, capture_output=True, check=True)
         self.password_hash = made.stdout.strip()
+        # The venue's midnight was half a day ago, so that no midnight comes during a run.
+        self.zone = datetime.now(timezone.utc).hour - 12
+        # The client address of every node that ever existed. Clients share this list, so it only grows.
+        self.addresses = []
         for number in range(1, count + 1):
-            node = Node(number, folder / f"node-{number}")
-            node.folder.mkdir()
+            node = self._create(number)
             if disk_mib:
                 # It disappears with the namespace of this process.
                 (node.folder / "data").mkdir()
                 subprocess.run(["mount", "-t", "tmpfs", "-o", f"size={disk_mib}m", "none",
                                 node.folder / "data"], check=True)
-            self.nodes[number] = node
+        self._configure()
         for node in self.nodes.values():
-            node.config.write_text(self._configuration(node))
             self._command(node, "format")
 
+    def _create(self, number):
+        node = self.nodes[number] = Node(number, self.folder / f"node-{number}")
+        node.folder.mkdir()
+        self.addresses.append((f"10.87.2.{number}", PORT))
+        return node
+
+    def _configure(self):
+        for node in self.nodes.values():
+            node.config.write_text(self._configuration(node))
+
+    def provision(self, like):
+        """Formats a further node for the cluster of node `like`, and lists it in all files. Returns its id."""
+        node = self._create(len(self.addresses) + 1)
+        self.network.add(node.number)
+        self._configure()
+        meta = self.nodes[like].folder / "data" / "journal" / "journal.meta"
+        self._command(node, "format", "--like", meta).check_returncode()
+        return node.number
+
+    def decommission(self, number):
+        """Kills a node and takes it out of all files."""
+        self.kill(number)
+        del self.nodes[number]
+        self._configure()
+
     def _configuration(self, node):
-        # The venue's midnight was half a day ago, so that no midnight comes during a run.
-        zone = datetime.now(timezone.utc).hour - 12
         members = ",\n  ".join(
             f'{{ node = {n}, address = "10.87.1.{n}:9100", clients = "10.87.2.{n}:{PORT}" }}'
             for n in self.nodes)
@@ -59,7 +84,7 @@ class Group:
             "[acknowledge]", f'policy = "{self.policy}"', "allow_volatile = true",
             "[network]", f'listen = "10.87.2.{node.number}:{PORT}"',
             "[journal]", f"segment_bytes = {4 << 20}", f"log_buffer_bytes = {4 << 20}",
-            "[day]", f'time_zone = "Etc/GMT{zone:+d}"', 'after_outage = "trade"',
+            "[day]", f'time_zone = "Etc/GMT{self.zone:+d}"', 'after_outage = "trade"',
             "[bounds]", "open_orders_max = 100000", "instruments_max = 4", "sessions_max = 16",
             "firms_max = 4", "price_levels_max = 10000",
             "[cluster]", f"node = {node.number}", 'key_file = "../cluster.key"',
@@ -81,9 +106,6 @@ class Group:
     def _command(self, node, *words):
         words = [self.binary, *words, "--config", str(node.config)]
         return subprocess.run(words, capture_output=True, text=True, timeout=WAIT_SECONDS_MAX)
-
-    def addresses(self):
-        return [(f"10.87.2.{number}", PORT) for number in self.nodes]
 
     def start(self, number):
         node = self.nodes[number]

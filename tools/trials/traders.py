@@ -123,10 +123,12 @@ class Trader(threading.Thread):
         self.stopping = threading.Event()
         self.at = seed % len(addresses)
         self.failure = None
+        # Seconds between two bursts. A long trial raises it to keep its history small.
+        self.pause = 0
 
     def run(self):
         try:
-            while not self.stopping.is_set():
+            while not self.stopping.wait(self.pause):
                 self.trade()
         except Exception as failure:    # reported by the trial
             self.failure = failure

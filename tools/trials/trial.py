@@ -1,6 +1,6 @@
 """Trials of a group with real processes: nodes are killed, frozen, cut off and restarted while clients trade.
 
-Usage: trial.py BINARY FOLDER [TRIAL…]
+Usage: trial.py BINARY FOLDER [TRIAL…] [--seed N]
 Needs root, for a network namespace for each node; otherwise it prints SKIP and the reason. FOLDER is made anew and keeps
 journals, logs and histories.
 
@@ -25,6 +25,7 @@ from pathlib import Path
 from judge import judge
 from network import Network
 from nodes import PASSWORD, Group
+from operations import operator_commands
 from traders import History, Trader
 
 USERS = ["ALICE", "BOB", "CAROL", "DAVE"]
@@ -38,19 +39,19 @@ TRIAL_SECONDS_MAX = 600
 class Trial:
     """One group with its clients."""
 
-    def __init__(self, binary, folder, nodes, policy="durable", disk_mib=0):
+    def __init__(self, binary, folder, seed, nodes, policy="durable", disk_mib=0):
         self.folder = folder
         folder.mkdir()
         self.network = Network(range(1, nodes + 1))
         self.group = Group(binary, folder, self.network, nodes, USERS, policy, disk_mib)
-        self.random = random.Random(nodes)
+        self.random = random.Random(f"{seed} {folder.name}")
 
     def __enter__(self):
         for number in self.group.nodes:
             self.group.start(number)
         self.group.leader()
         self.history = History(self.folder / "history.jsonl")
-        self.traders = [Trader(user, PASSWORD, self.group.addresses(), self.history, seed)
+        self.traders = [Trader(user, PASSWORD, self.group.addresses, self.history, seed)
                         for seed, user in enumerate(USERS)]
         for trader in self.traders:
             trader.start()
@@ -267,6 +268,8 @@ TRIALS = {
     "halves_leader_in_minority": (halves_leader_in_minority, {"nodes": 5}),
     "halves_leader_in_majority": (halves_leader_in_majority, {"nodes": 5}),
     "stop_and_start": (stop_and_start, {"nodes": 3}),
+    "operator_commands": (operator_commands, {"nodes": 3}),
+    "operator_commands_replicated": (operator_commands, {"nodes": 3, "policy": "replicated"}),
     # A file system of its own for each node.
     "full_disk": (full_disk, {"nodes": 3, "disk_mib": 96}),
 }
@@ -276,7 +279,7 @@ def time_out(*_):
     raise AssertionError(f"the trial did not end within {TRIAL_SECONDS_MAX} s")
 
 
-def run(binary, folder, chosen):
+def run(binary, folder, chosen, seed):
     failed = 0
     signal.signal(signal.SIGALRM, time_out)
     for name, (scenario, group) in TRIALS.items():
@@ -286,12 +289,12 @@ def run(binary, folder, chosen):
         # It repeats, because the clean-up may hang too.
         signal.setitimer(signal.ITIMER_REAL, TRIAL_SECONDS_MAX, 60)
         try:
-            with Trial(binary, folder / name, **group) as trial:
+            with Trial(binary, folder / name, seed, **group) as trial:
                 scenario(trial)
                 counts = trial.finish()
         except Exception as failure:    # a trial may fail in any way; the others still run
             failed += 1
-            print(f"FAIL {name}: {type(failure).__name__} {failure}", flush=True)
+            print(f"FAIL {name}, seed {seed}: {type(failure).__name__} {failure}", flush=True)
             traceback.print_exc()
         else:
             counts = ", ".join(f"{count} {what}" for what, count in counts.items())
@@ -304,6 +307,7 @@ def main():
     parser.add_argument("binary", type=Path)
     parser.add_argument("folder", type=Path)
     parser.add_argument("trials", nargs="*", choices=[[], *TRIALS])
+    parser.add_argument("--seed", type=int, default=0, help="chooses the random faults and commands")
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     if not arguments.inside:
@@ -317,7 +321,7 @@ def main():
         return subprocess.run([*words, *sys.argv[1:]]).returncode
     shutil.rmtree(arguments.folder, ignore_errors=True)
     arguments.folder.mkdir(parents=True)
-    return 1 if run(arguments.binary.absolute(), arguments.folder.absolute(), arguments.trials) else 0
+    return 1 if run(arguments.binary.absolute(), arguments.folder.absolute(), arguments.trials, arguments.seed) else 0
 
 
 if __name__ == "__main__":

@@ -254,16 +254,17 @@ fn trials(sh: &Shell) -> Result<()> {
         "stop_and_start",
         "full_disk",
     ];
-    run_trials(sh, &names)
+    run_trials(sh, &names, 0)
 }
 
 /// Runs the named trials with the shipped binary; all of them if there is no name.
-pub fn run_trials(sh: &Shell, names: &[&str]) -> Result<()> {
+pub fn run_trials(sh: &Shell, names: &[&str], seed: u64) -> Result<()> {
+    let seed = seed.to_string();
     let lockstep = release_binary(sh)?;
     let output = target_dir(sh).join("trials");
     let command = cmd!(
         sh,
-        "timeout 1800 python3 tools/trials/trial.py {lockstep} {output} {names...}"
+        "timeout 1800 python3 tools/trials/trial.py {lockstep} {output} {names...} --seed {seed}"
     );
     Transcript::of(command)?.check_skips(&[])
 }

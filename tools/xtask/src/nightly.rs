@@ -5,6 +5,7 @@ use crate::step::Step;
 use crate::transcript::Transcript;
 use crate::{fuzz, mutants, qemu, sim};
 use anyhow::Result;
+use std::time::{SystemTime, UNIX_EPOCH};
 use xshell::{Shell, cmd};
 
 const PARTS: &[Step] = &[
@@ -16,7 +17,12 @@ const PARTS: &[Step] = &[
     Step {
         name: "trials",
         about: "all trials of real clusters",
-        run: |sh| run_trials(sh, &[]),
+        run: |sh| run_trials(sh, &[], fresh_seed()?),
+    },
+    Step {
+        name: "operations",
+        about: "real clusters whose operator commands are interrupted by random faults",
+        run: operations,
     },
     Step {
         name: "soak",
@@ -27,6 +33,16 @@ const PARTS: &[Step] = &[
 
 pub fn parts() -> Vec<Step> {
     [sim::NIGHTLY, mutants::NIGHTLY, qemu::NIGHTLY, PARTS].concat()
+}
+
+/// A seed that no earlier run had: the time in milliseconds.
+pub fn fresh_seed() -> Result<u64> {
+    Ok(SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64)
+}
+
+fn operations(sh: &Shell) -> Result<()> {
+    let names = ["operator_commands", "operator_commands_replicated"];
+    (0..8).try_for_each(|_| run_trials(sh, &names, fresh_seed()?))
 }
 
 fn soak(sh: &Shell) -> Result<()> {

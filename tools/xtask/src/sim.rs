@@ -1,11 +1,11 @@
 //! Simulations of every scenario, with debug assertions and overflow checks (docs/simulator.md).
 
 use crate::cargo::{profile_dir, release_binary};
+use crate::nightly::fresh_seed;
 use crate::step::Step;
 use anyhow::{Context, Result, ensure};
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::time::{SystemTime, UNIX_EPOCH};
 use xshell::{Shell, cmd};
 
 /// CI runs these seeds for every commit, beside those that follow from the commit's id.
@@ -77,7 +77,7 @@ pub fn ci(sh: &Shell) -> Result<()> {
 }
 
 fn nightly(sh: &Shell, part: Part) -> Result<()> {
-    let first = SystemTime::now().duration_since(UNIX_EPOCH)?.as_millis() as u64;
+    let first = fresh_seed()?;
     let batches = SCENARIOS
         .iter()
         .filter(|(_, _, of, _)| *of == part)

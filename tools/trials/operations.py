@@ -1,0 +1,181 @@
+"""Cluster commands in random order, each interrupted by a random fault, while clients trade.
+
+The operator does what the manual says: if a command fails, the same command goes to the current leader again. Each command
+must then succeed, a further repetition must change nothing, and every node must report the expected membership.
+No fault here destroys a disk, so the judge accepts no loss at all.
+"""
+
+import subprocess
+import time
+
+COMMAND_SECONDS_MAX = 90
+# Failing commands may be repeated, but a cluster that heals does not need this many attempts.
+ATTEMPTS_MAX = 100
+
+
+class Operator:
+    """Holds the membership that the commands so far must have produced."""
+
+    def __init__(self, trial):
+        self.trial, self.group, self.random = trial, trial.group, trial.random
+        self.voters, self.standbys = set(self.group.nodes), set()
+        self.commands, self.interrupted = 0, 0
+
+    def any(self, nodes):
+        return self.random.choice(sorted(nodes))
+
+    def transfer(self):
+        self.give("transfer", self.any(self.voters - {self.group.leader()}))
+
+    def policy(self):
+        policy = "durable" if self.group.view(self.group.leader())["policy"] == "replicated" else "replicated"
+        self.give("policy", policy)
+        assert self.group.view(self.group.leader())["policy"] == policy
+
+    def add(self, *flags):
+        new = self.group.provision(like=self.group.leader())
+        self.group.start(new)
+        (self.standbys if flags else self.voters).add(new)
+        self.give("add", new, *flags)
+
+    def add_standby(self):
+        self.add("--standby")
+
+    def remove(self):
+        old = self.any(self.voters)
+        self.voters.remove(old)
+        self.give("remove", old)
+        self.group.decommission(old)
+
+    def remove_standby(self):
+        old = self.any(self.standbys)
+        self.standbys.remove(old)
+        self.give("remove", old)
+        self.group.decommission(old)
+
+    def replace(self):
+        """The old node is only cut off, and returns when the fault heals: it must not form a quorum of the old membership."""
+        old = self.any(self.voters)
+        new = self.group.provision(like=old)
+        self.group.start(new)
+        self.voters ^= {old, new}
+        self.give("replace", old, "--by", new, isolated=old)
+        self.group.decommission(old)
+
+    def switch_site(self):
+        self.voters, self.standbys = self.standbys, self.voters
+        self.give("switch-site", self.any(self.voters))
+
+    def give(self, *words, isolated=None):
+        """Runs a command with a fault in its middle, and repeats it until it succeeds."""
+        self.isolate(isolated)
+        leader = self.group.leader()
+        command = self.spawn(leader, words)
+        self.await_log_lines(command, self.random.randint(1, 3))
+        self.commands += 1
+        self.interrupted += command.poll() is None
+        self.fault(leader, words)
+        self.isolate(isolated)
+        failures = [self.outcome(command)]
+        for _ in range(ATTEMPTS_MAX):
+            failures.append(self.outcome(self.spawn(self.group.leader(), words)))
+            if failures[-1] is None:
+                break
+            time.sleep(0.2)
+        else:
+            raise AssertionError(f"cluster {words} keeps failing: {failures[0]}, {failures[-1]}\n{self.group.tails()}")
+        self.trial.network.heal()
+        self.await_membership(words)
+        self.trial.trade(5)
+
+    def isolate(self, node):
+        """Waits until the rest has a leader that misses the node, unless the node has left the cluster."""
+        if node is None:
+            return
+        self.trial.network.cut([node])
+        while True:
+            view = self.group.view(self.group.leader())
+            if view and view["node"] != node and not any(m["node"] == node and m["connected"] for m in view["members"]):
+                return
+            time.sleep(0.1)
+
+    def spawn(self, node, words):
+        config = self.group.nodes[node].config
+        return subprocess.Popen([self.group.binary, "cluster", *map(str, words), "--yes", "--config", config],
+                                stdout=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True)
+
+    def outcome(self, command):
+        """None if the command succeeded, otherwise its error."""
+        try:
+            _, error = command.communicate(timeout=COMMAND_SECONDS_MAX)
+        except subprocess.TimeoutExpired:
+            command.kill()
+            raise AssertionError(f"{command.args} hangs:\n{self.group.tails()}") from None
+        return error.strip() if command.returncode else None
+
+    def await_log_lines(self, command, count):
+        """Aims the fault: nodes log each step of a command, so this returns just after a step, or when the command has exited."""
+        def size():
+            return sum(node.log.stat().st_size for node in self.group.nodes.values())
+        seen, until = size(), time.monotonic() + 2
+        while count and command.poll() is None and time.monotonic() < until:
+            if (now := size()) != seen:
+                seen, count = now, count - 1
+            time.sleep(0.0002)
+
+    def fault(self, leader, words):
+        """Injects one fault, holds it for up to three election timeouts, and heals it."""
+        group, network = self.group, self.trial.network
+        running = [number for number, node in group.nodes.items() if node.runs]
+        victims = self.random.choice([[leader], [leader], [self.any(running)], running, sorted(self.standbys) or [leader]])
+        kinds = self.random.choice([["kill"], ["freeze"], ["cut"], ["cut", "kill"]])
+        if "cut" in kinds:
+            network.cut(victims)
+        for node in victims:
+            if "kill" in kinds:
+                group.kill(node)
+            if "freeze" in kinds:
+                group.freeze(node)
+        print(f"  cluster {' '.join(map(str, words))}: {' and '.join(kinds)} {victims}", flush=True)
+        time.sleep(self.random.uniform(0, 0.9))
+        for node in victims:
+            if "kill" in kinds:
+                group.start(node)
+            if "freeze" in kinds:
+                group.thaw(node)
+        network.heal()
+
+    def await_membership(self, words):
+        expected = {(node, node in self.voters, node in self.standbys) for node in self.voters | self.standbys}
+        until = time.monotonic() + COMMAND_SECONDS_MAX
+        for node, _, _ in expected:
+            while True:
+                view = self.group.view(node)
+                found = view and {(member["node"], member["votes"], member["standby"]) for member in view["members"]}
+                if found == expected:
+                    break
+                assert time.monotonic() < until, f"after cluster {words} node {node} has {found}, not {expected}\n{self.group.tails()}"
+                time.sleep(0.05)
+
+
+def operator_commands(trial):
+    """Every cluster command, in an order that ends with the three voters of the start."""
+    operator = Operator(trial)
+    for trader in trial.traders:
+        trader.pause = 0.02
+    sequences = [
+        [operator.transfer],
+        [operator.policy],
+        [operator.replace],
+        [operator.replace],
+        [operator.add, operator.remove],
+        [operator.add_standby, operator.switch_site, operator.switch_site, operator.remove_standby],
+        [operator.add_standby, operator.add_standby, operator.switch_site, operator.switch_site,
+         operator.remove_standby, operator.remove_standby],
+    ]
+    trial.random.shuffle(sequences)
+    for sequence in sequences:
+        for command in sequence:
+            command()
+    assert operator.interrupted >= 3, f"only {operator.interrupted} of {operator.commands} commands were still running at their fault"
+    print(f"  {operator.interrupted} of {operator.commands} commands were still running at their fault", flush=True)

@@ -542,6 +542,11 @@ impl Member {
         LogIndex(self.membership_at)
     }
 
+    /// The last batch on this node's disk.
+    pub fn stored_index(&self) -> LogIndex {
+        LogIndex(self.log().stored())
+    }
+
     pub fn last_index(&self) -> LogIndex {
         LogIndex(self.log().last())
     }

@@ -1,6 +1,7 @@
 //! Crashes in the middle of a change of the voters (decision 0053).
 
 use super::group::Group;
+use super::policy::change_to;
 use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
 use super::site::{STANDBY, Venue};
@@ -186,4 +187,23 @@ fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
     assert!(!(0..20).any(|_| is_done(&mut group)));
     group.nodes[leader].hanging_helper = None;
     assert!((0..20).any(|_| is_done(&mut group)));
+}
+
+/// Story: a standby stored a membership in its hard state, and lost power before its journal had that batch. Its promotion then got
+/// a lower index than the stored membership, so it was never stored, and the node never served.
+#[test]
+fn the_stored_membership_is_never_ahead_of_the_log_on_disk() {
+    let mut venue = Venue::with_standby();
+    venue.group.run_for(LONG);
+    venue.group.nodes[STANDBY].hanging = Some(AgentName::Journal);
+    (0..5).for_each(|_| venue.trade());
+    change_to(&mut venue.group, "replicated");
+    venue.group.run_for(Duration::from_millis(20));
+    assert_eq!(venue.group.view(STANDBY).policy, "replicated");
+    (0..STANDBY).for_each(|at| venue.group.nodes[at].running = None);
+    venue.group.nodes[STANDBY].hanging = None;
+    cycle_power(&mut venue.group, STANDBY);
+    venue.group.run_for(LONG);
+    venue.promote("a test").unwrap();
+    venue.await_standby();
 }

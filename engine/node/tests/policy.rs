@@ -9,7 +9,7 @@ const LONG: Duration = Duration::from_secs(2);
 
 /// Asks the leader for the policy until the group has it.
 #[track_caller]
-fn change_to(group: &mut Group, policy: &str) {
+pub fn change_to(group: &mut Group, policy: &str) {
     let command = format!(r#"{{"set_policy":{{"policy":"{policy}"}}}}"#);
     for _ in 0..100 {
         let leader = group.await_leader();

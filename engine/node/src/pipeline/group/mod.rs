@@ -212,6 +212,8 @@ pub fn limits(others: usize) -> Limits {
 struct Remembered {
     acquaintance: u64,
     group_index: u64,
+    /// The batch with the membership is on this disk.
+    is_group_synced: bool,
     restriction: Option<Restriction>,
     may_forget: bool,
     loss_term: u64,
@@ -416,6 +418,7 @@ impl<D: Driver> GroupConsensus<D> {
         let remembered = Remembered {
             acquaintance: self.peers.acquaintance(),
             group_index: self.group.index,
+            is_group_synced: member.stored_index().0 >= self.group.index,
             restriction: member.restriction(),
             may_forget: member.may_forget(),
             loss_term: self.peers.loss_term,
@@ -433,7 +436,8 @@ impl<D: Driver> GroupConsensus<D> {
                     && self.peers.heard_group_index() == 0
                     && has_met_all(member, self.node, &journals)
             }
-            _ => true,
+            // A membership ahead of the log would survive a power loss without its batch, and hide later ones at lower indices.
+            _ => remembered.is_group_synced,
         };
         // A node that is removed does not store this: so it still knows at the next start that it was a member.
         let has_left = members::is_member(&self.stored.group, self.node)

@@ -3,6 +3,7 @@
 use super::by_hand::TEN_O_CLOCK_NS;
 use super::group::Group;
 use super::site::{STANDBY, Venue};
+use lockstep_node::config::AcknowledgePolicy;
 use lockstep_node::operator::admin::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
 use lockstep_node::runtime::platform::Platform;
 use std::time::Duration;
@@ -136,4 +137,24 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
         assert!(matches!(promote(true), Outcome::Ok(_)));
         venue.await_standby();
     }
+}
+
+/// Story: a node lost power under `replicated` and booted with a wrong clock. Its peers never store the start of such a node, so it
+/// skipped the check of cluster time, won a unanimous election, and venue time leapt.
+#[test]
+fn a_node_with_possible_data_loss_does_not_lead_without_cluster_time() {
+    let mut group = Group::of(&[1, 2], |config| {
+        config.acknowledge.policy = AcknowledgePolicy::Replicated;
+    });
+    group.await_leader();
+    group.run_for(LONG);
+    group.nodes[0].lose_power();
+    group.nodes[1].running = None;
+    restart_with_step(&mut group, 0, HOUR);
+    group.nodes[1].start();
+    group.run_for(5 * LONG);
+    assert_eq!(group.leader(), None);
+    step_clock(&group, 0, -HOUR);
+    let leader = group.await_leader();
+    assert_true_time(&mut group, leader);
 }

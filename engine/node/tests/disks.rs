@@ -2,7 +2,8 @@
 
 use super::by_hand::Client;
 use super::group::{Group, Node};
-use super::recovery::ACCEPT_ANY_LOSS;
+use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
+use super::site::{STANDBY, Venue};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
 use lockstep_node::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
@@ -149,4 +150,28 @@ fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
     (group.nodes[slow].running, group.nodes[slow].hanging) = (None, None);
     group.nodes[slow].start();
     assert_resumes(&mut group, clients, 3);
+}
+
+/// Story: after a site switch, the sole voter's last batch was damaged in a power loss. Its own vote was unanimous, so it replaced
+/// the batch in the same session, although clients had the acknowledgement and the standbys had the batch.
+#[test]
+fn a_sole_voter_does_not_replace_a_truncated_batch_that_a_standby_has_as_committed() {
+    let mut venue = Venue::with_standby();
+    let leader = venue.group.leader().unwrap();
+    let moved = venue.group.command(leader, switch_to(4));
+    assert!(matches!(moved, Outcome::Ok(_)), "{moved:?}");
+    venue.await_standby();
+    venue.log_in_at(STANDBY);
+    venue.group.run_for(LONG);
+    venue.trade();
+    let group = &mut venue.group;
+    let committed = group.view(STANDBY).committed;
+    group.run("the commit at a standby", |group| {
+        group.nodes[0].status().unwrap().commit_index().0 == committed
+    });
+    lose_power_and_flip(&mut group.nodes[STANDBY], 0);
+    group.nodes[STANDBY].start();
+    group.run_for(3 * LONG);
+    assert_eq!(group.view(STANDBY).leader, None);
+    assert!(has_ailment(group, STANDBY, MemberView::DATA_LOSS));
 }

@@ -6,7 +6,7 @@
 
 use super::Member;
 use crate::message::{Body, RestrictedVote, VoteReply};
-use crate::{NodeId, NodeSet};
+use crate::{LogIndex, NodeId, NodeSet, Term};
 use raft::StateRole;
 use raft::eraftpb::MessageType;
 
@@ -28,6 +28,19 @@ impl Member {
     /// Why this node may have lost batches that it acknowledged. The node must keep this on stable storage.
     pub fn restriction(&self) -> Option<Restriction> {
         self.recovery.map(|recovery| recovery.restriction)
+    }
+
+    /// Handles the last batch that a peer has stored as committed. A sole voter has stored each committed batch, and its own vote is
+    /// unanimous. So if it has truncated that batch, the write was not torn, and nothing else would keep it from replacing the batch.
+    pub fn handle_committed_at_peer(&mut self, batch: (Term, LogIndex)) {
+        let is_sole_voter =
+            self.membership.voters.as_slice() == [self.config.node] && !self.membership.is_joint();
+        if is_sole_voter
+            && self.restriction() == Some(Restriction::TruncatedTail)
+            && self.is_behind(batch)
+        {
+            self.handle_older_disk();
+        }
     }
 
     /// Whether this node answers vote requests and may be a candidate.

@@ -47,17 +47,14 @@ pub fn cut_at<S: Storage>(
     }
     // Stored before any batch is zeroed: after a crash in between, the log is shorter and looks whole.
     state.loss_term = state.loss_term_after_repair();
-    if state.is_only_copy() {
-        hard_state.store(&state)?;
+    if state.group.is_group() {
+        state.owed_index = OWED_UNKNOWN;
     }
+    hard_state.store(&state)?;
     if let Some((begin, end)) = remains.range {
         let length = end.0 - begin.0;
         for_each_segment(storage, meta, begin, length, zero)?;
     }
-    let owed_index = match state.group.is_group() {
-        true => OWED_UNKNOWN,
-        false => state.owed_index,
-    };
     let stopped_index = match state.stopped_index <= tail.index {
         true => state.stopped_index,
         false => 0,
@@ -66,7 +63,6 @@ pub fn cut_at<S: Storage>(
         commit_index,
         log_buffer_id: LogBufferId::ZERO,
         stopped_index,
-        owed_index,
         ..state
     })?;
     storage.sync_folder()?;

@@ -188,10 +188,13 @@ fn witness(
     remains: &Remains,
     options: &RecoveryOptions<'_>,
 ) -> Option<Witness> {
+    // The only node of a `durable` cluster commits a batch when it is on this disk, and no peer can send it again.
+    let (stored, group) = (&recovery.hard_state, &recovery.hard_state.group);
+    let commits_alone = group.is_group() && !group.is_replicated && stored.is_only_copy();
     let (later, owed_index) = match (options.decides, remains.witness) {
         // In a group this is no proof: the group may have committed the batch before this member had stored it, and the
         // last write was torn.
-        (Decides::InGroup, Some(_)) => (None, remains.last_index),
+        (Decides::InGroup, Some(_)) if !commits_alone => (None, remains.last_index),
         (_, later) => (later, 0),
     };
     recovery.owed_index = recovery.hard_state.owed_index.max(owed_index);

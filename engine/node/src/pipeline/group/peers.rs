@@ -17,7 +17,7 @@ use crate::runtime::counters::Counter;
 use crate::runtime::event_log::Warnings;
 use crate::runtime::platform::SharedPlatform;
 use lockstep_group::message::MESSAGE_LENGTH;
-use lockstep_group::{NodeId, Outgoing};
+use lockstep_group::{LogIndex, NodeId, Outgoing, Term};
 use lockstep_journal::BATCH_LENGTH_MAX;
 use lockstep_journal::folder::{Acknowledged, GroupMembers, MemberJournals, MemberStart};
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
@@ -692,6 +692,9 @@ impl Peers {
                 // operator may have accepted the loss.
                 Content::Notice(Notice::Acknowledged(acknowledged)) => {
                     peer.acknowledged = Some(acknowledged);
+                    // It takes effect at once: the next notice lets a sole voter elect itself.
+                    let (term, index) = (Term(acknowledged.term), LogIndex(acknowledged.index));
+                    core.member.handle_committed_at_peer((term, index));
                     None
                 }
                 // It takes effect at once: a vote in the same read may make this node the leader.

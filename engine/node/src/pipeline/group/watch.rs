@@ -247,7 +247,9 @@ impl Watch {
             disk_is_full: self.status.is_disk_full(),
             // Until its start is known, the node counts for nothing anyway.
             clock_is_wrong: is_start_known && self.time.is_skewed(),
-            lacks_cluster_time: is_start_known && !self.time.is_known(),
+            // A restricted node can win a unanimous election although no peer has stored its start.
+            lacks_cluster_time: (is_start_known || core.member.is_recovering())
+                && !self.time.is_known(),
             is_new: !is_joining && (is_new || !is_start_known),
             is_being_filled: is_joining,
             leads: core.member.is_leader(),
@@ -442,7 +444,7 @@ impl Watch {
                 %told_by,
                 "cluster: another node leads, and this one does not reach it: look at the network between them"
             );
-        } else if core.member.health().lacks_cluster_time {
+        } else if core.member.health().lacks_cluster_time && !own.may_have_forgotten {
             tracing::error!(
                 "cluster: this node cannot lead, because no peer has cluster time and {}",
                 self.time.why_unknown(own.timestamp)

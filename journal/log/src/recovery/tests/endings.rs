@@ -3,6 +3,7 @@
 use super::*;
 use crate::BATCH_HEADER_LENGTH;
 use crate::folder::OWED_UNKNOWN;
+use crate::storage::{Fault, FaultyStorage};
 
 #[test]
 fn r01_zeros_after_the_last_batch_are_a_clean_end() {
@@ -366,14 +367,60 @@ fn what_a_recovery_builds_on_survives_a_power_cut() {
 #[test]
 fn a_member_whose_log_was_cut_does_not_vote_until_its_group_says_so() {
     for (voters, owed_index) in [(0, 0), (3, OWED_UNKNOWN)] {
-        let crashed = Crashed::new(12, 0, 1, false);
-        let mut hard_state = HardStateFile::open(&crashed.storage, &crashed.meta).unwrap();
-        let mut state = *hard_state.state();
-        (1..=voters).for_each(|node| state.group.voters[node as usize - 1] = node);
-        hard_state.store(&state).unwrap();
+        let crashed = crashed_with_voters(voters);
         let (storage, end) = (&crashed.storage, crashed.appended[5].0.end());
         cut_at(storage, &crashed.meta, &LogTail::EMPTY, end, 0).unwrap();
         let after = HardStateFile::open(storage, &crashed.meta).unwrap();
         assert_eq!(after.state().owed_index, owed_index);
+    }
+}
+
+/// A node of a cluster with these voters, after a power loss. Each of its 12 batches says that the one before is committed.
+fn crashed_with_voters(voters: u64) -> Crashed {
+    let crashed = Crashed::new(12, 0, 1, false);
+    let mut hard_state = HardStateFile::open(&crashed.storage, &crashed.meta).unwrap();
+    let mut state = *hard_state.state();
+    (1..=voters).for_each(|node| state.group.voters[node as usize - 1] = node);
+    hard_state.store(&state).unwrap();
+    crashed
+}
+
+/// Story: the restriction was stored after the batches were zeroed. A crash in between left a shorter log that looked whole.
+#[test]
+fn an_interrupted_cut_never_leaves_a_shorter_log_with_an_unrestricted_vote() {
+    let crashed = crashed_with_voters(3);
+    let (meta, end) = (&crashed.meta, crashed.appended[5].0.end());
+    let mut interrupted_after_zeroing = 0;
+    for operation in 1.. {
+        let storage = FaultyStorage::new(crashed.storage.copy(), Fault::PowerCut, operation);
+        if cut_at(&storage, meta, &LogTail::EMPTY, end, 0).is_ok() {
+            break;
+        }
+        let disk = storage.inner().power_cut(|| true);
+        let name = segment_name(end.segment(DATA));
+        if disk.get(&name) != crashed.storage.get(&name) {
+            interrupted_after_zeroing += 1;
+            let hard_state = HardStateFile::open(&disk, meta).unwrap();
+            assert_eq!(hard_state.state().owed_index, OWED_UNKNOWN, "{operation}");
+        }
+    }
+    assert!(interrupted_after_zeroing > 0);
+}
+
+/// Story: a promoted node, alone in its cluster, found a damaged batch. It truncated all acknowledged batches after it, as if a
+/// peer could send them again, and served the same session with the shorter log.
+#[test]
+fn r07_the_only_node_of_a_cluster_refuses_to_truncate_committed_batches() {
+    for (voters, is_refused) in [(1, true), (3, false)] {
+        let crashed = crashed_with_voters(voters);
+        crashed.damage(crashed.position(6), |byte| !byte);
+        let options = RecoveryOptions {
+            decides: Decides::InGroup,
+            ..crashed.options(None)
+        };
+        match recover(&crashed.storage, &crashed.meta, &options) {
+            Err(RecoveryError::Damaged(damage)) => assert!(is_refused && damage.index == 6),
+            recovery => assert!(!is_refused && recovery.unwrap().tail.index == 5),
+        }
     }
 }

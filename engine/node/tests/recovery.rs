@@ -197,7 +197,9 @@ fn a_restored_node_finds_the_membership_before_its_snapshot() {
     group.agree();
     stop_with_snapshot(group, leader);
     group.nodes.iter_mut().for_each(|node| node.lose_power());
+    let all = group.nodes[STANDBY].config.cluster.members.clone();
     let node = &mut group.nodes[leader];
+    node.config.cluster.members = all;
     node.disk = restored(&node.disk);
     node.start();
     let members = group.view(leader).members;

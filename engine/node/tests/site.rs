@@ -345,6 +345,8 @@ fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
     venue.group.nodes[STANDBY].running = None;
     let leader = venue.group.leader().unwrap();
     let cut = (leader + 1) % STANDBY;
+    let all = venue.group.nodes[STANDBY].config.cluster.members.clone();
+    venue.group.nodes[cut].config.cluster.members = all;
     for steps in 0..200 {
         venue.group.nodes[cut].running = None;
         venue.trade();
@@ -583,4 +585,16 @@ fn a_standby_that_lags_says_what_its_promotion_would_lose() {
     let view = venue.promote("it burned").unwrap();
     assert_eq!((view.lacks, view.loss_known), (lacks, false));
     venue.await_standby();
+}
+
+/// Story: a node restarted, and its file did not list a newer member. `promote` took that member for lost without contacting it,
+/// fenced it, and lost the acknowledged trades that only it had.
+#[test]
+fn a_node_is_not_promoted_while_it_has_no_address_for_a_member() {
+    let mut group = Venue::with_standby().group;
+    group.nodes.iter_mut().for_each(|node| node.running = None);
+    group.nodes[0].start();
+    group.run_for(2 * LONG);
+    let refused = promote(&mut group, 0, AcceptedLoss::Unknown).unwrap_err();
+    assert!(refused.contains("no address for node 4"), "{refused}");
 }

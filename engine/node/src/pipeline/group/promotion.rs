@@ -134,10 +134,10 @@ pub enum PromotionRefused {
     #[error("node {0} is neither responding nor known to be unreachable: repeat the command")]
     Probing(NodeId),
     #[error(
-        "the voters {0:?} are a quorum, and this node has no address to check whether they are alive: add them to `cluster.members` and \
-         restart this node"
+        "this node has no address for node {0}, which may be alive and have more records: add it to `cluster.members` and restart this \
+         node"
     )]
-    NoAddress(NodeSet),
+    NoAddress(NodeId),
     #[error("this node has just stopped leading: try again")]
     Busy,
 }
@@ -204,12 +204,8 @@ impl Known {
     }
 
     /// Refuses unless each other member is unreachable, or has confirmed that it knows no leader.
-    fn check_contacts(
-        &self,
-        voters: NodeSet,
-        contacts: &[(NodeId, Contact)],
-    ) -> Result<(), PromotionRefused> {
-        let (mut pending, mut without_address) = (None, voters);
+    fn check_contacts(&self, contacts: &[(NodeId, Contact)]) -> Result<(), PromotionRefused> {
+        let mut pending = None;
         for (node, contact) in contacts.iter().copied() {
             let place = self.connected.iter().find(|(other, _)| *other == node);
             let leader = place.map(|(_, place)| NodeId(place.leader));
@@ -222,20 +218,13 @@ impl Known {
                 (Contact::Responded, Some(leader)) if leader.0 != 0 => {
                     return Err(PromotionRefused::LeaderElsewhere { node, leader });
                 }
-                (Contact::Responded, Some(_)) | (Contact::Unreachable | Contact::NoAddress, _) => {}
+                (Contact::NoAddress, _) => return Err(PromotionRefused::NoAddress(node)),
+                (Contact::Responded, Some(_)) | (Contact::Unreachable, _) => {}
                 (Contact::Alive, _) => pending = Some(PromotionRefused::Alive(node)),
                 (Contact::Pending | Contact::Responded, _) => {
                     pending.get_or_insert(PromotionRefused::Probing(node));
                 }
             }
-        }
-        for voter in voters.iter() {
-            if !contacts.contains(&(voter, Contact::NoAddress)) {
-                without_address.remove(voter);
-            }
-        }
-        if without_address.len() > voters.len() / 2 {
-            return Err(PromotionRefused::NoAddress(without_address));
         }
         pending.map_or(Ok(()), Err)
     }
@@ -267,7 +256,7 @@ impl Known {
         {
             return Err(PromotionRefused::HasMajority { reached, voters });
         }
-        self.check_contacts(group.voters, contacts)?;
+        self.check_contacts(contacts)?;
         if !self.is_filled || member.health().is_being_filled {
             return Err(PromotionRefused::NotFilled);
         }

@@ -117,6 +117,13 @@ impl SnapshotFile {
         self.bytes.get(begin as usize..end as usize)
     }
 
+    /// The same, if the section has its checksum. For a reader that does not verify the whole file.
+    pub fn verified_section(&self, tag: u32) -> Option<&[u8]> {
+        let section = self.header.sections.iter().find(|s| s.tag == tag)?;
+        self.section(tag)
+            .filter(|bytes| Checksum::of(bytes) == section.checksum)
+    }
+
     /// All sections in order: (tag, bytes).
     pub fn sections(&self) -> impl Iterator<Item = (u32, &[u8])> + '_ {
         let tags = self.header.sections.iter().map(|section| section.tag);

@@ -60,7 +60,7 @@ fn rebuild_from<S: Storage>(
         indices.iter().rev().filter_map(|index| {
             let file = SnapshotFile::open(storage, *index, meta.cluster_id).ok()?;
             let position = file.header().facts.tail.position;
-            let marks = StreamMarks::decode(file.section(STREAMS_TAG)?)?;
+            let marks = StreamMarks::decode(file.verified_section(STREAMS_TAG)?)?;
             (position.segment(meta.segment_data_length) >= first).then_some((*index, marks))
         })
     };
@@ -217,7 +217,9 @@ fn lacking_stream<S: Storage>(
     streams: &DayStreams<S>,
     file: &SnapshotFile,
 ) -> Result<Option<Unusable>, Fatal> {
-    let marks = file.section(STREAMS_TAG).and_then(StreamMarks::decode);
+    let marks = file
+        .verified_section(STREAMS_TAG)
+        .and_then(StreamMarks::decode);
     let Some(marks) = marks.filter(|_| file.header().facts.stream_index != 0) else {
         return Ok(None);
     };

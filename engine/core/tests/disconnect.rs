@@ -132,3 +132,15 @@ fn a_reassignment_ends_the_grace_period() {
     driver.reload().unwrap();
     assert_eq!(cancels(&driver.tell(&[open_day(20_250_102)])), [CANCELED]);
 }
+
+/// Story: a session moved to another firm. It replaced an order of one share with one of 900,000, which traded for the former firm.
+#[test]
+fn a_reassigned_session_cannot_replace_an_order_of_its_former_firm() {
+    let mut driver = venue();
+    driver.tell(&[command(1, 1, enter(1, b'B', 1, 10_000))]);
+    driver.tell(&[define_session(1, 2, &USERS[0]), login(1, &USERS[0], 0)]);
+    let said = driver.tell(&[command(1, 2, replace(1, 2, 900_000, 10_000))]);
+    assert_eq!(lines(&said), ["1: rejected #2 0x0C"]);
+    let said = driver.tell(&[command(1, 2, cancel(1, 0))]);
+    assert_eq!(lines(&said), ["1: canceled #1 1 U"]);
+}

@@ -132,6 +132,8 @@ impl StateMachine {
         let allowed = allowed && session.order_entry && !session.is_disabled(firm);
         match place.state {
             TradingState::Closed => Err(RejectReason::DestinationClosed),
+            // The session may have lost its permission, or have moved to another firm, since it entered the original.
+            _ if !session.firms().any(|own| own == firm) => Err(RejectReason::FirmNotAuthorized),
             _ if !allowed => Err(RejectReason::Other),
             TradingState::Halted => Err(RejectReason::Halted),
             _ => Ok(()),

@@ -293,9 +293,13 @@ impl Oracle {
         }
         let original = self.orders[at].clone();
         let state = self.instruments[&original.terms.instrument].state;
+        let who = &self.sessions[&session];
         let blocked = match state {
             _ if self.protection.risk.over_rate => Some(RejectReason::RiskPortMessageRate),
             b'C' => Some(RejectReason::DestinationClosed),
+            _ if who.firm != original.firm && !who.permitted.contains(&original.firm) => {
+                Some(RejectReason::FirmNotAuthorized)
+            }
             _ if !self.sessions[&session].order_entry => Some(RejectReason::Other),
             _ if self.sessions[&session].disabled.contains(&original.firm) => {
                 Some(RejectReason::Other)

@@ -2,6 +2,7 @@
 
 use crate::common::*;
 use lockstep_record::command::*;
+use lockstep_record::event::Refusal;
 use lockstep_record::event::*;
 use lockstep_record::*;
 
@@ -133,6 +134,10 @@ fn the_latest_trades_can_be_broken_across_the_fork() {
     driver.reload().unwrap();
     let known = breakable(&driver);
     assert!(known[..3] == [2, 3, 4] && known[3] > FIRST, "{known:?}");
+    // Story: the operator was told to settle a trade outside the venue, although only the lost history could have had it.
+    let refusal = |number| driver.machine.known_trade(MatchNumber(number)).err();
+    assert_eq!(refusal(1), Some(Refusal::TradeCapacity));
+    assert_eq!(refusal(5), Some(Refusal::NotKnown));
     let said = driver.tell(&[operator(BreakTrade {
         match_number: 2,
         reason: b'E',

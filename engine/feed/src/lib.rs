@@ -69,6 +69,8 @@ pub struct Feed<O> {
     defined: BTreeMap<u32, Listed>,
     /// True if the present batch may have changed the instruments.
     redefined: bool,
+    /// True if the present record starts a timeline.
+    starts_timeline: bool,
     /// The first match number of the auction whose executions come now.
     cross_match: Option<u64>,
     /// The last broken trade. Both sides get an event for it, but the feed reports it once.
@@ -86,6 +88,7 @@ impl<O: Output> Feed<O> {
             listed: BTreeMap::new(),
             defined: BTreeMap::new(),
             redefined: true,
+            starts_timeline: false,
             cross_match: None,
             last_broken: 0,
         }
@@ -287,6 +290,7 @@ impl<O: Output> EventSink for Feed<O> {
         self.ledger.record(sequence.0);
         self.settle();
         let kind = record.header().kind;
+        self.starts_timeline = kind == Kind::START_TIMELINE;
         self.redefined |= matches!(kind, Kind::DEFINE_INSTRUMENT | Kind::DAY_OPEN);
         if let Some(defined) = record.body::<DefineInstrument>() {
             let id = defined.instrument.to_native();
@@ -330,13 +334,12 @@ impl<O: Output> EventSink for Feed<O> {
             } => {
                 let name = String::from_utf8_lossy(session_name);
                 // A session begins within the open day when a timeline starts.
-                let is_forked = self.open;
-                if is_forked {
+                if self.open {
                     self.settle();
                     self.end_session();
                 }
                 self.begin_session(*date, name.trim(), *midnight);
-                if is_forked {
+                if self.starts_timeline {
                     self.show_book();
                 }
             }

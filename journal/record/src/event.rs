@@ -523,7 +523,7 @@ impl Refusal {
             Self::PositionCapacity => "it needs more positions than bounds.positions_max",
             Self::ProtectionCapacity => "it needs more protections than bounds.protections_max",
             Self::TradeCapacity => {
-                "the trade is no longer stored: the number of stored trades is bounds.trades_max"
+                "the trade is no longer stored, or a recovery lost it: the number of stored trades is bounds.trades_max"
             }
             Self::TradeBroken => "this trade was broken already",
             Self::TradeOfEarlierDay => {

@@ -91,7 +91,7 @@ impl ClusterDemo {
             .map_err(DemoError::of_clients)?;
         self.find_leader()?;
         say(&format!(
-            "  the first site is back with node {}. `lockstep cluster switch-site`: it leads after {} ms, and nothing is lost",
+            "  the first site is back with node {}. `lockstep cluster switch-site {0}`: it leads after {} ms, and nothing is lost",
             back + 1,
             moved.after_ms
         ));

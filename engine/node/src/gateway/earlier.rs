@@ -39,9 +39,9 @@ pub(super) struct Readers {
     streams: EarlierStreams,
     readers: Vec<Reader>,
     readers_max: usize,
-    /// Logins to a session of an earlier timeline that wait for a free reader, at most one for each connection. After a
-    /// recovery all clients come at once, and one that is refused would go on without the rest of its stream.
-    waiting: VecDeque<ConnectionId>,
+    /// Logins that wait for a free reader, at most one for each connection, and whether their session is of an earlier timeline.
+    /// After an outage all clients come at once, and one that is refused would continue without the rest of its stream.
+    waiting: VecDeque<(ConnectionId, bool)>,
 }
 
 impl Readers {
@@ -93,11 +93,11 @@ impl<S: StreamSource> Gateway<S> {
                 .streams
                 .find(id.0, day, session.0, number, is_forked)
         {
-            if is_forked {
-                self.await_reader(id);
-            } else {
-                self.refuse_earlier_day(id, out);
-            }
+            // An earlier connection in the same slot is closed.
+            earlier
+                .waiting
+                .retain(|(other, _)| other.slot() != id.slot());
+            earlier.waiting.push_back((id, is_forked));
             return;
         }
         earlier.readers.push(Reader {
@@ -108,13 +108,6 @@ impl<S: StreamSource> Gateway<S> {
             buffer: Some(vec![0; CHUNK_LENGTH].into_boxed_slice()),
             moved_ns: self.now_ns,
         });
-    }
-
-    fn await_reader(&mut self, id: ConnectionId) {
-        // An earlier connection in the same slot is closed.
-        let waiting = &mut self.earlier.waiting;
-        waiting.retain(|other| other.slot() != id.slot());
-        waiting.push_back(id);
     }
 
     /// Answers a login to a session that only the lost part of the log had: its stream is empty and has ended.
@@ -168,9 +161,9 @@ impl<S: StreamSource> Gateway<S> {
         }
         if !self.earlier.waiting.is_empty()
             && self.earlier.readers.len() < self.earlier.readers_max
-            && let Some(id) = self.earlier.waiting.pop_front()
+            && let Some((id, is_forked)) = self.earlier.waiting.pop_front()
         {
-            self.find_earlier_day(id, true, out);
+            self.find_earlier_day(id, is_forked, out);
         }
         self.counters.earlier.set(self.earlier.readers.len() as u64);
         work

@@ -24,7 +24,8 @@ pub enum LogBufferError {
     #[error(
         "log buffer {path} holds batches of this journal up to index {found}, but its log ends with {index}. Was an \
          older hard.state put in place? To use them: `lockstep journal repair DIR --take-log-buffer \
-         --log-buffer {path}`. To give them up: remove the file"
+         --log-buffer {path}`. To give them up: remove the file, and start from a copy of the data directory \
+         (`cp -a`), so that clients get a new session name"
     )]
     Unsaved {
         path: PathBuf,

@@ -16,11 +16,18 @@ use lockstep_prefetch::work;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
 use lockstep_record::*;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// More than `looks_max` and a slice of a mass cancel together, but far fewer than the resting orders.
 const STEPS_MAX: u64 = 2_600;
 /// A search tree is a few dozen steps deep.
 const SEARCH_MAX: u64 = 800;
+
+/// Steps are counted for the whole process, so only one test may run at a time.
+fn run_alone() -> MutexGuard<'static, ()> {
+    static RUNNING: Mutex<()> = Mutex::new(());
+    RUNNING.lock().unwrap_or_else(PoisonError::into_inner)
+}
 
 struct Venue {
     driver: Driver,
@@ -119,6 +126,7 @@ fn fill_or_kill(order: Command, quantity: u32) -> Command {
 
 #[test]
 fn a_request_costs_no_more_with_ten_times_as_many_orders() {
+    let _alone = run_alone();
     for count in [10_000, 100_000] {
         beside_pegged_orders(count);
         with_a_minimum(count);
@@ -280,6 +288,7 @@ impl Venue {
 /// second, the leader changed up to four times, and all other participants were disconnected.
 #[test]
 fn an_order_against_icebergs_is_cancelled_at_the_work_limit() {
+    let _alone = run_alone();
     for allocation in *b"FP" {
         let mut venue = Venue::new(allocation);
         venue.rest(990, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
@@ -311,6 +320,7 @@ fn an_order_against_icebergs_is_cancelled_at_the_work_limit() {
 /// first, and the work limit would stop the order half filled.
 #[test]
 fn fill_or_kill_trades_all_or_nothing_under_the_work_limit() {
+    let _alone = run_alone();
     for allocation in *b"FP" {
         let mut venue = Venue::new(allocation);
         venue.rest(200, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
@@ -332,6 +342,7 @@ fn fill_or_kill_trades_all_or_nothing_under_the_work_limit() {
 /// The remainder from rounding is known only after a visit to every order that has a share.
 #[test]
 fn a_pro_rata_round_beyond_the_work_limit_does_not_visit_all_orders() {
+    let _alone = run_alone();
     let mut venue = Venue::new(b'P');
     venue.driver.tell(&[activate("work_max", 10)]);
     venue.rest(20_000, |venue, _| venue.order(1, b'S', 4, 10_000));
@@ -344,6 +355,7 @@ fn a_pro_rata_round_beyond_the_work_limit_does_not_visit_all_orders() {
 /// One share can trigger every stop of an instrument. Their owners have done nothing wrong, so none loses its order.
 #[test]
 fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
+    let _alone = run_alone();
     let mut venue = Venue::new(b'F');
     venue.rest(12_000, |venue, _| {
         let order = venue.order(1, b'B', 1, 10_000);
@@ -371,6 +383,7 @@ fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
 /// Finding the stops that a trade reaches is work, too.
 #[test]
 fn a_trade_triggers_no_more_stops_than_the_work_limit() {
+    let _alone = run_alone();
     let script = |moves_back: bool| {
         let mut venue = Venue::new(b'F');
         venue.rest(5, |venue, _| {
@@ -396,6 +409,7 @@ fn a_trade_triggers_no_more_stops_than_the_work_limit() {
 /// One better quote can make any number of pegged orders cross.
 #[test]
 fn pegged_orders_beyond_the_work_limit_trade_later() {
+    let _alone = run_alone();
     let mut venue = Venue::new(b'F');
     let quote = [
         venue.order(3, b'B', 1, 10_000),

@@ -33,10 +33,11 @@ fn cycle_power(group: &mut Group, at: usize) {
     group.nodes[at].start();
 }
 
-/// Gives `switch-site` to the leader, and returns when that has appended so many batches.
+/// Gives `switch-site` to the leader, and returns when that has appended so many membership batches.
 fn begin_switch(group: &mut Group, leader: usize, batches: u64) {
     let appended = |group: &Group| group.nodes[leader].counter(CounterId::Batches);
-    let before = appended(group);
+    // The audit record of the command comes first, in a batch of its own.
+    let before = appended(group) + 1;
     let node = group.nodes[leader].running.as_ref().unwrap();
     let to = if leader == STANDBY { 1 } else { 4 };
     drop(node.commands.give(switch_to(to), "a test"));

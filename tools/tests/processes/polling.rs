@@ -97,7 +97,8 @@ fn add_does_not_undo_the_removal_of_its_node() {
         }
     });
     let error = String::from_utf8_lossy(&output.stderr);
-    assert!(error.contains("node 4 was removed"), "{output:?}");
+    let refusal = "node id 4 is taken or was removed, and ids are never reused";
+    assert!(error.contains(refusal), "{output:?}");
     assert_eq!(nodes(leader), [1, 2, 3]);
 }
 

@@ -4,6 +4,7 @@
 use crate::state::features::Features;
 use crate::state::guard::{Exceeded, Guards};
 use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use alloc::boxed::Box;
 use alloc::vec::Vec;
 use lockstep_record::{InstrumentId, Sequence, Timestamp};
 use sha2::{Digest as _, Sha256};
@@ -99,7 +100,8 @@ pub struct FeatureState {
 /// The state of each feature, by its place in the registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ActiveFeatures {
-    all: [FeatureState; REGISTRY.len()],
+    /// Boxed: with its guards it takes many kilobytes, and a start moves the state machine through a dozen stack frames.
+    all: Box<[FeatureState; REGISTRY.len()]>,
     /// Values of instruments, by feature and instrument. No plain order searches them.
     own: Vec<OwnValue>,
     /// When the next change is due. Calculated from the changes.
@@ -115,18 +117,21 @@ pub(crate) struct ActiveFeatures {
 const _: () = assert!(REGISTRY.len() <= 32);
 
 impl ActiveFeatures {
-    pub const NONE: Self = Self {
-        all: [FeatureState {
+    pub fn new() -> Self {
+        let unused = FeatureState {
             active: None,
             planned: None,
-        }; REGISTRY.len()],
-        own: Vec::new(),
-        next: NEVER,
-        is_guarded: false,
-        exceeded: Exceeded::NONE,
-        #[cfg(feature = "future")]
-        orders: 0,
-    };
+        };
+        Self {
+            all: Box::new([unused; REGISTRY.len()]),
+            own: Vec::new(),
+            next: NEVER,
+            is_guarded: false,
+            exceeded: Exceeded::NONE,
+            #[cfg(feature = "future")]
+            orders: 0,
+        }
+    }
 
     pub fn get(&self, feature: &Feature) -> &FeatureState {
         // The registry is by number, from 1.
@@ -161,7 +166,7 @@ impl ActiveFeatures {
 
     /// Features that are active or will change, by number.
     pub fn iter(&self) -> impl Iterator<Item = (&'static Feature, &FeatureState)> + Clone {
-        let all = REGISTRY.iter().zip(&self.all);
+        let all = REGISTRY.iter().zip(self.all.iter());
         all.filter(|(_, state)| **state != FeatureState::default())
     }
 

@@ -145,7 +145,7 @@ impl StateMachine {
             capacity,
             bounds: Bounds::default(),
             features: Features::default(),
-            active: ActiveFeatures::NONE,
+            active: ActiveFeatures::new(),
             members: Members::NONE,
             confirmation: Confirmation::default(),
             position: Position {

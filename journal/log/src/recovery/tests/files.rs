@@ -9,7 +9,7 @@ fn r09_a_newer_format_is_refused_not_cut() {
     let name = segment_name(victim.segment(DATA));
     let mut bytes = crashed.storage.get(&name).unwrap();
     let at = (BLOCK_LENGTH + victim.offset_in_segment(DATA)) as usize;
-    bytes[at + 8] = 2;
+    bytes[at + 8] = 7;
     bytes[at + 160..at + 176].fill(0);
     let checksum = crate::Checksum::of(&bytes[at..at + 192]);
     bytes[at + 160..at + 176].copy_from_slice(&checksum.0);
@@ -20,7 +20,7 @@ fn r09_a_newer_format_is_refused_not_cut() {
     let refused = RecoveryError::OtherFormat {
         segment,
         offset,
-        version: 2,
+        version: 7,
     };
     assert_eq!(crashed.recover(None), Err(refused));
 }

@@ -221,6 +221,14 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
     let mut clients = group.log_in(clients.map(|client| client.told));
     assert_eq!(group.leader(), Some(other));
     group.trade(&mut clients, 2);
+
+    // An operator who got no response repeats the command.
+    let Outcome::Ok(repeated) = group.command(other, to(other)) else {
+        panic!("a transfer to the leader was refused");
+    };
+    let repeated: TransferView = serde_json::from_value(repeated).unwrap();
+    assert_eq!((repeated.from, repeated.to), (told.to, told.to));
+    group.trade(&mut clients, 2);
 }
 
 /// Story: an operator asked a node that reached a follower but not the leader, and read that no node leads.

@@ -206,6 +206,9 @@ pub fn cluster(arguments: &ClusterArguments) -> Result<(), Fatal> {
             let answer = connection.ask(Command::TransferLeadership(command))?;
             print(reach, &answer, || {
                 let TransferView { from, to, after_ms } = read(&answer)?;
+                if from == to {
+                    return Ok(format!("node {to} already leads; nothing was changed\n"));
+                }
                 Ok(format!(
                     "node {to} leads, {after_ms} ms after node {from} was asked to hand over\n"
                 ))

@@ -251,13 +251,21 @@ impl CommandContext {
         }
     }
 
-    /// Returns when another node leads.
+    /// Returns when the named node leads, or any other node if none is named. Naming the leader changes nothing.
     pub(super) async fn transfer_leadership(
         &mut self,
         asked: &TransferLeadership,
         identity: &str,
     ) -> Reply {
         let status = self.group_status().await?;
+        let node = status.consensus.node.0;
+        if asked.to == Some(node) && self.status.leading().is_some() {
+            return json(&TransferView {
+                from: node,
+                to: node,
+                after_ms: 0,
+            });
+        }
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let begun_ns = group.steps().now_ns();
         match group.ask(Question::Transfer(asked.to.map(NodeId))).await {

@@ -5,8 +5,9 @@ use super::site::{STANDBY, Venue};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::JOURNAL_FOLDER;
+use lockstep_node::config::{AgentName, JOURNAL_FOLDER};
 use lockstep_node::operator::admin::protocol::{Command, Outcome};
+use lockstep_node::runtime::counters::CounterId;
 use lockstep_record::{Kind, PartTag, Record};
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
@@ -84,16 +85,20 @@ fn each_command_is_recorded_once_however_often_it_polls() {
         }
         group.run_for(LONG);
     }
-    // Like a refused admin command, a refused one is recorded too.
-    assert!(!ask(
-        group,
-        STANDBY,
-        r#"{"replace_node":{"by":6,"node":4}}"#
-    ));
+    // Like a refused admin command, a refused one is recorded too. The refusal ends it, so its repetition is a new command.
+    for _ in 0..2 {
+        assert!(!ask(
+            group,
+            STANDBY,
+            r#"{"replace_node":{"by":6,"node":4}}"#
+        ));
+    }
     let mut expected = vec!["add_node node=4 standby=true by a test".to_owned()];
     expected.extend(commands.map(|(_, words)| format!("{words} by {ANN}")));
     let mut found = recorded(group, 0, Kind::CLUSTER_COMMAND);
-    assert!(found.pop().unwrap().starts_with("replace_node "));
+    for _ in 0..2 {
+        assert!(found.pop().unwrap().starts_with("replace_node "));
+    }
     assert_eq!(found, expected);
 }
 
@@ -103,7 +108,11 @@ fn a_change_that_outlives_its_leader_has_its_record() {
     for steps in 0..100 {
         let mut group = Group::new();
         let leader = group.await_leader();
+        // A sequencer that finds both the change and the record takes the change first.
+        group.nodes[leader].hanging = Some(AgentName::Sequencer);
         let _response = give(&group, leader, REPLICATED);
+        group.run_for(Duration::from_millis(20));
+        group.nodes[leader].hanging = None;
         (0..steps).for_each(|_| group.step());
         group.nodes[leader].running = None;
         let next = group.await_leader();
@@ -164,4 +173,34 @@ fn an_accepted_loss_is_recorded_once_by_whichever_node_leads_next() {
     let mut found = recorded(&mut group, second, Kind::CLUSTER_COMMAND);
     found.retain(|line| line.starts_with("accept_loss"));
     assert!(found.len() == 1 && found[0].ends_with(ANN), "{found:?}");
+}
+
+/// Story: the leader's disk stalled, and its log buffer filled up. `cluster transfer` was refused, because its audit record could
+/// not be written.
+#[test]
+fn a_leader_with_a_full_log_buffer_hands_over_and_its_successor_records_that() {
+    // The health check hands over by itself after four election timeouts.
+    let mut group = Group::with(|config| config.cluster.election_timeout_ms = 1_000);
+    let [mut buyer, _seller] = group.log_in(Default::default());
+    let leader = group.leader().unwrap();
+    group.nodes[leader].hanging = Some(AgentName::Journal);
+    let mut orders = 0;
+    group.run("a full log buffer", |group| {
+        for _ in 0..50 {
+            orders += 1;
+            buyer.order(orders, b'B');
+        }
+        buyer.hear();
+        group.nodes[leader].counter(CounterId::LogBufferFull) > 0
+    });
+    let batches = group.nodes[leader].counter(CounterId::Batches);
+    let next = (leader + 1) % 3;
+    let transfer = format!(r#"{{"transfer_leadership":{{"to":{}}}}}"#, next + 1);
+    assert!(ask(&mut group, leader, &transfer));
+    assert_eq!(group.await_leader(), next);
+    assert_eq!(group.nodes[leader].counter(CounterId::Batches), batches);
+    assert_eq!(
+        recorded(&mut group, next, Kind::CLUSTER_COMMAND),
+        [format!("transfer_leadership to={} by {ANN}", next + 1)]
+    );
 }

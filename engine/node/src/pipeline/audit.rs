@@ -1,7 +1,8 @@
-//! Keeps who accepted a data loss until a leader can write it to the log.
+//! Keeps who gave a cluster command until a leader can write it to the log.
 //!
 //! `cluster recover` is given while no node leads, and any node may win the election that follows. So the node that accepts the
-//! command sends its audit entry to its peers, and the first leader that starts to serve writes it (decision 0061).
+//! command sends its audit entry to its peers, and the first leader that starts to serve writes it (decision 0061). So does a leader
+//! that transfers leadership while its log buffer is full.
 
 use lockstep_record::Term;
 use std::sync::{Mutex, MutexGuard};
@@ -47,9 +48,9 @@ impl PendingAudit {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Call this before consensus gets the command.
-    pub fn offer(&self, entry: AuditEntry) {
-        self.lock().offered = Some(entry);
+    /// Call this before consensus gets the command. `None`: its record is in the log already.
+    pub fn offer(&self, entry: Option<AuditEntry>) {
+        self.lock().offered = entry;
     }
 
     /// Consensus has accepted the command. Returns what to send to each peer.

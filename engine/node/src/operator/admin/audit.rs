@@ -1,16 +1,19 @@
 //! Writes to the log who gave a cluster command, before consensus gets the command.
 //!
 //! **Invariant:** the audit record precedes every batch that its command causes. So whichever leader commits a change has committed
-//! the record too (decision 0061). A promotion needs none: its own membership record has the operator.
+//! the record too (decision 0061). A promotion needs none: its own membership record has the operator. A leadership transfer
+//! commits no change, and never depends on its record.
 
 use super::commands::Reply;
 use super::protocol::{Command, Problem, ProblemCode};
 use super::server::CommandContext;
+use super::submit::RESULT_PATIENCE;
 use crate::config::definition::record;
 use crate::pipeline::audit::AuditEntry;
 use lockstep_record::PartTag;
 use lockstep_record::command::ClusterCommand;
 use serde_json::Value;
+use std::time::Duration;
 
 /// Highest number of unfinished commands that are remembered. Beyond it, a poll writes its record again.
 const UNFINISHED_MAX: usize = 16;
@@ -42,7 +45,18 @@ impl CommandContext {
         let entry = match command {
             _ if self.group.is_none() || !command.has_effect() => return Ok(()),
             Command::AcceptLoss(_) => {
-                self.status.audit.offer(entry());
+                self.status.audit.offer(Some(entry()));
+                return Ok(());
+            }
+            // A leader whose log buffer is full must still hand over. Its successor then writes the record.
+            Command::TransferLeadership(_) if self.status.leading().is_some() => {
+                let timeout = Duration::from_millis(self.config.cluster.election_timeout_ms);
+                let entry = entry();
+                let is_written = self
+                    .submitter
+                    .sequence(&audit_record(&entry), timeout)
+                    .await;
+                self.status.audit.offer((!is_written).then_some(entry));
                 return Ok(());
             }
             Command::AddNode(_)
@@ -50,7 +64,6 @@ impl CommandContext {
             | Command::ReplaceNode(_)
             | Command::SetPolicy(_)
             | Command::SwitchSite(_)
-            | Command::TransferLeadership(_)
                 if self.status.leading().is_some() =>
             {
                 (self.status.term_tag(), entry())
@@ -60,8 +73,8 @@ impl CommandContext {
         if self.unfinished.0.contains(&entry) {
             return Ok(());
         }
-        // Waiting for the commit would make a transfer depend on the leader that it is meant to relieve.
-        if !self.submitter.sequence(&audit_record(&entry.1)).await {
+        let record = audit_record(&entry.1);
+        if !self.submitter.sequence(&record, RESULT_PATIENCE).await {
             let (code, why) = match self.status.term_tag() == entry.0 {
                 true => (ProblemCode::Refused, "the sequencer accepts no record"),
                 false => (ProblemCode::NotLeader, "this node has just lost leadership"),

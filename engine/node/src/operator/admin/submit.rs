@@ -12,7 +12,7 @@ use std::time::Duration;
 /// Highest number of records in flight. The ring for their results has room for several times as many.
 const IN_FLIGHT_MAX: usize = 256;
 /// After this time the result of a record is reported as unknown.
-const RESULT_PATIENCE: Duration = Duration::from_secs(5);
+pub(super) const RESULT_PATIENCE: Duration = Duration::from_secs(5);
 /// Pause between two checks for a result.
 const RESULT_PAUSE: Duration = Duration::from_micros(50);
 /// Pause between two checks for room in the ring.
@@ -62,9 +62,9 @@ impl Submitter {
 
     /// Sends a record, and waits until the sequencer has given it its place in this term's log. Returns false if the term ends or
     /// the time is up first.
-    pub async fn sequence(&mut self, record: &[u8]) -> bool {
+    pub async fn sequence(&mut self, record: &[u8], timeout: Duration) -> bool {
         let (tag, ring) = (self.status.term_tag(), &mut self.ring);
-        let until_ns = self.steps.now_ns() + RESULT_PATIENCE.as_nanos() as u64;
+        let until_ns = self.steps.now_ns() + timeout.as_nanos() as u64;
         let mut is_sent = false;
         let taken = || {
             is_sent = is_sent || ring.push(tag, record);

@@ -31,13 +31,19 @@ impl<D: Driver> GroupConsensus<D> {
         self.peers.loss_term = self.peers.loss_term.max(term + 1);
         self.send_loss_term();
         self.core.member.accept_loss();
+        self.send_audit_entry();
+        let connections = self.driver.connections();
+        self.peers.notify(connections, |_| Some(Notice::AcceptLoss));
+        Ok(())
+    }
+
+    /// Leaves the audit record of an accepted command to the next leader, if it is not in the log.
+    fn send_audit_entry(&mut self) {
         let connections = self.driver.connections();
         for fragment in self.status.audit.accept(self.core.last_tail().term as u32) {
             self.peers
                 .notify(connections, |_| Some(Notice::Audit(fragment)));
         }
-        self.peers.notify(connections, |_| Some(Notice::AcceptLoss));
-        Ok(())
     }
 
     /// Goes on without the others, if an operator may demand it.
@@ -197,7 +203,10 @@ impl<D: Driver> GroupConsensus<D> {
                 now_ns: now.monotonic_ns,
                 silence_ns: self.silence_ns,
             })),
-            Question::Transfer(to) => Answer::Transfer(self.core.member.transfer(to)),
+            Question::Transfer(to) => {
+                let begun = self.core.member.transfer(to);
+                Answer::Transfer(begun.map(|()| self.send_audit_entry()))
+            }
             Question::Remove(node) if self.settle(node) => Answer::Remove(Ok(Progress::Done)),
             Question::Remove(node) => {
                 let highest = self.highest_number();

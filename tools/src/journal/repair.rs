@@ -1,7 +1,7 @@
 //! `lockstep journal repair`: repairs a log that a start refuses, where only an operator may decide.
 //!
 //! `--cut-at SEQ` ends the log there. It keeps a copy of every byte that it removes, and never removes what a snapshot
-//! or a clean stop proves. `--take-log-buffer` continues with a log buffer that belongs to another folder.
+//! proves, or a clean stop of the only node. `--take-log-buffer` continues with a log buffer that belongs to another folder.
 
 use super::folder::{self, Opened};
 use super::output::{Failure, row};
@@ -151,7 +151,7 @@ struct Behind {
     records: u64,
     last_sequence: u64,
     last_timestamp: u64,
-    /// The last run stopped cleanly with a log that was complete up to this index, which the cut would remove.
+    /// The only node stopped cleanly with a log that was complete up to this index, which the cut would remove.
     stopped_index: Option<u64>,
     /// Highest index of a snapshot.
     snapshot: Option<u64>,
@@ -184,8 +184,15 @@ impl Visitor for Looking {
     }
 }
 
+fn has_peers(opened: &Opened) -> bool {
+    let stored = opened.hard_state.as_ref();
+    stored.is_some_and(|load| !load.state.is_only_copy())
+}
+
 fn look_behind(opened: &Opened, tail: &LogTail) -> Result<Behind, Failure> {
-    let stopped_index = opened.hard_state.as_ref().map(|h| h.state.stopped_index);
+    // A replica gets the batches back from its peers, and its vote is restricted until then (decision 0056).
+    let alone = opened.hard_state.as_ref().filter(|_| !has_peers(opened));
+    let stopped_index = alone.map(|load| load.state.stopped_index);
     let mut looking = Looking {
         tail: *tail,
         behind: Behind {
@@ -327,11 +334,12 @@ impl Report {
             row(out, "log buffer kept", path.display())?;
         }
         if self.done {
-            row(
-                out,
-                "next",
-                "verify the journal, then start; what was cut is lost to clients",
-            )?;
+            let next = if has_peers(opened) {
+                "start the node; it catches up from its peers, and its vote is restricted until then"
+            } else {
+                "verify the journal, then start; what was cut is lost to clients"
+            };
+            row(out, "next", next)?;
         }
         Ok(())
     }

@@ -1,16 +1,22 @@
 //! Journals with an incomplete last write, which a start cuts off, and journals with real damage, which it must not cut
 //! off.
 
-use crate::common::{Fixture, assert_end, plan, run, segments, stop_in_order};
+use crate::common::{
+    Fixture, PATIENCE, assert_end, binary, plan, run, segments, stop_in_order, succeed, wait_until,
+};
+use crate::live_copy::{backed_up_cluster, trade_and_back_up};
 use crate::proof::replay;
 use crate::raw::{Raw, bid};
-use crate::venue::{VenuePlan, VenueProcess};
+use crate::replace::{NODES, cluster, status};
+use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
+use lockstep_tools::harness::child::WithDeadline;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use std::process::Command;
 
 /// Length of the headers before a segment's data.
 const HEADER_LENGTH: u64 = 4096;
@@ -24,8 +30,8 @@ struct Place {
 }
 
 /// Returns the position of every batch of the journal, in order.
-fn batches(fixture: &Fixture) -> Vec<Place> {
-    let storage = DirectStorage::open(&fixture.folder.journal()).expect("journal");
+fn batches(folder: &VenueFolder) -> Vec<Place> {
+    let storage = DirectStorage::open(&folder.journal()).expect("journal");
     let meta = read_meta(&storage).expect("meta");
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
     let mut places = Vec::new();
@@ -40,8 +46,8 @@ fn batches(fixture: &Fixture) -> Vec<Place> {
     places
 }
 
-fn flip(fixture: &Fixture, place: &Place) -> PathBuf {
-    let path = segments(&fixture.folder)[place.segment].clone();
+fn flip(folder: &VenueFolder, place: &Place) -> PathBuf {
+    let path = segments(folder)[place.segment].clone();
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -70,14 +76,16 @@ fn traded(policy: &'static str) -> (Fixture, VenueProcess) {
 fn a_torn_tail_is_cut_and_reported_and_serving_goes_on() {
     let (fixture, venue) = traded("local");
     // Waits until all acknowledged orders are on disk, before the simulated power failure.
-    crate::common::wait_until("the disk has caught up", || batches(&fixture).len() >= 42);
+    wait_until("the disk has caught up", || {
+        batches(&fixture.folder).len() >= 42
+    });
     venue.kill().expect("an end");
     std::fs::remove_file(fixture.folder.log_buffer()).expect("the memory is gone");
-    let places = batches(&fixture);
+    let places = batches(&fixture.folder);
     let [.., before, last] = &places[..] else {
         panic!("{places:?}")
     };
-    flip(&fixture, last);
+    flip(&fixture.folder, last);
     let venue = fixture.start();
     let report = venue.lines().join("\n");
     assert!(report.contains("cut"), "{report}");
@@ -106,8 +114,8 @@ fn a_torn_tail_is_cut_and_reported_and_serving_goes_on() {
 fn a_damaged_tail_that_the_log_buffer_holds_is_repaired() {
     let (fixture, venue) = traded("durable");
     venue.kill().expect("an end");
-    let places = batches(&fixture);
-    flip(&fixture, places.last().expect("batches"));
+    let places = batches(&fixture.folder);
+    flip(&fixture.folder, places.last().expect("batches"));
     let venue = fixture.start();
     // No acknowledged order is missing: the last one is in the stream.
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
@@ -120,9 +128,9 @@ fn a_damaged_tail_that_the_log_buffer_holds_is_repaired() {
 fn damage_in_the_middle_is_exit_code_18_and_names_the_place() {
     let (fixture, venue) = traded("durable");
     stop_in_order(venue);
-    let places = batches(&fixture);
+    let places = batches(&fixture.folder);
     let middle = &places[places.len() / 2];
-    let path = flip(&fixture, middle);
+    let path = flip(&fixture.folder, middle);
     let name = path
         .file_name()
         .and_then(|n| n.to_str())
@@ -155,7 +163,7 @@ fn damage_in_the_middle_is_exit_code_18_and_names_the_place() {
     };
     assert_eq!(verify(), Some(1));
     // After the damage is repaired from a copy, the venue starts.
-    flip(&fixture, middle);
+    flip(&fixture.folder, middle);
     assert_eq!(verify(), Some(0));
     stop_in_order(fixture.start());
 }
@@ -164,11 +172,61 @@ fn damage_in_the_middle_is_exit_code_18_and_names_the_place() {
 fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
     let (fixture, venue) = traded("durable");
     stop_in_order(venue);
-    let places = batches(&fixture);
+    let places = batches(&fixture.folder);
     let last = *places.last().expect("batches");
-    flip(&fixture, &last);
+    flip(&fixture.folder, &last);
     // The hard state proves that this batch was complete. If the start cut it off, acknowledged orders would be lost.
-    assert_end(&fixture.serve_ends(), 18, &["sequence"]);
-    flip(&fixture, &last);
+    let ended = fixture.serve_ends();
+    assert_end(&ended, 18, &["sequence", "from a copy"]);
+    assert!(!ended.log.contains("--cut-at"), "which would be refused");
+    flip(&fixture.folder, &last);
     stop_in_order(fixture.start());
+}
+
+/// Story: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`, which refused
+/// because of the clean stop. The node had to be replaced.
+#[test]
+fn a_follower_with_a_damaged_tail_catches_up_after_the_remedy_that_its_start_names() {
+    let temporary = tempfile::tempdir().expect("temporary folder");
+    let (mut group, leader) = backed_up_cluster(temporary.path());
+    trade_and_back_up(&group.nodes[leader]);
+    group.wait_alike(PATIENCE).expect("one state");
+    let follower = (leader + 1) % NODES;
+    group.stop(follower).expect("its end");
+    let folder = group.nodes[follower].folder.clone();
+    flip(
+        &folder,
+        batches(&folder).iter().nth_back(10).expect("batches"),
+    );
+
+    let config = folder.config();
+    let refused = run(&["serve", "--config", config.to_str().expect("UTF-8")]);
+    let error = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(refused.status.code(), Some(18), "{error}");
+    let remedy = error.split("run `lockstep ").nth(1).expect(&error);
+    let remedy = remedy.split('`').next().expect("a command");
+    let mut repair = Command::new(binary());
+    repair.args(remedy.replace("DIR", "data").split(' '));
+    let said = succeed(repair.current_dir(&folder.path));
+    assert!(said.contains("catches up"), "{said}");
+
+    group.start(follower).expect("it listens");
+    wait_until("its vote", || {
+        let view = status(&folder);
+        view.role == "follower" && view.leader.is_some()
+    });
+    // It can lead, and serves the orders of the batches that were cut.
+    let transfer = ["transfer", &(follower + 1).to_string()];
+    wait_until("its leadership", || {
+        let leading = &group.nodes[status(&folder).leader.unwrap_or(1) as usize - 1];
+        let _ = cluster(&leading.folder, &transfer).output_in_time();
+        status(&folder).serves
+    });
+    let mut client = Raw::logged_in(group.nodes[follower].clients, &folder, 1, 1);
+    (1..=50).for_each(|user_ref| drop(client.hear_of(b'A', user_ref)));
+    client.message(&bid(51));
+    client.hear_of(b'A', 51);
+    group.stop(follower).expect("its end");
+    let mut verify = Command::new(binary());
+    succeed(verify.args(["journal", "verify"]).arg(folder.data()));
 }

@@ -69,7 +69,7 @@ fn a_group_goes_on_from_a_cold_copy_with_a_snapshot() {
 }
 
 /// Three nodes as they were first set up, with a continuous backup. Returns them and the leader's place.
-fn backed_up_cluster(path: &Path) -> (Group, usize) {
+pub fn backed_up_cluster(path: &Path) -> (Group, usize) {
     let plan = VenuePlan {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\nlive = true\n"),
         ..plan()
@@ -87,7 +87,7 @@ fn backed_up_cluster(path: &Path) -> (Group, usize) {
 }
 
 /// Enters the orders 1 to 50, and waits until the backup has them.
-fn trade_and_back_up(node: &GroupNode) {
+pub fn trade_and_back_up(node: &GroupNode) {
     let mut client = Raw::logged_in(node.clients, &node.folder, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));

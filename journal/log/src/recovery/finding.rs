@@ -199,6 +199,25 @@ pub struct Damage {
     pub sequence: u64,
     pub reason: EndReason,
     pub witness: Witness,
+    /// Other nodes replicate this log.
+    pub has_peers: bool,
+}
+
+impl Damage {
+    /// Names `journal repair` only where that tool accepts the cut.
+    fn remedy(&self) -> String {
+        let repair = format!("`lockstep journal repair DIR --cut-at {}`", self.sequence);
+        let restore = "restore the segment or the data directory from a copy";
+        let replace = "replace the node (`lockstep cluster replace`)";
+        match (self.witness, self.has_peers) {
+            (Witness::Given { .. }, true) => replace.to_owned(),
+            (_, true) => format!(
+                "run {repair} and start the node, which then catches up from its peers; or {replace}"
+            ),
+            (Witness::Given { .. } | Witness::Stopped { .. }, false) => restore.to_owned(),
+            (_, false) => format!("{restore}, or give up the rest of the log with {repair}"),
+        }
+    }
 }
 
 /// The reasons why recovery refuses. Nothing has been changed.
@@ -206,9 +225,8 @@ pub struct Damage {
 pub enum RecoveryError {
     /// R7
     #[error(
-        "journal damaged at segment {} offset {}, sequence {} (batch {}): {}; it was complete: {}; \
-         restore the segment from a copy or a peer, or cut explicitly with `journal repair --cut-at`",
-        .0.segment, .0.offset, .0.sequence, .0.index, .0.reason, .0.witness
+        "journal damaged at segment {} offset {}, sequence {} (batch {}): {}; it was complete: {}; {}",
+        .0.segment, .0.offset, .0.sequence, .0.index, .0.reason, .0.witness, .0.remedy()
     )]
     Damaged(Box<Damage>),
     /// R9

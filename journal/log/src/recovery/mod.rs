@@ -227,6 +227,7 @@ fn decide(
             sequence: recovery.tail.next_sequence,
             reason: stop.reason,
             witness,
+            has_peers: !recovery.hard_state.is_only_copy(),
         })));
     }
     refuse_missing_segment(recovery, meta, numbers)?;

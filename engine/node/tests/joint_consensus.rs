@@ -190,6 +190,44 @@ fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
     assert!((0..20).any(|_| is_done(&mut group)));
 }
 
+/// The operator erases the removed node as soon as the command is done. The hard state or the journal is slow until shortly before.
+#[test]
+fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_done() {
+    for policy in ["durable", "replicated"] {
+        for (ending, has_slow_journal) in ["stop", "kill", "power loss"]
+            .into_iter()
+            .flat_map(|ending| [(ending, false), (ending, true)])
+        {
+            let mut group = Group::of(&[1, 2], |_| ());
+            change_to(&mut group, policy);
+            let leader = group.await_leader();
+            let other = 1 - leader;
+            group.nodes[other].may_end = true;
+            let node = group.nodes[other].number.into();
+            let remove = Command::RemoveNode(RemoveNode { node });
+            let is_done = (0..200).any(|poll| {
+                let (node, is_slow) = (&mut group.nodes[leader], poll % 8 != 7);
+                node.hanging = (is_slow && has_slow_journal).then_some(AgentName::Journal);
+                node.hanging_helper = (is_slow && !has_slow_journal).then_some(HARD_STATE_WRITER);
+                step(&mut group, leader, &remove).unwrap().state == "done"
+            });
+            assert!(is_done, "{policy}, {ending}");
+            group.nodes[other].running = None;
+            (
+                group.nodes[leader].hanging,
+                group.nodes[leader].hanging_helper,
+            ) = (None, None);
+            match ending {
+                "stop" => drop(group.stop(leader)),
+                "kill" => group.nodes[leader].running = None,
+                _ => group.nodes[leader].lose_power(),
+            }
+            group.nodes[leader].start();
+            assert_eq!(group.await_leader(), leader);
+        }
+    }
+}
+
 /// Story: a standby stored a membership in its hard state, and lost power before its journal had that batch. Its promotion then got
 /// a lower index than the stored membership, so it was never stored, and the node never served.
 #[test]

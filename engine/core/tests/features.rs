@@ -504,7 +504,11 @@ fn dependent_features_begin_and_end_at_the_same_opening() {
         let changes = said.into_iter().filter(|line| line.contains("feature"));
         changes.collect::<Vec<_>>()
     };
-    driver.tell(&[at(activate(first, 1), 0), at(activate(second, 5), 0)]);
+    driver.tell(&[at(activate(first, 1), 0)]);
+    // Any time may come before the opening.
+    let later = at(activate(second, 5), soon + 1_000_000);
+    assert_eq!(refusal(&mut driver, later), needs);
+    driver.tell(&[at(activate(second, 5), 0)]);
     assert_eq!(
         open(&mut driver, 20_250_102),
         ["-: feature 5: 0 -> 1 A", "-: feature 8: 1999999900 -> 5 A"]

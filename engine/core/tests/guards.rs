@@ -80,6 +80,34 @@ fn rejects_that_the_change_did_not_cause_are_not_counted() {
     assert_eq!(venue.reject(2, 1, 60_000), REVERTED);
 }
 
+/// The order is larger than the previous value of each feature. But `looks_max` does not limit quantities, and an instrument with
+/// its own `quantity_max` is not affected by the venue's.
+#[test]
+fn trades_that_the_change_did_not_permit_are_not_counted() {
+    let guard = Guard {
+        firms: 1,
+        ..Guard::new(Guarded::TradesThrough, 0, 0, SECOND)
+    };
+    let raise = |name| vec![activate(name, 100), guarded(name, 300, guard)];
+    let own = only_for(1, activate("quantity_max", 500));
+    for (changes, expected) in [
+        (raise("quantity_max"), 1),
+        (raise("looks_max"), 0),
+        ([raise("quantity_max"), vec![own]].concat(), 0),
+    ] {
+        let mut driver = Driver::default();
+        driver.tell(&[small_venue(), changes].concat());
+        let said = lines(&driver.tell(&[
+            command(2, 1, enter(1, b'S', 1, 9_000)),
+            command(2, 1, enter(2, b'S', 1, 9_100)),
+            command(1, 1, enter(1, b'B', 101, 10_000)),
+        ]));
+        let count = |text| said.iter().filter(|line| line.contains(text)).count();
+        assert_eq!(count("1: executed"), 2, "{said:?}");
+        assert_eq!(count("feature"), expected, "{said:?}");
+    }
+}
+
 /// Story: a participant disliked the new limit, and sent oversized orders until the guard removed it.
 #[test]
 fn one_firm_cannot_exceed_a_guard_even_while_others_are_rejected_too() {

@@ -113,6 +113,12 @@ fn pegged(mut order: Command) -> Command {
     order.option(PartTag::PRICE_TYPE, "R")
 }
 
+fn at_midpoint(order: Command) -> Command {
+    let mut order = pegged(order);
+    order.parts.clear();
+    order.option(PartTag::PRICE_TYPE, "M")
+}
+
 fn immediate(mut order: Command) -> Command {
     if let Request::EnterOrder(body) = &mut order.request {
         body.time_in_force = b'3';
@@ -418,9 +424,7 @@ fn pegged_orders_beyond_the_work_limit_trade_later() {
     venue.driver.tell(&quote);
     venue.rest(24_000, |venue, at| {
         let (session, side, limit) = [(1, b'B', 20_000), (2, b'S', 100)][at as usize % 2];
-        let mut order = pegged(venue.order(session, side, 1, limit));
-        order.parts.clear();
-        order.option(PartTag::PRICE_TYPE, "M")
+        at_midpoint(venue.order(session, side, 1, limit))
     });
     let order = venue.order(3, b'S', 1, 10_200);
     let (_, said) = venue.steps(order);
@@ -428,4 +432,39 @@ fn pegged_orders_beyond_the_work_limit_trade_later() {
     assert_eq!(count(&said, "1: executed"), WORK_MAX / 2);
     assert_eq!(count(&venue.drain().concat(), "1: executed"), 7_000);
     assert_eq!(venue.driver.machine.open_order_count(), 3);
+}
+
+/// The order could trade on, as it could at a collar. But it has not reached the collar, so it must not halt the instrument.
+#[test]
+fn an_order_at_the_work_limit_calls_no_volatility_auction() {
+    let _alone = run_alone();
+    let mut venue = Venue::new(b'F');
+    let collared = define_instrument(1, b"AAAA    ", 100, 1)
+        .option(PartTag::DYNAMIC_COLLAR, 1_000u32.to_le_bytes())
+        .option(PartTag::COLLAR_ACTION, "V");
+    venue.driver.tell(&[collared, activate("work_max", 3)]);
+    venue.rest(6, |venue, _| venue.order(1, b'S', 1, 10_000));
+    // The collar lies around the last trade.
+    let first = venue.order(2, b'B', 1, 10_000);
+    venue.driver.tell(&[first]);
+    let order = venue.order(2, b'B', 5, 10_000);
+    let (_, said) = venue.steps(order);
+    venue.assert_limited(&said, 2);
+}
+
+/// Only an order that was resting continues with the backlog.
+#[test]
+fn a_new_pegged_order_is_cancelled_at_the_work_limit() {
+    let _alone = run_alone();
+    let mut venue = Venue::new(b'F');
+    let commands = [
+        activate("work_max", 3),
+        venue.order(3, b'B', 1, 10_000),
+        venue.order(3, b'S', 1, 10_200),
+    ];
+    venue.driver.tell(&commands);
+    venue.rest(5, |venue, _| at_midpoint(venue.order(1, b'S', 1, 100)));
+    let order = at_midpoint(venue.order(2, b'B', 5, 20_000));
+    let (_, said) = venue.steps(order);
+    venue.assert_limited(&said, 2);
 }

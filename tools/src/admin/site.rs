@@ -84,7 +84,7 @@ pub fn promote(
         let group: ClusterView = connection.view(Command::ShowCluster)?;
         if group.serves {
             let after = begun.elapsed();
-            return print(reach, &answer, || Ok(done(group.node, &view, after)));
+            return print(reach, &answer, || Ok(done(&group, &view, after)));
         }
         if begun.elapsed() > PATIENCE {
             let what =
@@ -95,14 +95,30 @@ pub fn promote(
     }
 }
 
-fn done(node: u64, view: &PromotionView, after: Duration) -> String {
+fn done(group: &ClusterView, view: &PromotionView, after: Duration) -> String {
+    let node = group.node;
+    let next = if group.drill {
+        "This is a drill: no node can join it. Delete its data directory afterwards"
+    } else {
+        "`lockstep cluster loss` lists what is lost when the old journal can be read. Bring further nodes in soon: `lockstep cluster add`"
+    };
     format!(
-        "node {node} goes on alone from record {}; clients can log in, {} ms after the command.\n{}.\n`lockstep cluster loss` lists it \
-         when the old journal can be read. Bring further nodes in soon: `lockstep cluster add`\n",
+        "node {node} goes on alone from record {}; clients can log in, {} ms after the command.\n{}.\n{next}\n",
         view.sequence + 1,
         after.as_millis(),
-        loss(view)
+        effects(view)
     )
+}
+
+/// What an operator reads before a promotion and after it.
+fn effects(view: &PromotionView) -> String {
+    let policy = if view.becomes_durable {
+        ". The policy changes from `replicated` to `durable`, so each acknowledgement waits for the disk: with one voter, \
+         `replicated` would rely on the memory of one machine"
+    } else {
+        ""
+    };
+    loss(view) + policy
 }
 
 /// What a promotion loses, as far as the node knows.
@@ -144,20 +160,20 @@ fn confirmed(
     };
     let view: PromotionView = connection.view(Command::PromoteNode(check))?;
     connection.hang_up();
-    let loss = loss(&view);
+    let effects = effects(&view);
     if !is_terminal() {
         let missing = match asked.cut_off {
             None => "say how the other nodes were cut off: --cut-off \"…\", and add --yes to do it",
             Some(_) => "add --yes to do it",
         };
         let what = format!(
-            "cluster: {}this cannot be taken back. {loss}. Nothing was done; {missing}",
+            "cluster: {}this cannot be taken back. {effects}. Nothing was done; {missing}",
             may_trade(&view)
         );
         return Err(Fatal::new(ExitCode::Usage, what));
     }
     eprintln!(
-        "{}This cannot be taken back. This node goes on alone from record {}. {loss}.\nIf one of the other nodes still serves clients, \
+        "{}This cannot be taken back. This node goes on alone from record {}. {effects}.\nIf one of the other nodes still serves clients, \
          both sites acknowledge orders, and those of one site are lost.",
         may_trade(&view),
         view.sequence + 1

@@ -152,6 +152,7 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
     let said = succeed(&mut page.next("the drill machine", &folder));
     page.close();
     assert!(said.contains("DRILL, isolated from production"), "{said}");
+    assert!(!said.contains("cluster add"), "a drill refuses it: {said}");
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 0);
     client.message(&bid(51));
     client.hear_of(b'A', 51);

@@ -153,3 +153,27 @@ fn the_orders_of_an_old_site_that_had_less_and_traded_on_are_listed() {
     let listed = succeed(loss(&leading.data()).arg("--new").arg(new));
     assert!(listed.contains("3 accepted orders"), "{listed}");
 }
+
+/// Story: a promotion changed the policy from `replicated` to `durable`, and with it the latency of every order, without a word.
+#[test]
+fn a_promotion_announces_that_it_changes_the_policy() {
+    let temporary = tempfile::tempdir().expect("temporary folder");
+    let (mut group, leader) = three_nodes(temporary.path());
+    let folder = group.nodes[leader].folder.clone();
+    succeed(&mut cluster(&folder, &["policy", "replicated"]));
+    for at in (0..NODES).filter(|at| *at != leader) {
+        group.kill(at).expect("its end");
+    }
+    let mut promote = cluster(&folder, &["promote", "--force", "--cut-off", "it burned"]);
+    promote.args(["--accept-loss", "unknown"]);
+    let mut asked = String::new();
+    wait_until("the request for confirmation", || {
+        let output = promote.output_in_time().expect("the binary runs");
+        asked = String::from_utf8_lossy(&output.stderr).into_owned();
+        asked.contains("add --yes")
+    });
+    for said in [asked, succeed(promote.arg("--yes"))] {
+        assert!(said.contains("from `replicated` to `durable`"), "{said}");
+    }
+    assert_eq!(status(&folder).policy, "durable");
+}

@@ -83,10 +83,7 @@ impl Member {
         self.store_mut().memberships.clear();
         let mut next = self.membership.alone(self.config.node, lineage);
         next.highest_node = next.highest_node.max(latest.highest_node);
-        if !self.is_volatile {
-            // Nobody else has what the memory of this node has.
-            next.policy = AcknowledgePolicy::Durable;
-        }
+        next.policy = self.policy_after_promotion();
         self.apply_membership(next);
         self.recovery = None;
         self.taking = None;
@@ -96,6 +93,15 @@ impl Member {
         self.settle();
         self.raft.election_elapsed = self.raft.randomized_election_timeout();
         next
+    }
+
+    /// `durable` if the disk permits it, because no other node would have a copy of this node's memory.
+    pub fn policy_after_promotion(&self) -> AcknowledgePolicy {
+        if self.is_volatile {
+            self.membership.policy
+        } else {
+            AcknowledgePolicy::Durable
+        }
     }
 
     /// The last membership in this node's log that is not known to be committed.

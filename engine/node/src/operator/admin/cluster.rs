@@ -392,6 +392,7 @@ fn promotion_view(outlook: &Outlook) -> PromotionView {
         silent_ms: outlook.silent_ns.map(|ns| ns / 1_000_000),
         unapplied: outlook.unapplied,
         filled: outlook.is_filled,
+        becomes_durable: outlook.becomes_durable,
     }
 }
 

@@ -54,6 +54,8 @@ pub struct Outlook {
     pub unapplied: u64,
     /// Whether the node belongs to a group and has its log. Otherwise it cannot go on alone.
     pub is_filled: bool,
+    /// The policy would change from `replicated` to `durable`.
+    pub becomes_durable: bool,
 }
 
 /// Voters that this node does not reach. What looks like the loss of the group may be a broken link of this node. Says nothing if there are
@@ -179,6 +181,7 @@ pub struct Known {
     pub is_loss_known: bool,
     pub unapplied: u64,
     pub is_filled: bool,
+    pub becomes_durable: bool,
     pub now_ns: u64,
 }
 
@@ -200,6 +203,7 @@ impl Known {
             away: self.away,
             unapplied: self.unapplied,
             is_filled: self.is_filled,
+            becomes_durable: self.becomes_durable,
         }
     }
 

@@ -514,6 +514,8 @@ impl Watch {
             time_step: self.time.step(own.timestamp),
             unapplied: committed.saturating_sub(self.status.applied_index().0),
             is_filled: is_member && own.sequence > 0,
+            becomes_durable: core.member.policy_after_promotion()
+                != core.member.membership().policy,
             now_ns: now.monotonic_ns,
         }
     }

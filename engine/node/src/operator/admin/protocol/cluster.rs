@@ -107,6 +107,8 @@ pub struct PromotionView {
     pub unapplied: u64,
     /// False: it belongs to no group yet, or lacks the log. It cannot go on alone.
     pub filled: bool,
+    /// The promotion changes the policy from `replicated` to `durable`.
+    pub becomes_durable: bool,
 }
 
 /// The group has one node less. Repeat it like [`ReplaceNode`].

@@ -159,3 +159,28 @@ fn numbers_never_go_back_with_the_clock_and_leave_the_partition_bits_alone() {
     assert_eq!(SessionName::parse(&name).unwrap().timeline, 8);
     assert_eq!(driver.start_timeline(9, 1 << PARTITION_SHIFT), []);
 }
+
+/// Story: the restatement of an iceberg, hidden or stop order did not tell its client how much of it was open.
+#[test]
+fn a_restatement_has_the_open_quantity_if_it_is_not_the_displayed_one() {
+    let mut driver = open_venue();
+    let order = |user_ref| command(1, 2, enter(user_ref, b'B', 50, 9_000));
+    let mut hidden = enter(3, b'B', 50, 9_000);
+    hidden.display = b'N';
+    driver.tell(&[
+        order(1),
+        order(2).option(PartTag::MAX_FLOOR, 10u32.to_le_bytes()),
+        command(1, 2, hidden),
+        order(4).option(PartTag::STOP_PRICE, 20_000u64.to_le_bytes()),
+    ]);
+    let said = driver.start_timeline(7, FIRST);
+    let quantities = said.iter().filter_map(|said| match said {
+        Said::Event {
+            what: What::Restated(r),
+            ..
+        } => Some((r.display_quantity?, r.open_quantity)),
+        _ => None,
+    });
+    let expected = [(50, None), (10, Some(50)), (0, Some(50)), (0, Some(50))];
+    assert_eq!(quantities.collect::<Vec<_>>(), expected);
+}

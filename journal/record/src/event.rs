@@ -254,6 +254,8 @@ pub struct Restated {
     pub display_quantity: Option<u32>,
     pub display_price: Option<Price>,
     pub secondary_reference: Option<OrderReference>,
+    /// The whole open quantity, if it is not the displayed one and a recovery may have lost messages about the order.
+    pub open_quantity: Option<u32>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -287,7 +287,7 @@ impl Orders {
     }
 
     /// Makes an order live that the venue restates at the beginning of a trading session. Earlier messages about it may have been
-    /// lost, so the restated quantity counts. It is the displayed one, which for a plain order is all that is open.
+    /// lost, so the restated quantity counts. It is the displayed one unless the venue states another open quantity.
     fn restate(&mut self, id: OrderId, options: Appendage<'_>) -> Result<Change, AccountError> {
         self.tally.other += 1;
         let reference = options.value::<u64>(OptionTag::SECONDARY_ORDER_REFERENCE);
@@ -299,7 +299,8 @@ impl Orders {
         let known = self.unconfirmed.remove(&id).or(ended);
         let known = known.filter(|known| known.order_reference == order_reference);
         let displayed = options.value::<u32>(OptionTag::DISPLAY_QUANTITY);
-        let open = displayed.filter(|displayed| *displayed != 0);
+        let open = options.value(OptionTag::OPEN_QUANTITY);
+        let open = open.or(displayed.filter(|displayed| *displayed != 0));
         let open = open.or(known.map(|known| known.open)).unwrap_or(0);
         let quantity = known.map_or(open, |known| known.quantity.max(open));
         let executed = known.map_or(0, |known| known.executed.min(quantity - open));

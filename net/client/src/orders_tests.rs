@@ -218,3 +218,44 @@ fn refusals_and_other_messages_change_no_shares() {
     assert_eq!(take!(orders, response), Ok(Change::None));
     assert_eq!((orders.tally().rejected, orders.tally().other), (1, 1));
 }
+
+/// Story: after a recovery an iceberg order counted with its displayed quantity, and a hidden order with what a lost execution had left
+/// of it. The next real execution was more than the client believed to be open.
+#[test]
+fn a_restated_order_has_the_open_quantity_that_the_venue_states() {
+    use lockstep_record::event::{Delivery, Event, Restated, UserRef};
+    let to = Delivery {
+        session: lockstep_record::SessionId(1),
+        number: lockstep_record::StreamNumber(1),
+        time_ns: 1,
+    };
+    for (lost, displayed, open_quantity) in [
+        (40, 100, None),
+        (40, 10, Some(100)),
+        (40, 0, Some(100)),
+        (100, 0, Some(100)),
+    ] {
+        let mut orders = Orders::new(10);
+        take!(orders, accepted(1, b'B', 100, b'L')).expect("fits");
+        take!(orders, executed(1, lost)).expect("fits");
+        orders.await_restatements();
+        let restated = Restated {
+            user_ref: UserRef {
+                number: 1,
+                index: 0,
+            },
+            reason: b'R',
+            display_quantity: Some(displayed),
+            display_price: Some(Price(100)),
+            secondary_reference: Some(OrderReference(1)),
+            open_quantity,
+        };
+        let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
+        let length =
+            lockstep_wire::ouch::encode_event(&to, &Event::Restated(&restated), &mut bytes);
+        let answer = Outbound::parse(&bytes[..length]).expect("own encoding");
+        orders.handle_answer(&answer).expect("fits");
+        let order = orders.get(ID).map(|order| (order.open, order.executed));
+        assert_eq!(order, Some((100, 0)), "{restated:?}");
+    }
+}

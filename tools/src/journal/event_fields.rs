@@ -137,17 +137,21 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
         Event::Modified(e) => {
             fields.extend([("side", letter(e.side)), ("quantity", e.quantity.into())]);
         }
-        Event::Restated(e) => fields.extend([
-            ("reason", letter(e.reason)),
-            ("display_quantity", e.display_quantity.into()),
-            ("display_price", e.display_price.map(|price| price.0).into()),
-            (
-                "secondary_reference",
-                e.secondary_reference
-                    .map(|reference| reference.to_string())
-                    .into(),
-            ),
-        ]),
+        Event::Restated(e) => fields.extend(
+            [
+                ("reason", letter(e.reason)),
+                ("display_quantity", e.display_quantity.into()),
+                ("display_price", e.display_price.map(|price| price.0).into()),
+                (
+                    "secondary_reference",
+                    e.secondary_reference
+                        .map(|reference| reference.to_string())
+                        .into(),
+                ),
+            ]
+            .into_iter()
+            .chain(e.open_quantity.map(|open| ("open_quantity", open.into()))),
+        ),
         Event::MassCancelResponse(e) => fields.extend([
             ("firm", trimmed(&e.firm).into()),
             ("symbol", trimmed(&e.symbol).into()),

@@ -242,6 +242,7 @@ impl StateMachine {
                     display_quantity: Some(shown),
                     display_price: None,
                     secondary_reference: None,
+                    open_quantity: None,
                 };
                 let session = owner_session(order.owner);
                 out.deliver(&mut self.sessions, session, Event::Restated(&restated));

@@ -168,19 +168,18 @@ impl StateMachine {
                 // During an auction a reserve order displays its whole quantity.
                 let called = self.instruments.get(order.instrument()).state.accumulates();
                 let shown = match self.extensions.of(detail.extension).max_floor {
+                    _ if order.is_hidden() || order.is_held() => 0,
                     floor if floor != 0 && called => order.open.min(floor),
                     _ => order.open,
                 };
+                let open = self.open_of(slot);
                 let restated = Restated {
                     user_ref: owner_ref(order.owner, order.number),
                     reason: b'R',
-                    display_quantity: Some(if order.is_hidden() || order.is_held() {
-                        0
-                    } else {
-                        shown
-                    }),
+                    display_quantity: Some(shown),
                     display_price: Some(Price(price)),
                     secondary_reference: Some(OrderReference(detail.reference)),
+                    open_quantity: (self.day.timeline != 0 && open != shown).then_some(open),
                 };
                 out.deliver(&mut self.sessions, id, Event::Restated(&restated));
                 slot = next;

@@ -346,6 +346,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             display_quantity: Some(shown),
             display_price: None,
             secondary_reference: None,
+            open_quantity: None,
         };
         let session = owner_session(fill.owner);
         self.out

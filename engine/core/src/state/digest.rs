@@ -310,7 +310,7 @@ fn rare_event(event: &Event<'_>) -> (u64, u64) {
                     u64::from(r.display_quantity.unwrap_or(0)),
                     r.display_price.map_or(0, |p| p.0),
                     r.secondary_reference.map_or(0, |r| r.0),
-                    0,
+                    u64::from(r.open_quantity.unwrap_or(0)),
                 ]),
             )
         }

@@ -35,8 +35,8 @@ const _: () = {
         assert!(outbound::Outbound::MESSAGES[at].1 <= outbound::Replaced::FIXED_LENGTH);
         at += 1;
     }
-    // Restated carries three options of the venue and the channel.
-    assert!(outbound::Restated::FIXED_LENGTH + 6 + 10 + 10 + 3 <= OUTBOUND_LENGTH_MAX);
+    // Restated carries four options of the venue and the channel.
+    assert!(outbound::Restated::FIXED_LENGTH + 6 + 10 + 10 + 6 + 3 <= OUTBOUND_LENGTH_MAX);
 };
 
 /// Writes the event as a sequenced data packet, `u16 length | 'S' | message`. These bytes are sent, stored and
@@ -320,6 +320,9 @@ fn encode_restated(timestamp: u64, restated: &event::Restated, out: &mut [u8]) -
     }
     if let Some(reference) = restated.secondary_reference {
         options.push(OptionTag::SECONDARY_ORDER_REFERENCE, reference);
+    }
+    if let Some(quantity) = restated.open_quantity {
+        options.push(OptionTag::OPEN_QUANTITY, quantity);
     }
     options.push_user_ref_idx(restated.user_ref);
     options.finish()

@@ -80,6 +80,7 @@ options! {
     204 EXPIRE_DATE_TIME "ExpireDateTime" 8 Integer Client;
     205 ATTRIBUTED "Attributed" 1 Text Client;
     206 COUNTERPARTY "Counterparty" 4 Text Venue;
+    207 OPEN_QUANTITY "OpenQty" 4 Integer Venue;
 }
 
 /// From this tag on, a reader must not ignore unknown tags.

@@ -288,6 +288,7 @@ fn restated_carries_what_changed() {
             display_quantity: quantity,
             display_price: price,
             secondary_reference: reference,
+            open_quantity: None,
         }))
     };
     let fields: [&[u8]; 4] = [b"R", &TIME, &NUMBER, b"R"];

@@ -245,6 +245,7 @@ impl Oracle {
                 display_quantity: Some(order.shown),
                 display_price: None,
                 secondary_reference: None,
+                open_quantity: None,
             };
             self.say(order.session, What::Restated(restated));
         }

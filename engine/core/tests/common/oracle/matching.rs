@@ -401,6 +401,7 @@ impl Oracle {
             display_quantity: Some(order.shown),
             display_price: None,
             secondary_reference: None,
+            open_quantity: None,
         };
         let session = order.session;
         if self.fault != Fault::RefreshKeepsPriority {

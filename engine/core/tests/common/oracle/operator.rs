@@ -327,6 +327,7 @@ impl Oracle {
                 }),
                 display_price: Some(Price(order.price())),
                 secondary_reference: Some(OrderReference(order.terms.order_reference)),
+                open_quantity: None,
             };
             self.say(order.session, What::Restated(restated));
         }

@@ -134,10 +134,11 @@ fn the_latest_trades_can_be_broken_across_the_fork() {
     driver.reload().unwrap();
     let known = breakable(&driver);
     assert!(known[..3] == [2, 3, 4] && known[3] > FIRST, "{known:?}");
-    // Story: the operator was told to settle a trade outside the venue, although only the lost history could have had it.
+    // An overwritten trade and a lost one get the same refusal, whose text names both causes.
     let refusal = |number| driver.machine.known_trade(MatchNumber(number)).err();
     assert_eq!(refusal(1), Some(Refusal::TradeCapacity));
-    assert_eq!(refusal(5), Some(Refusal::NotKnown));
+    assert_eq!(refusal(5), Some(Refusal::TradeCapacity));
+    assert!(Refusal::TradeCapacity.text().contains("a recovery lost it"));
     let said = driver.tell(&[operator(BreakTrade {
         match_number: 2,
         reason: b'E',

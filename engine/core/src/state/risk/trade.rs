@@ -120,17 +120,9 @@ impl Trades {
             Some(trade) => Ok(trade),
             None if match_number == 0 || match_number > last => Err(Refusal::NotKnown),
             None if match_number < self.today => Err(Refusal::TradeOfEarlierDay),
-            // The oldest trade is overwritten first, so this number is in the gap that a new timeline left.
-            None if self.has_trade_before(match_number) => Err(Refusal::NotKnown),
+            // It was overwritten, or is in the gap that a new timeline left. The state does not record the gaps.
             None => Err(Refusal::TradeCapacity),
         }
-    }
-
-    fn has_trade_before(&self, match_number: u64) -> bool {
-        let earlier = self.today.max(1)..match_number;
-        self.ring
-            .iter()
-            .any(|trade| earlier.contains(&trade.match_number))
     }
 
     /// A stored trade of today. It may be broken.

@@ -232,7 +232,7 @@ pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
     };
     let remedy = match why {
         Refusal::TradeCapacity => {
-            "Settle this trade outside the venue. To store more, raise the key"
+            "If `lockstep journal export` lists the trade, settle it outside the venue. To store more, raise the key"
         }
         _ => "Raise the key",
     };

@@ -161,6 +161,29 @@ fn numbers_never_go_back_with_the_clock_and_leave_the_partition_bits_alone() {
     assert_eq!(driver.start_timeline(9, 1 << PARTITION_SHIFT), []);
 }
 
+/// Story: two users swapped their session ids. Each resumed at its number, and read on in the other one's stream.
+#[test]
+fn a_moved_user_does_not_resume_on_the_stream_of_its_new_session() {
+    let mut driver = open_venue();
+    trade(&mut driver, 2, 1);
+    let swap = [(1, b"SPARE "), (2, &USERS[0]), (1, &USERS[1])];
+    driver.tell(&swap.map(|(session, user)| define_session(session, 1, user)));
+    driver.reload().unwrap();
+    let mut is_accepted = |name: &[u8; 10], number| {
+        let mut asked = login(2, &USERS[0], number);
+        if let Request::Login(body) = &mut asked.request {
+            body.requested_session = *name;
+        }
+        let said = driver.tell(&[asked]);
+        matches!(
+            said.last(),
+            Some(Said::Control(Control::LoginAccepted { .. }))
+        )
+    };
+    assert!(!is_accepted(OLD, 3) && !is_accepted(BLANK, 3));
+    assert!(is_accepted(OLD, 1) && is_accepted(OLD, 3));
+}
+
 /// Story: the restatement of an iceberg, hidden or stop order did not tell its client how much of it was open.
 #[test]
 fn a_restatement_has_the_open_quantity_if_it_is_not_the_displayed_one() {

@@ -613,6 +613,7 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         open_orders: _,
         user,
         other_user_until,
+        has_new_user,
         timeline,
         back_by,
         permitted,
@@ -636,6 +637,7 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
             &mut has_own_deadline,
             &mut has_level,
             &mut has_timeline,
+            has_new_user,
         ],
     );
     if has_timeline {

@@ -348,6 +348,7 @@ fn every_field_moves_the_hash() {
         |m| m.handover.until.0 += 1,
         |m| m.handover.closes_at.0 += 1,
         |m| session(m).other_user_until += 1,
+        |m| session(m).has_new_user ^= true,
         |m| m.risk.bounds.positions_max += 1,
         |m| m.risk.bounds.trades_max += 1,
         |m| m.risk.bounds.protections_max += 1,

@@ -67,6 +67,7 @@ impl StateMachine {
         session.epoch = ConnectionEpoch(session.epoch.0.wrapping_add(1));
         session.connected = true;
         session.timeline = self.day.timeline;
+        session.has_new_user = false;
         session.away = false;
         session.back_by = Timestamp(0);
         session.gateway = gateway;
@@ -98,11 +99,11 @@ impl StateMachine {
             );
         }
         // Without a name, the number may be that of a session which a recovery has ended.
-        let may_be_forked =
-            wanted.is_empty() && number > 1 && session.timeline != self.day.timeline;
+        let may_be_forked = wanted.is_empty() && session.timeline != self.day.timeline;
+        let is_of_other_stream = number > 1 && (may_be_forked || session.has_new_user);
         // The stream of a past day is sent only to clients that name it. A client that names no session wants to trade.
         let over = !self.day.open && wanted.is_empty();
-        if over || may_be_forked || number > session.next_outbound {
+        if over || is_of_other_stream || number > session.next_outbound {
             return Err(LoginRejectReason::SessionNotAvailable);
         }
         Ok(())

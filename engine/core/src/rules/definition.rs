@@ -88,6 +88,7 @@ impl StateMachine {
         let is_other_user = !is_new && before.user != user;
         if is_other_user {
             session.other_user_until = self.day.date;
+            session.has_new_user = true;
         }
         session.cancel_on_disconnect = body.cancel_on_disconnect == 1;
         session.order_entry = body.order_entry == 1;

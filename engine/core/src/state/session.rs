@@ -68,6 +68,8 @@ pub(crate) struct Session {
     /// Date of the last day on which another user had this id; 0 = none. This user must not read the streams up to that
     /// day.
     pub other_user_until: u32,
+    /// True from a change of its user until the next login. That user's message numbers belong to another session's stream.
+    pub has_new_user: bool,
     /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has ended.
     pub timeline: u32,
     /// If it is away: when it loses its orders; [`NEVER`] = it has no deadline yet; 0 = at the deadline of
@@ -108,6 +110,7 @@ pub(crate) const UNDEFINED: Session = Session {
     permitted: [FirmId(0); PERMITTED_FIRMS_MAX],
     user: [b' '; 6],
     other_user_until: 0,
+    has_new_user: false,
     timeline: 0,
     back_by: Timestamp(0),
 };

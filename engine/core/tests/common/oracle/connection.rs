@@ -23,6 +23,9 @@ impl Oracle {
             Some(session) if !available || body.requested_number > session.next_outbound => {
                 Some(LoginRejectReason::SessionNotAvailable)
             }
+            Some(session) if session.has_new_user && body.requested_number > 1 => {
+                Some(LoginRejectReason::SessionNotAvailable)
+            }
             Some(_) => None,
         };
         if let Some(reason) = reason {
@@ -40,6 +43,7 @@ impl Oracle {
             self.protection.risk.away.remove(&id);
             let session = self.sessions.get_mut(&id).unwrap();
             session.epoch += 1;
+            session.has_new_user = false;
             session.connected = true;
             session.connection = connection;
         }

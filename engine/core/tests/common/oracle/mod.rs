@@ -49,6 +49,8 @@ struct Session {
     entry: u8,
     /// Dates on which this session was given to another user.
     users_before: Vec<u32>,
+    /// Its user has changed since the last login.
+    has_new_user: bool,
     /// Protocol level.
     level: u8,
 }

@@ -137,6 +137,7 @@ impl Oracle {
             self_trade_mode: 0,
             entry: b'E',
             users_before: Vec::new(),
+            has_new_user: false,
             level: 0,
         };
         let before = self.sessions.get(&body.session);
@@ -148,6 +149,7 @@ impl Oracle {
         session.firm = body.firm;
         if session.user != user {
             session.users_before.push(self.date);
+            session.has_new_user = true;
             session.level = 0;
         }
         session.user = user;

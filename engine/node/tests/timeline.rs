@@ -4,7 +4,8 @@ use super::by_hand::{Client, SESSION_MARK};
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
 use super::site::{STANDBY, Venue};
-use lockstep_node::config::{AcknowledgePolicy, ClusterConfig};
+use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
+use lockstep_node::config::{AcknowledgePolicy, ClusterConfig, JOURNAL_FOLDER};
 use lockstep_node::operator::admin::protocol::{
     AcceptedLoss, Command, OpenDayOf, Outcome, PromoteNode, SwitchSite,
 };
@@ -247,5 +248,49 @@ fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
             group.tell(0, "\"close_day\"");
             group.command(0, Command::OpenDayOf(OpenDayOf { date: 20_261_218 }));
         }
+    }
+}
+
+/// Like `rsync --inplace --delete`: the files keep their inodes, so the directory does not look like a copy.
+fn overwrite_journal(disk: &MemoryStorage, older: &MemoryStorage) {
+    let [journal, older] = [disk, older].map(|disk| disk.open_folder(JOURNAL_FOLDER).unwrap());
+    for name in journal.list().unwrap() {
+        match older.get(&name) {
+            Some(bytes) => {
+                let file = journal.open(&name, WriteMode::Buffered).unwrap();
+                file.write_at(0, &bytes).unwrap();
+            }
+            None => journal.delete(&name).unwrap(),
+        }
+    }
+}
+
+/// Story: an older copy was written over the journal of a single node. The node cut its stream files without a word, and used the same
+/// sequence numbers for other messages.
+#[test]
+fn a_journal_that_is_behind_the_stream_files_starts_a_timeline() {
+    for loses_a_day in [false, true] {
+        let mut group = single_node(AcknowledgePolicy::Durable);
+        let old = name(&trade(&mut group, 1));
+        group.stop(0);
+        let older = group.nodes[0].disk.copy();
+        group.nodes[0].start();
+        if loses_a_day {
+            group.run_for(LONG);
+            group.tell(0, "\"close_day\"");
+            group.tell(0, "\"reopen_day\"");
+        }
+        let lost = name(&trade(&mut group, 2));
+        group.stop(0);
+        overwrite_journal(&group.nodes[0].disk, &older);
+        // The first start cuts the stream files, and is killed before it writes a batch.
+        group.nodes[0].start();
+        group.nodes[0].running = None;
+        group.nodes[0].start();
+        let new = name(&trade(&mut group, 2));
+        assert!(new != old && new != lost, "{loses_a_day}");
+        group.nodes[0].running = None;
+        group.nodes[0].start();
+        assert_eq!(name(&trade(&mut group, 3)), new);
     }
 }

@@ -288,6 +288,13 @@ impl<S: Storage> Journal<S> {
         Ok(term)
     }
 
+    /// Stores that acknowledged batches may be lost, so that the next term starts a new timeline. Call it before [`Self::begin_term`].
+    pub fn note_data_loss(&mut self) -> Result<(), StorageError> {
+        let state = *self.hard_state.state();
+        let loss_term = state.term.max(self.recovery.tail.term) + 1;
+        self.hard_state.store(&HardState { loss_term, ..state })
+    }
+
     /// Removes the log buffer, which nobody needs after [`Self::stopped`]. If this fails, it only wastes memory until
     /// the next start.
     pub fn remove_log_buffer(&self) {

@@ -6,7 +6,7 @@ mod life;
 
 pub use earlier::{Answer, EarlierStreams, StreamPlace};
 pub use ended::{awaits_seal, date_count, day_bytes, days as day_folders};
-pub use life::StreamLife;
+pub use life::{StreamExtent, StreamLife};
 
 use crate::config::StreamsConfig;
 use crate::pipeline::journal::{storage_code, storage_fatal};

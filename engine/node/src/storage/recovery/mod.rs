@@ -18,7 +18,7 @@ use crate::pipeline::journal::{
 use crate::pipeline::poison::Hold;
 use crate::runtime::fatal::Fatal;
 use crate::runtime::platform::{SharedPlatform, Stopwatch, ThisMachine};
-use crate::storage::streams::{DayReaders, DayStreams, StreamLife};
+use crate::storage::streams::{DayReaders, DayStreams, StreamExtent, StreamLife, day_folder};
 use apply::{MembersRecord, Replay, Replayed};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
@@ -191,6 +191,9 @@ pub fn host_of(platform: &SharedPlatform) -> Result<Host, Fatal> {
 const COPIED: &str = "this data folder was copied or restored here after its last run. MAKE SURE THAT NO NODE RUNS WITH THE ORIGINAL, now or later: both would take \
                       orders, and those of one of them would be lost";
 
+const ROLLED_BACK: &str = "recovery: the stream files had messages that the log does not have: the journal has lost its end, or was replaced by an \
+                           older copy. A new timeline starts";
+
 /// Like [`recover`], in any storage. `data` is the folder with everything that this node keeps on a disk.
 #[expect(
     clippy::disallowed_methods,
@@ -240,6 +243,9 @@ pub fn recover_in<S: Storage>(
     if load.is_ok_and(wrote_last) {
         streams.continue_files();
     }
+    // A replica's streams may be ahead of what it knows to be committed, and its peers notice a rollback.
+    let extent = (outside.decides == Decides::Alone).then(|| life.keep_extent(streams.root()));
+    let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
     let capacity = outside.platform.capacity();
     let mut begin = begin::begin(&storage, folder.meta(), &mut streams, capacity, &report)?;
     let start = poison::Start {
@@ -294,6 +300,15 @@ pub fn recover_in<S: Storage>(
     streams.settle(machine.sessions().map(sent))?;
     streams.remove_later_than(&machine.day().session_name)?;
     streams.forget_damage();
+    if let Some(extent) = extent {
+        let replayed = StreamExtent::of(streams.root(), day_folder(&machine.day().session_name));
+        // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
+        if extent > replayed.map_err(|e| storage_fatal(&e))? {
+            report(ROLLED_BACK);
+            journal.note_data_loss().map_err(|e| storage_fatal(&e))?;
+        }
+        life.clear_extent();
+    }
     // If this fails, the next start takes longer.
     let _ = life.begin(journal.buffer.identity().log_buffer_id);
     let reader = streams.readers();

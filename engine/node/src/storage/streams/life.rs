@@ -5,7 +5,10 @@
 //! a clean stop. So the files are not used after a restart of the machine, after an operator has cut the log, or
 //! with another journal in the folder. `streams.life` is written only when the replay of a start or a clean stop is
 //! complete.
+//!
+//! The files also show that a single node's journal was replaced by an older copy: they are ahead of its log.
 
+use super::ended::days;
 use lockstep_journal::folder::{HardState, JournalMeta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
@@ -13,6 +16,28 @@ use lockstep_journal::{BootId, Checksum, LogBufferId};
 
 const NAME: &str = "streams.life";
 const PREPARING_NAME: &str = "streams.life.preparing";
+const EXTENT_NAME: &str = "streams.extent";
+
+/// How far the stream files reach: a trading session, and the total length of its streams. It grows with the log.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub struct StreamExtent(String, u64);
+
+impl StreamExtent {
+    /// Measures the trading session `day` in the directory of streams.
+    pub fn of<S: Storage>(root: &S, day: String) -> Result<Self, StorageError> {
+        let folder = match root.open_folder(&day) {
+            Err(StorageError::NotFound { .. }) => return Ok(Self(day, 0)),
+            opened => opened?,
+        };
+        let mut bytes = 0;
+        for name in folder.list()? {
+            if name.ends_with(".stream") {
+                bytes += folder.examine(&name)?.length;
+            }
+        }
+        Ok(Self(day, bytes))
+    }
+}
 
 #[derive(Debug)]
 pub struct StreamLife<S: Storage> {
@@ -68,7 +93,7 @@ impl<S: Storage> StreamLife<S> {
     /// Records that this process writes the files from now on. If this record is missing, the next start writes the
     /// files again.
     pub fn begin(&self, log_buffer_id: LogBufferId) -> Result<(), StorageError> {
-        self.write(&running(self.boot_id, log_buffer_id))
+        self.write(NAME, &running(self.boot_id, log_buffer_id))
     }
 
     /// Records that the files contain everything that follows from the log up to its end, batch `index`.
@@ -77,15 +102,37 @@ impl<S: Storage> StreamLife<S> {
             path: format!("{}: batch {index}", storage.describe()),
         };
         let checksum = checksum_of(storage, meta, index).ok_or_else(not_there)?;
-        self.write(&stopped(self.boot_id, index, checksum))
+        self.write(NAME, &stopped(self.boot_id, index, checksum))
+    }
+
+    /// The extent of the files in `root` before a replay cuts them. It is stored until [`Self::clear_extent`], so that it outlives
+    /// an interrupted start.
+    pub fn keep_extent(&self, root: &S) -> Result<StreamExtent, StorageError> {
+        let stored = || {
+            let text = self.folder.map(EXTENT_NAME).ok()?;
+            let (day, bytes) = str::from_utf8(&text).ok()?.split_once(' ')?;
+            Some(StreamExtent(day.to_owned(), bytes.parse().ok()?))
+        };
+        let latest = days(root)?.into_iter().next();
+        let found = latest.map(|day| StreamExtent::of(root, day)).transpose()?;
+        let extent = found.max(stored()).unwrap_or_default();
+        // A full disk must not prevent the start.
+        let _ = self.write(EXTENT_NAME, &format!("{} {}", extent.0, extent.1));
+        Ok(extent)
+    }
+
+    /// Call it when the hard state has the result of the comparison.
+    pub fn clear_extent(&self) {
+        // If this fails, the next start compares with the same extent again.
+        let _ = self.folder.delete(EXTENT_NAME);
     }
 
     /// The file is not synced. After a power failure the stream files are not used, whatever it says.
-    fn write(&self, text: &str) -> Result<(), StorageError> {
+    fn write(&self, name: &str, text: &str) -> Result<(), StorageError> {
         remove_file(&self.folder, PREPARING_NAME)?;
         let file = self.folder.create(PREPARING_NAME, WriteMode::Buffered)?;
         file.write_at(0, text.as_bytes())?;
-        self.folder.rename(PREPARING_NAME, NAME)
+        self.folder.rename(PREPARING_NAME, name)
     }
 }
 

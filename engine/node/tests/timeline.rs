@@ -294,3 +294,33 @@ fn a_journal_that_is_behind_the_stream_files_starts_a_timeline() {
         assert_eq!(name(&trade(&mut group, 3)), new);
     }
 }
+
+/// Story: after a recovery, `open-day` showed the date as the session name, and no client could log in with that.
+#[test]
+fn an_opening_shows_the_session_name_that_clients_get() {
+    let mut group = single_node(AcknowledgePolicy::Local);
+    trade(&mut group, 1);
+    group.tell(0, "\"close_day\"");
+    group.run_for(Duration::from_millis(300));
+    group.nodes[0].lose_power();
+    group.nodes[0].start();
+    group.run_for(LONG);
+    let next = || Command::OpenDayOf(OpenDayOf { date: 20_261_218 });
+    for opening in [Command::ReopenDay, next()] {
+        let Outcome::Ok(answer) = group.command(0, opening) else {
+            panic!("the day was not opened");
+        };
+        let name = name(&log_in(&mut group, 0, "ALICE", (BLANK, 1)));
+        assert_ne!(SessionName::parse(&name).unwrap().timeline, 0);
+        let hex = name.map(|byte| format!("{byte:02x}")).concat();
+        assert!(
+            answer["records"][1]["record"]
+                .as_str()
+                .unwrap()
+                .contains(&hex)
+        );
+        group.tell(0, "\"close_day\"");
+    }
+    group.command(0, next());
+    assert_eq!(group.tell(0, "\"show_day\"")["open"], false);
+}

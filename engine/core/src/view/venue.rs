@@ -19,6 +19,8 @@ pub struct DayView {
     /// ns since the Unix epoch.
     pub midnight: u64,
     pub session_name: [u8; 10],
+    /// 0 = the log has had no recovery with possible data loss.
+    pub timeline: u32,
     pub times: SetDayTimes,
 }
 
@@ -107,6 +109,7 @@ impl StateMachine {
             date,
             midnight,
             session_name,
+            timeline,
             times,
             ..
         } = self.day;
@@ -115,6 +118,7 @@ impl StateMachine {
             date,
             midnight,
             session_name,
+            timeline,
             times: SetDayTimes {
                 times_from: times.from,
                 evening_times_from: times.evening_from,

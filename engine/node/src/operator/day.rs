@@ -7,8 +7,8 @@ use crate::runtime::platform::SharedPlatform;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use jiff::{Timestamp, ToSpan};
+use lockstep_record::PartTag;
 use lockstep_record::command::{DayOpen, SetDayTimes};
-use lockstep_record::{PartTag, SessionName};
 
 const HALF_DAY_NS: u64 = 43_200 * 1_000_000_000;
 
@@ -173,9 +173,6 @@ pub fn day_open(day: &VenueDay) -> DayOpen {
 /// The name of a date's next trading session, given the name of the last one: `20261217`, `20261217B`, `20261217C`.
 /// Each comes after the one before in byte order, as the state machine demands.
 pub fn next_session_name(date: u32, last: &[u8; 10]) -> Option<[u8; 10]> {
-    if let Some(name) = SessionName::parse(last).filter(|name| name.timeline != 0) {
-        return Some(SessionName::following(last, date, name.timeline));
-    }
     let letter = match last {
         [.., letter @ b'B'..=b'Y'] => letter + 1,
         [.., b'Z'] => return None,

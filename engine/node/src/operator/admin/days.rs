@@ -9,6 +9,7 @@ use crate::config::definition::record;
 use crate::operator::day::{self, VenueDay};
 use crate::operator::schedule::Schedule;
 use lockstep_core::inspect::TradingState;
+use lockstep_record::SessionName;
 use lockstep_record::command::{DayClose, Handover};
 
 /// One hour. A later close belongs in the calendar.
@@ -26,8 +27,7 @@ impl CommandContext {
             None => malformed("the clock is out of range"),
             Some(date) => malformed(format!("{date} is no date YYYYMMDD")),
         })?;
-        let records = self.schedule.opening(&day, &[], identity);
-        self.put_opening(&day, &records, identity).await
+        self.put_opening(&day, false, identity).await
     }
 
     /// Opens the last date again, as a trading session with another name: the first session's stream has ended, and its
@@ -37,21 +37,19 @@ impl CommandContext {
         let now_ns = self.venue_now_ns();
         let day = day::day_opened_at(&self.config.day, last.date, now_ns);
         let day = day.ok_or_else(|| views::not_found("no day was ever opened"))?;
-        let mut records = self.schedule.opening(&day, &[], identity);
-        let mut again = day::day_open(&day);
-        again.session_name = day::next_session_name(last.date, &last.session_name)
-            .ok_or_else(|| malformed("the day was opened again too often"))?;
-        records[1] = record(&again, &day::random_seed(&self.platform), identity);
-        self.put_opening(&day, &records, identity).await
+        self.put_opening(&day, true, identity).await
     }
 
-    async fn put_opening(
-        &mut self,
-        day: &VenueDay,
-        records: &[Vec<u8>; 2],
-        identity: &str,
-    ) -> Reply {
+    async fn put_opening(&mut self, day: &VenueDay, is_reopening: bool, identity: &str) -> Reply {
         let last = views::last_day(&self.queries).await?;
+        let mut open = day::day_open(day);
+        if last.timeline != 0 && (is_reopening || day.date > last.date) {
+            // The state machine derives this name itself, but the operator is shown the record.
+            open.session_name = SessionName::following(&last.session_name, day.date, last.timeline);
+        } else if is_reopening {
+            open.session_name = day::next_session_name(last.date, &last.session_name)
+                .ok_or_else(|| malformed("the day was opened again too often"))?;
+        }
         if !last.open && self.schedule.is_over(day.date, self.venue_now_ns()) {
             return Err(views::not_found(format!(
                 "the day of {} is over by the calendar, which would close it again at once: give a later day.close_at in \
@@ -59,7 +57,11 @@ impl CommandContext {
                 day.date
             )));
         }
-        let mut records = self.apply(records, identity).await;
+        let records = [
+            record(&day.times, &[], identity),
+            record(&open, &day::random_seed(&self.platform), identity),
+        ];
+        let mut records = self.apply(&records, identity).await;
         // The last record is the one that opens the day.
         if records
             .last()

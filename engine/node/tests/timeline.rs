@@ -68,6 +68,14 @@ fn order(group: &mut Group, client: &mut Client, user_ref: u32, side: u8) {
     group.run("an answer", |_| client.hear().len() > before);
 }
 
+fn promote() -> Command {
+    Command::PromoteNode(PromoteNode {
+        cut_off: "it burned".to_owned(),
+        accept_loss: AcceptedLoss::Unknown,
+        ..PromoteNode::default()
+    })
+}
+
 /// Story: the standby lacked a client's last order when it was promoted. Then the client's resting order traded, so its stream had
 /// the same length again. The client resumed without a sign: it believed in the lost order, and never got the execution.
 #[test]
@@ -86,12 +94,7 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
     (0..STANDBY).for_each(|at| group.nodes[at].running = None);
     group.nodes[STANDBY].start();
     group.run_for(LONG);
-    let promote = Command::PromoteNode(PromoteNode {
-        cut_off: "it burned".to_owned(),
-        accept_loss: AcceptedLoss::Unknown,
-        ..PromoteNode::default()
-    });
-    let promoted = group.command(STANDBY, promote);
+    let promoted = group.command(STANDBY, promote());
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
     group.await_leader();
     let mut bob = log_in(&mut group, STANDBY, "BOB", (BLANK, 1));
@@ -117,6 +120,37 @@ fn a_client_does_not_resume_across_a_lossy_promotion() {
     assert!(name(&alice) != old && name(&alice) == name(&bob));
     assert_eq!(kinds(&mut alice), "RE");
     assert!(log_in(&mut group, STANDBY, "ALICE", (BLANK, 3)).is_in);
+}
+
+/// A promoted node cannot know whether the uncommitted end of its log was acknowledged or replaced (decision 0054). Here it was replaced,
+/// by an order with the same fields. The comparison in docs/wire-protocol.md must find exactly that message.
+#[test]
+fn a_client_finds_a_replaced_tail_by_comparing_its_last_message() {
+    let mut group = Group::new();
+    let mut clients = group.log_in(Default::default());
+    group.trade(&mut clients, 1);
+    let stale = group.leader().unwrap();
+    let hosts = [0, 1, 2].map(|by| group.nodes[(stale + by) % 3].address().ip());
+    group.network.partition(&hosts[..1], &hosts[1..]);
+    clients[0].order(2, b'B');
+    for _ in 0..5 {
+        clients[0].hear();
+        group.step();
+    }
+    group.nodes[stale].running = None;
+    let leader = group.await_leader();
+    let mut alice = log_in(&mut group, leader, "ALICE", (BLANK, 1));
+    order(&mut group, &mut alice, 2, b'B');
+    group.nodes.iter_mut().for_each(|node| node.running = None);
+    group.nodes[stale].start();
+    group.run_for(LONG);
+    let promoted = group.command(stale, promote());
+    assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
+    group.await_leader();
+    let mut again = log_in(&mut group, stale, "ALICE", (name(&alice), 1));
+    assert!(again.has_ended);
+    assert_eq!([kinds(&mut again), kinds(&mut alice)], ["SAEA", "SAEA"]);
+    assert!(again.told[..3] == alice.told[..3] && again.told[3] != alice.told[3]);
 }
 
 /// The node on which the operator accepts the loss fails at each moment after that, and so do the others.

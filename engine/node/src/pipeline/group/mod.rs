@@ -653,6 +653,15 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
     fn poll_timeline(&mut self) -> Option<StartTimeline> {
         let is_forked =
             self.promotion.is_some() || self.core.last_tail().term < self.peers.loss_term;
+        let (last, committed) = (self.core.last_tail().index, self.committed.index.0);
+        if is_forked && last > committed {
+            tracing::warn!(
+                committed,
+                last,
+                "cluster: the old session ends with batches that are not known to be committed. If a lost leader replaced them, clients \
+                 have other messages under the same numbers: ask them to compare (docs/wire-protocol.md, \"After possible data loss\")"
+            );
+        }
         is_forked.then(|| crate::pipeline::timeline::start(&*self.platform))
     }
 

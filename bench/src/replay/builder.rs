@@ -196,10 +196,15 @@ impl JournalBuilder {
 
     /// Begins another term with a term-start batch.
     pub fn next_term(&mut self) -> Result<Published, BuildError> {
+        self.next_term_with(&Records::default())
+    }
+
+    /// Like [`Self::next_term`], with records in that batch.
+    pub fn next_term_with(&mut self, records: &Records) -> Result<Published, BuildError> {
         self.term += 1;
         store_term(&mut self.journal, self.term)?;
         let sink = &mut lockstep_record::event::NullSink;
-        self.append(BatchKind::TermStart, &Records::default(), sink)
+        self.append(BatchKind::TermStart, records, sink)
     }
 
     /// Appends one batch to the log buffer, commits it at once, and applies it to the state machine.

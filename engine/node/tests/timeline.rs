@@ -9,6 +9,7 @@ use lockstep_node::config::{AcknowledgePolicy, ClusterConfig, JOURNAL_FOLDER};
 use lockstep_node::operator::admin::protocol::{
     AcceptedLoss, Command, OpenDayOf, Outcome, PromoteNode, SwitchSite,
 };
+use lockstep_node::runtime::counters::CounterId;
 use lockstep_record::SessionName;
 use lockstep_wire::ouch::Outbound;
 use std::collections::BTreeSet;
@@ -357,4 +358,28 @@ fn an_opening_shows_the_session_name_that_clients_get() {
     }
     group.command(0, next());
     assert_eq!(group.tell(0, "\"show_day\"")["open"], false);
+}
+
+/// Story: a login to an earlier day was refused while all readers were busy, and its client went on without the end of that day.
+#[test]
+fn a_login_to_an_earlier_day_waits_for_a_reader() {
+    let mut group = single_node(AcknowledgePolicy::Durable);
+    let old = name(&trade(&mut group, 1));
+    group.tell(0, "\"close_day\"");
+    group.tell(0, "\"reopen_day\"");
+    // The first login keeps the only reader for as long as its files are not read.
+    group.nodes[0].hanging_helper = Some("earlier days");
+    let mut both = ["ALICE", "BOB"].map(|user| connect(&group, 0, user, (old, 1)));
+    for _ in 0..300 {
+        group.step();
+        both.iter_mut().for_each(|client| drop(client.hear()));
+    }
+    assert_eq!(group.nodes[0].counter(CounterId::EarlierDayReaders), 1);
+    assert!(both.iter().all(|client| !client.is_in && !client.is_lost));
+    group.nodes[0].hanging_helper = None;
+    group.run("the end of both streams", |_| {
+        both.iter_mut().for_each(|client| drop(client.hear()));
+        both.iter().all(|client| client.has_ended)
+    });
+    assert_eq!(both.each_mut().map(kinds), ["SAES", "SAES"]);
 }

@@ -9,7 +9,7 @@ use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
     CancelOrder, DayClose, DayOpen, EnterOrder, Login, ModifyOrder, ReplaceOrder,
-    SetInstrumentState,
+    SetInstrumentState, StartTimeline,
 };
 use lockstep_record::event::EventSink;
 use lockstep_record::{
@@ -189,6 +189,20 @@ impl Busy {
         self.put(self.source(session), &replace, &[]);
     }
 
+    /// Recovers with possible data loss, and logs all sessions in again.
+    pub fn start_timeline(&mut self, making: &mut Making, sink: &mut dyn EventSink) {
+        let start = StartTimeline {
+            first_reference: 1 << 50,
+            first_match: 1 << 50,
+            timeline: 7,
+            _reserved: 0,
+        };
+        self.put(Source::default(), &start, &[]);
+        making.builder.next_term_with(&self.records).unwrap();
+        self.records.clear();
+        self.log_in(making, sink);
+    }
+
     /// Ends the day and opens the next one, with all sessions logged in again.
     pub fn next_day(&mut self, making: &mut Making, sink: &mut dyn EventSink) {
         self.next_session(making, *b"  20260103", sink);
@@ -211,6 +225,10 @@ impl Busy {
             _reserved: [0; 10],
         };
         self.put(Source::default(), &day, &[]);
+        self.log_in(making, sink);
+    }
+
+    fn log_in(&mut self, making: &mut Making, sink: &mut dyn EventSink) {
         for session in 1..=SESSIONS {
             let mut user = *b"FLOW00";
             user[5] += session as u8;

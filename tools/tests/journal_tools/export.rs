@@ -2,6 +2,7 @@
 //! venue's.
 
 use crate::busy::{Busy, FIRST_DAY, SECOND_DAY, two_days};
+use crate::feed_book::displayed;
 use crate::fixture::{Made, begin, stopped};
 use crate::itch_reader::{Reader, Side, messages};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, NullSink};
@@ -158,6 +159,42 @@ fn a_day_that_was_opened_again_is_exported_whole() {
     assert_eq!(names(&["--day", "20260103"]), both);
     assert_eq!(names(&["--day", "20260103B"]), both[1..]);
     assert_eq!(names(&["--day", "20260102"]), ["20260102.itch"]);
+}
+
+/// Story: the file of the session after a recovery added the live orders by client session, so they were not in priority order.
+#[test]
+fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
+    let mut making = begin(&mut NullSink);
+    let mut busy = Busy::new(11);
+    busy.next_day(&mut making, &mut NullSink);
+    busy.batches(&mut making, 20, &mut NullSink);
+    busy.start_timeline(&mut making, &mut NullSink);
+    let at_fork = displayed(&making.builder.machine);
+    busy.batches(&mut making, 20, &mut NullSink);
+    let made = making.stop();
+    let name = String::from_utf8(made.machine.day().session_name.to_vec()).unwrap();
+    for (day, has_old) in [("20260103", true), (&name[..], false)] {
+        let folder = TempDir::new().unwrap();
+        export(&made, folder.path(), &["--format", "itch", "--day", day]);
+        let old = folder.path().join("20260103.itch");
+        assert_eq!(old.exists(), has_old);
+        if has_old {
+            let (old, is_complete) = messages(&old);
+            assert!(is_complete && Reader::read(&old).book() == at_fork);
+        }
+        let (new, _) = messages(&folder.path().join(format!("20260103-{name}.itch")));
+        let forked_ns = new[0].number(5, 6);
+        let opening = &new[..new.partition_point(|m| m.number(5, 6) == forked_ns)];
+        assert_eq!(Reader::read(opening).book(), at_fork);
+        let added = opening.iter().filter(|m| m.kind() == b'A');
+        let references: Vec<_> = added.map(|m| m.number(11, 8)).collect();
+        assert!(
+            references.len() > 10 && references.is_sorted(),
+            "{references:?}"
+        );
+        let whole = Reader::read(&new);
+        assert!(whole.volume > 0 && whole.book() == displayed(&made.machine));
+    }
 }
 
 /// Counts the messages to sessions as they are sent.

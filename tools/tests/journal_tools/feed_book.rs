@@ -26,7 +26,7 @@ const STREAM_LENGTH: usize = 600;
 const STREAMS: usize = 12;
 
 /// Shares by instrument, side and price.
-type Book = BTreeMap<(u64, u8, u64), u64>;
+pub type Book = BTreeMap<(u64, u8, u64), u64>;
 
 /// What the market saw after a batch.
 struct Moment {
@@ -66,7 +66,7 @@ impl EventSink for Volumes {
     }
 }
 
-fn displayed(machine: &StateMachine) -> Book {
+pub fn displayed(machine: &StateMachine) -> Book {
     let mut book = Book::new();
     for instrument in machine.instruments() {
         let id = instrument.instrument;

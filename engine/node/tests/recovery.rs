@@ -51,7 +51,7 @@ pub fn promote(
     }
 }
 
-fn add_standby(node: Option<u64>) -> Command {
+pub fn add_standby(node: Option<u64>) -> Command {
     Command::AddNode(AddNode {
         node,
         standby: true,
@@ -78,7 +78,7 @@ fn waste_an_id(group: &mut Group, leader: usize) {
 }
 
 /// The disk as `journal restore --remake` leaves it: a backup has no hard state.
-fn restored(disk: &MemoryStorage) -> MemoryStorage {
+pub fn restored(disk: &MemoryStorage) -> MemoryStorage {
     let disk = disk.backup();
     let journal = disk.open_folder(JOURNAL_FOLDER).unwrap();
     journal.delete(HARD_STATE_NAME).unwrap();

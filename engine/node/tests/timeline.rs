@@ -1,13 +1,15 @@
 //! After possible data loss a client gets a new session name, and after any other recovery it keeps the old one.
 
 use super::by_hand::{Client, SESSION_MARK};
+use super::cut_off::until_done;
 use super::group::Group;
-use super::recovery::ACCEPT_ANY_LOSS;
+use super::recovery::{self, ACCEPT_ANY_LOSS, add_standby, restored, switch_to};
 use super::site::{STANDBY, Venue};
+use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
-use lockstep_node::config::{AcknowledgePolicy, ClusterConfig, JOURNAL_FOLDER};
+use lockstep_node::config::{AcknowledgePolicy, AgentName, ClusterConfig, JOURNAL_FOLDER};
 use lockstep_node::operator::admin::protocol::{
-    AcceptedLoss, Command, OpenDayOf, Outcome, PromoteNode, SwitchSite,
+    AcceptedLoss, Command, MemberView, OpenDayOf, Outcome, PromoteNode, SwitchSite,
 };
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_record::SessionName;
@@ -199,6 +201,194 @@ fn an_accepted_loss_starts_a_timeline_whoever_leads_and_a_failover_does_not() {
     }
 }
 
+fn hard_state(group: &Group, at: usize) -> HardState {
+    let journal = group.nodes[at].disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let meta = read_meta(&journal).unwrap();
+    HardStateLoad::read(&journal, &meta).unwrap().state
+}
+
+/// Waits for the leader of a cluster. A single node reports no leadership.
+fn serving(group: &mut Group) -> usize {
+    if group.nodes[0].config.cluster.is_group() {
+        group.await_leader()
+    } else {
+        0
+    }
+}
+
+/// The session name that a new login gets.
+fn session(group: &mut Group) -> [u8; 10] {
+    let leader = serving(group);
+    name(&log_in(group, leader, "BOB", (BLANK, 1)))
+}
+
+fn session_after_failover(group: &mut Group) -> [u8; 10] {
+    group.agree();
+    group.run_for(LONG);
+    let leader = group.await_leader();
+    group.nodes[leader].running = None;
+    session(group)
+}
+
+/// Replaces the node by a restore of its backup, and does not start it.
+fn restore(group: &mut Group, at: usize) {
+    group.run_for(Duration::from_millis(300));
+    let node = &mut group.nodes[at];
+    node.lose_power();
+    node.disk = restored(&node.disk);
+}
+
+/// Story: a joining node lost power when it had batches but no stored membership. It took itself for the only copy and sent a loss
+/// term to its peers. At the next failover, every client got End of Session.
+#[test]
+fn a_power_loss_of_a_joining_node_keeps_the_session() {
+    let mut group = Group::with(|config| config.acknowledge.policy = AcknowledgePolicy::Replicated);
+    let old = session(&mut group);
+    let (leader, add) = (group.await_leader(), add_standby(Some(4)));
+    until_done(&mut group, leader, &add, "awaited");
+    group.add(4, &[1, 2, 3, 4]);
+    group.nodes[STANDBY].running = None;
+    group.nodes[STANDBY].config.acknowledge.policy = AcknowledgePolicy::Replicated;
+    group.nodes[STANDBY].start();
+    group.run("its term", |group| hard_state(group, STANDBY).term != 0);
+    group.nodes[STANDBY].hanging_helper = Some("votes");
+    group.run_for(LONG);
+    group.nodes[STANDBY].lose_power();
+    group.nodes[STANDBY].hanging_helper = None;
+    group.nodes[STANDBY].start();
+    let stored = hard_state(&group, STANDBY);
+    assert!(!stored.group.is_group() && stored.owed_index != 0);
+    until_done(&mut group, leader, &add, "done");
+    assert_eq!(session_after_failover(&mut group), old);
+}
+
+/// Story: a follower was restored from its backup and caught up. At the next failover, every client got End of Session.
+#[test]
+fn a_restored_follower_keeps_the_session() {
+    let mut group = Group::new();
+    let old = session(&mut group);
+    let follower = (group.await_leader() + 1) % 3;
+    restore(&mut group, follower);
+    group.nodes[follower].start();
+    assert_eq!(session_after_failover(&mut group), old);
+}
+
+/// A restored replica leaves the timeline to its cluster. If there is none, no way back into service may keep the session.
+#[test]
+fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
+    for way in ["recover", "promote", "edit the members", "run alone"] {
+        let mut group = Group::new();
+        let old = session(&mut group);
+        (0..3).for_each(|at| restore(&mut group, at));
+        let started = if way == "recover" { 3 } else { 1 };
+        (0..started).for_each(|at| group.nodes[at].start());
+        group.run_for(LONG);
+        assert_eq!(group.leader(), None, "{way}");
+        group.nodes[0].running = None;
+        match way {
+            "edit the members" => group.nodes[0].config.cluster.members.truncate(1),
+            "run alone" => group.nodes[0].config.cluster = ClusterConfig::default(),
+            _ => {}
+        }
+        group.nodes[0].start();
+        group.run_for(LONG);
+        match way {
+            "recover" => accept_loss(&mut group),
+            "promote" => {
+                recovery::promote(&mut group, 0, AcceptedLoss::Unknown).unwrap();
+            }
+            _ => {}
+        }
+        let new = session(&mut group);
+        assert_ne!(new, old, "{way}");
+        group.run_for(Duration::from_millis(300));
+        let leader = serving(&mut group);
+        group.nodes[leader].running = None;
+        group.nodes[leader].start();
+        assert_eq!(session(&mut group), new, "{way}");
+    }
+}
+
+fn accept_loss(group: &mut Group) {
+    let accepts = |at| matches!(group.command(at, ACCEPT_ANY_LOSS), Outcome::Ok(_));
+    assert!((0..3).any(accepts), "one has the longest log");
+}
+
+#[test]
+fn a_restored_sole_voter_starts_a_timeline_and_needs_recover_if_it_has_standbys() {
+    let mut group = Group::of(&[1], |_| ());
+    let old = session(&mut group);
+    restore(&mut group, 0);
+    group.nodes[0].start();
+    assert_ne!(session(&mut group), old);
+
+    let mut group = Venue::with_standby().group;
+    let (old, leader) = (session(&mut group), group.await_leader());
+    assert!(matches!(
+        group.command(leader, switch_to(4)),
+        Outcome::Ok(_)
+    ));
+    restore(&mut group, STANDBY);
+    (0..STANDBY).for_each(|at| group.nodes[at].running = None);
+    group.nodes[STANDBY].start();
+    group.run_for(2 * LONG);
+    let refused = recovery::promote(&mut group, STANDBY, AcceptedLoss::Unknown).unwrap_err();
+    assert!(refused.contains("cluster recover"), "{refused}");
+    let accepted = group.command(STANDBY, ACCEPT_ANY_LOSS);
+    assert!(matches!(accepted, Outcome::Ok(_)), "{accepted:?}");
+    assert_ne!(session(&mut group), old);
+}
+
+/// Story: a restored node crashed in its promotion, and came back as an ordinary voter. With one peer it could elect a leader that
+/// lacked acknowledged orders, in the old session.
+#[test]
+fn an_interrupted_promotion_keeps_the_restriction() {
+    let mut group = Group::new();
+    session(&mut group);
+    (0..3).for_each(|at| restore(&mut group, at));
+    let term = |group: &Group| hard_state(group, 0).term;
+    group.nodes[0].hanging = Some(AgentName::Journal);
+    group.nodes[0].start();
+    group.run_for(LONG);
+    let before = group.view(0).term;
+    recovery::promote(&mut group, 0, AcceptedLoss::Unknown).unwrap();
+    group.run("its election", |group| term(group) > before);
+    group.run_for(Duration::from_millis(50));
+    group.nodes[0].lose_power();
+    group.nodes[0].hanging = None;
+    group.nodes[0].start();
+    let view = group.view(0);
+    assert_eq!(view.members.len(), 3, "the promotion is undone");
+    let ailments = &view.members[0].ailments;
+    assert!(ailments.iter().any(|name| name == MemberView::DATA_LOSS));
+}
+
+/// Story: a standby that had missed an election received the loss term of a `recover`. It was promoted into a lower term, so its next
+/// restart ended the session once more.
+#[test]
+fn a_promotion_covers_a_loss_term_from_a_later_term() {
+    let mut group = Venue::with_standby().group;
+    group.stop(STANDBY);
+    session_after_failover(&mut group);
+    (0..STANDBY).for_each(|at| restore(&mut group, at));
+    group.nodes.iter_mut().for_each(|node| node.start());
+    group.run_for(LONG);
+    // No voter can store a vote, so the standby learns no new term.
+    (0..STANDBY).for_each(|at| group.nodes[at].hanging_helper = Some("votes"));
+    accept_loss(&mut group);
+    group.run("the loss term", |group| {
+        let stored = hard_state(group, STANDBY);
+        stored.loss_term > stored.term + 1
+    });
+    (0..STANDBY).for_each(|at| group.nodes[at].running = None);
+    group.run_for(LONG);
+    recovery::promote(&mut group, STANDBY, AcceptedLoss::Unknown).unwrap();
+    let new = session(&mut group);
+    group.nodes[STANDBY].running = None;
+    group.nodes[STANDBY].start();
+    assert_eq!(session(&mut group), new);
+}
+
 #[test]
 fn a_site_switch_keeps_the_session() {
     let mut venue = Venue::with_standby();
@@ -227,6 +417,23 @@ fn trade(group: &mut Group, user_ref: u32) -> Client {
     order(group, &mut alice, user_ref, b'B');
     group.run("the execution", |_| kinds(&mut alice) == "AE");
     alice
+}
+
+#[test]
+fn a_cluster_of_one_node_starts_a_timeline_after_it_lost_unsynced_acknowledgements() {
+    let replicated = AcknowledgePolicy::Replicated;
+    let mut group = Group::of(&[1], |config| config.acknowledge.policy = replicated);
+    let old = session(&mut group);
+    group.nodes[0].lose_power();
+    // The first start is killed before consensus stores anything.
+    group.nodes[0].start();
+    group.nodes[0].running = None;
+    group.nodes[0].start();
+    let new = session(&mut group);
+    assert_ne!(new, old);
+    group.nodes[0].running = None;
+    group.nodes[0].start();
+    assert_eq!(session(&mut group), new);
 }
 
 #[test]

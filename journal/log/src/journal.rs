@@ -375,17 +375,16 @@ fn recover_and_apply<S: Storage>(
     if options.decides == Decides::InGroup && (has_lost_memory || is_copy) {
         recovery.owed_index = OWED_UNKNOWN;
     }
-    let (stored, tail) = (&recovery.hard_state, &recovery.tail);
-    let has_acknowledged_alone = match options.decides {
-        Decides::Alone => stored.term.max(tail.term) != 0,
-        // A new node has neither a membership nor a log yet.
-        Decides::InGroup => stored.is_only_copy() && (stored.group.is_group() || tail.index != 0),
-    };
-    let may_have_lost = has_acknowledged_alone && (has_lost_memory || is_copy);
-    let loss_term = match may_have_lost || stored.loss_term == LOSS_TERM_NEXT {
-        true => stored.term.max(tail.term) + 1,
-        false => stored.loss_term,
-    };
+    // A node of a cluster decides on a new timeline later, when it knows its membership: its peers may have what it has lost.
+    let mut loss_term = recovery.hard_state.loss_term;
+    if options.decides == Decides::Alone {
+        let term = recovery.hard_state.term.max(recovery.tail.term);
+        // An earlier start in a cluster may have left the loss to peers.
+        let is_owed = recovery.owed_index == OWED_UNKNOWN;
+        if term != 0 && (has_lost_memory || is_copy || is_owed) || loss_term == LOSS_TERM_NEXT {
+            (loss_term, recovery.owed_index) = (term + 1, 0);
+        }
+    }
     let has_features = |batch: BatchHeader| batch.feature_set_version != 0;
     if let Some(verified) = verified.filter(|_| recovery.last.is_some_and(has_features)) {
         verified.await_applied()?;

@@ -74,9 +74,12 @@ impl Member {
     /// voters are lost or cut off: this node cannot know it.
     ///
     /// The sequencer must write the returned membership in a batch of its own, and nothing may be applied before that batch is
-    /// committed. After a restart without it, this node is again what it was.
-    pub fn go_on_alone(&mut self, lineage: u64) -> Membership {
+    /// committed. After a restart without it, this node is again what it was. It will lead in `term_min` or a later term.
+    pub fn go_on_alone(&mut self, lineage: u64, term_min: Term) -> Membership {
         assert!(!self.is_leader(), "a leader has a majority");
+        if self.raft.term + 1 < term_min.0 {
+            self.raft.become_follower(term_min.0 - 1, 0);
+        }
         self.step_down();
         let latest = self.pending_membership().unwrap_or(self.membership);
         // They are in the log and are superseded by the one that follows them.

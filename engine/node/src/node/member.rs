@@ -23,7 +23,7 @@ use lockstep_group::{
 };
 use lockstep_journal::filling::Offer;
 use lockstep_journal::folder::{
-    AcknowledgementPolicy, HardStateLoad, MemberStart, OWED_UNKNOWN, read_meta,
+    AcknowledgementPolicy, HardStateLoad, LOSS_TERM_NEXT, MemberStart, OWED_UNKNOWN, read_meta,
 };
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
@@ -123,6 +123,13 @@ pub fn build<S: Storage, N: Network + 'static>(
     let was = number_before(config);
     let may_found = may_found(config, was, stored.group.is_group())?;
     let superseded_by = superseded::read(&log.storage)?;
+    // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
+    let was_single = !stored.group.is_group()
+        && logged.is_empty()
+        && stored.members.highest() == 0
+        && ends.tail.index != 0;
+    let is_only_copy = was_single || membership.nodes() == [NodeId(this.node)];
+    let loss_term = resolve_loss(&mut member, ends.tail.term, is_only_copy);
     let state = log_state((changed_at, membership), &member, ends, log)?;
     member.follower.set_lineage(lineage);
     let cut_off = cut_off::CutOff::read(&log.storage).map_err(|e| storage_fatal(&e))?;
@@ -168,7 +175,7 @@ pub fn build<S: Storage, N: Network + 'static>(
             term: Term(stored.term),
             vote: (stored.vote != 0).then_some(NodeId(stored.vote)),
         },
-        loss_term: stored.loss_term,
+        loss_term,
         journals: stored.members,
         first_lineage: log.meta.lineage,
         foreign_after,
@@ -216,6 +223,24 @@ pub fn build<S: Storage, N: Network + 'static>(
         helpers: vec![Box::new(votes), Box::new(past)],
         requests,
     })
+}
+
+/// Returns the loss term to start with (decision 0054). After possible data loss, the only copy of a log starts a new timeline. A replica
+/// is restricted instead: it either catches up, or an operator runs `recover` or `promote`, which start a timeline themselves.
+///
+/// The evidence stays in the hard state until consensus replaces it by the result, in one write.
+fn resolve_loss<S: Storage>(member: &mut MemberLog<S>, log_term: u64, is_only_copy: bool) -> u64 {
+    let stored = member.hard_state.state();
+    let term = stored.term.max(log_term);
+    let is_repaired = stored.loss_term == LOSS_TERM_NEXT;
+    if is_only_copy && (is_repaired || term != 0 && member.owed_index == OWED_UNKNOWN) {
+        term + 1
+    } else if is_repaired {
+        member.owed_index = OWED_UNKNOWN;
+        0
+    } else {
+        stored.loss_term
+    }
 }
 
 fn halves(id: [u8; 16]) -> [u64; 2] {

@@ -58,7 +58,8 @@ pub struct HardState {
     /// before the log can change.
     pub stopped_index: u64,
     /// Index of the last batch that this member of a group may have acknowledged and then lost; 0 = none. Until its log
-    /// reaches this index again, the member does not vote, and its storage does not count for commits.
+    /// reaches this index again, the node is restricted: its storage does not count for commits, and its vote only in a unanimous
+    /// election.
     pub owed_index: u64,
     /// Whether recovery has truncated the log since this node of a cluster last caught up. A torn write cannot be told from damage to
     /// an acknowledged batch, so its vote is restricted.
@@ -78,11 +79,12 @@ pub struct HardState {
 /// The `owed_index` of a member that cannot know how much it has lost. Its group decides when it has caught up.
 pub const OWED_UNKNOWN: u64 = u64::MAX;
 
-/// The `loss_term` that a tool stores when it cuts or restores the log. The next start replaces it by the next term.
+/// The `loss_term` that a tool stores when it cuts or restores the log. The next start replaces it by the next term, or by a restriction
+/// if the node turns out to have peers.
 pub const LOSS_TERM_NEXT: u64 = u64::MAX;
 
 impl HardState {
-    /// Whether no other node has a copy of the log, so that what this one loses is lost for good.
+    /// Whether the stored membership names no second node. A joining or restored node has peers all the same.
     pub fn is_only_copy(&self) -> bool {
         let group = &self.group;
         let nodes = [group.voters, group.leaving_voters, group.learners];

@@ -177,7 +177,8 @@ fn write_meta<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<(), Storage
 /// command. Returns the names of the created files. A damaged file is kept as `NAME.replaced`.
 ///
 /// The new hard state knows no term, vote or commit index. The log's own are used, and a torn end counts as the end of
-/// the log. This is right for a node alone which has no copy. A member of a group must never do it; it must join again.
+/// the log. So the next start assumes data loss: the only copy of a log starts a new timeline, and a replica is
+/// restricted until it has caught up or an operator accepts the loss.
 /// No other process may use the folder.
 pub fn remake<S: Storage>(
     storage: &S,

@@ -174,10 +174,10 @@ impl Core {
     }
 
     /// See [`Member::go_on_alone`]. `id`: of the new lineage, for the headers of the batches.
-    pub fn go_on_alone(&mut self, lineage: u64, id: Lineage) {
+    pub fn go_on_alone(&mut self, lineage: u64, id: Lineage, term_min: Term) {
         self.follower.set_lineage(id);
         self.changes = Changes {
-            wanted: Some(self.member.go_on_alone(lineage)),
+            wanted: Some(self.member.go_on_alone(lineage, term_min)),
             is_forced: true,
             ..Changes::default()
         };

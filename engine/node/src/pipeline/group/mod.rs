@@ -442,17 +442,25 @@ impl<D: Driver> GroupConsensus<D> {
         // A node that is removed does not store this: so it still knows at the next start that it was a member.
         let has_left = members::is_member(&self.stored.group, self.node)
             && !members::is_member(&self.group, self.node);
+        let group = match is_settled && !has_left {
+            true => self.group,
+            false => self.stored.group,
+        };
+        // A crash undoes a promotion whose membership is not stored, so the restriction must outlast it.
+        let promotion = self.promotion.as_ref();
+        let restriction = if promotion.is_some_and(|coming| coming.lineage != group.lineage) {
+            self.stored.restriction
+        } else {
+            remembered.restriction
+        };
         let memory = Memory {
             hard_state: next.unwrap_or(self.stored.hard_state),
-            restriction: remembered.restriction,
+            restriction,
             may_forget: remembered.may_forget,
             loss_term: remembered.loss_term,
             journals,
             cut_off: self.cut_off,
-            group: match is_settled && !has_left {
-                true => self.group,
-                false => self.stored.group,
-            },
+            group,
         };
         match next.is_some() || memory != self.stored {
             true => self.votes.ask(memory),

@@ -10,7 +10,7 @@ use super::promotion::{Demand, Known, Outlook, Promotion, PromotionRefused};
 use super::queries::{Answer, GroupStatus, LossRefused, Question};
 use super::{GroupConsensus, LAG_MS_MAX, greeting, members};
 use crate::runtime::agent::Now;
-use lockstep_group::{ChangeRefused, MembershipChange, NodeId, PeerStatus};
+use lockstep_group::{ChangeRefused, MembershipChange, NodeId, PeerStatus, Term};
 use lockstep_net::Driver;
 
 impl<D: Driver> GroupConsensus<D> {
@@ -78,7 +78,9 @@ impl<D: Driver> GroupConsensus<D> {
         self.watch.time.handle_promotion();
         self.peers.begin_lineage(&mut self.driver);
         let id = self.first_lineage.numbered(lineage);
-        self.core.go_on_alone(lineage, id);
+        // In a term below the loss term, the next leader would start another timeline for the same loss.
+        let term_min = Term(self.peers.loss_term);
+        self.core.go_on_alone(lineage, id, term_min);
         self.promotion = Some(Promotion::new(lineage, demand));
         Ok(outlook)
     }

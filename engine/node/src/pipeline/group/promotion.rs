@@ -88,7 +88,8 @@ pub enum PromotionRefused {
     #[error("this node leads already")]
     Leads,
     #[error(
-        "this node reaches {reached} of {voters} voters, which is a majority: they elect a leader by themselves, and nothing is lost"
+        "this node reaches {reached} of {voters} voters, which is a quorum, so no promotion is needed. If they elect no leader, \
+         `lockstep cluster status` says why; after data loss, the remedy is `lockstep cluster recover`"
     )]
     HasMajority { reached: usize, voters: usize },
     #[error(

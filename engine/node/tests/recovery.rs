@@ -110,8 +110,8 @@ fn production() -> (Venue, MemoryStorage) {
 }
 
 /// Starts `disk` with node 1's id and key on a further machine, at the address of host `address`. Returns its place.
-fn start_copy(group: &mut Group, disk: MemoryStorage, address: u8) -> usize {
-    group.add_at(9, address, &[9, 2, 3]);
+fn start_copy(group: &mut Group, disk: MemoryStorage, address: u8, peers: &[u8]) -> usize {
+    group.add_at(9, address, &[&[9][..], peers].concat());
     let copy = group.nodes.last_mut().unwrap();
     copy.lose_power();
     copy.disk = disk;
@@ -136,11 +136,30 @@ fn a_restored_backup_is_not_promoted_while_production_is_alive() {
         if !is_original_up {
             group.stop(0);
         }
-        let copy = start_copy(group, backup, 9);
+        let copy = start_copy(group, backup, 9, &[2, 3]);
         let refused = promote(group, copy, AcceptedLoss::Unknown).unwrap_err();
         assert!(refused.contains(expected), "{refused}");
         assert!(group.await_leader() < copy);
     }
+}
+
+/// Story: the only node of production that a restored backup could reach had joined after the backup. It was not probed, although
+/// `cluster.members` listed it.
+#[test]
+fn a_promotion_probes_configured_nodes_that_joined_after_the_backup() {
+    let mut venue = Venue::with_standby();
+    let group = &mut venue.group;
+    group.stop(0);
+    let backup = restored(&group.nodes[0].disk);
+    let leader = group.await_leader();
+    join(group, leader, 5, &[1, 2, 3, 4, 5]);
+    group.network.partition(&[host(9)], &[2, 3, 4].map(host));
+    let copy = start_copy(group, backup, 9, &[2, 3, 4, 5]);
+    let refused = promote(group, copy, AcceptedLoss::Unknown).unwrap_err();
+    assert!(refused.contains("node 5 is alive"), "{refused}");
+    group.network.partition(&[host(9)], &[host(5)]);
+    promote(group, copy, AcceptedLoss::Unknown).unwrap();
+    leads(group, copy);
 }
 
 /// Story: a standby had lost only its link to the leader. It was promoted, although the follower that it reached knew the leader.
@@ -171,7 +190,7 @@ fn a_drill_neither_fences_nor_joins_production() {
         group
             .network
             .partition(&[host(address)], &[host(2), host(3)]);
-        let drill = start_copy(group, backup, address);
+        let drill = start_copy(group, backup, address, &[2, 3]);
         promote(group, drill, AcceptedLoss::Unknown).unwrap();
         leads(group, drill);
         group.network.heal_all();

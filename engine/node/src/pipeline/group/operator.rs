@@ -85,12 +85,21 @@ impl<D: Driver> GroupConsensus<D> {
         Ok(outlook)
     }
 
-    /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log ends.
+    /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log ends. So does a
+    /// configured node whose id the log has not used yet: it may have joined since.
     fn probe_members(&mut self, since_ns: u64) -> Vec<(NodeId, Contact)> {
         if self.peers.is_drill {
             return Vec::new();
         }
-        let mut nodes = self.core.member.membership().nodes();
+        let membership = self.core.member.membership();
+        let mut nodes = membership.nodes();
+        for known in self.status.addresses.all() {
+            let node = NodeId(known.node);
+            if node > membership.highest_node && node != self.node {
+                self.peers.set_address(node, known.link);
+                nodes.push(node);
+            }
+        }
         // A node in state sync runs no consensus yet, and responds to no ping.
         nodes.retain(|node| *node != self.node && self.watch.others.copied(*node).is_none());
         let probe = |node| (node, self.peers.probe(node, since_ns, &mut self.driver));

@@ -15,7 +15,8 @@ use crate::pipeline::group::{
 };
 use crate::pipeline::status::AppliedDigest;
 use lockstep_group::{
-    AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Role, TransferRefused,
+    AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role,
+    TransferRefused,
 };
 use lockstep_journal::filling::Copied;
 use std::time::Duration;
@@ -470,11 +471,12 @@ fn member_view(
 fn tell_place(view: &mut MemberView, place: &Place) {
     view.last = Some(place.last);
     (view.sequence, view.timestamp) = (Some(place.sequence), Some(place.timestamp));
-    let forgot = match place.has_truncated_tail {
-        true => MemberView::TRUNCATED_TAIL,
-        false => MemberView::DATA_LOSS,
+    let forgot = match place.restriction {
+        None => return,
+        Some(Restriction::TruncatedTail) => MemberView::TRUNCATED_TAIL,
+        Some(Restriction::DataLoss) => MemberView::DATA_LOSS,
     };
-    if place.may_have_forgotten && !view.ailments.iter().any(|name| name == forgot) {
+    if !view.ailments.iter().any(|name| name == forgot) {
         view.ailments.push(forgot.to_owned());
     }
 }

@@ -75,7 +75,7 @@ pub fn is_known(member: &Member, connected: &[(NodeId, Place)]) -> bool {
             return !member.is_recovering() && member.health().counts();
         }
         let mut others = connected.iter();
-        others.any(|(other, place)| *other == node && !place.may_have_forgotten)
+        others.any(|(other, place)| *other == node && place.restriction.is_none())
     };
     let meets_every_quorum = |voters: NodeSet| {
         voters.iter().filter(|node| !is_intact(*node)).count() <= voters.len() / 2

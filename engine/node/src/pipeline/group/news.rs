@@ -8,7 +8,7 @@ use super::peers::{Callbacks, Heard, PEERS_MAX};
 use super::{FAREWELL_NS, GroupConsensus, lost_journal, members};
 use crate::runtime::agent::Now;
 use crate::runtime::fatal::Fatal;
-use lockstep_group::NodeId;
+use lockstep_group::{NodeId, Restriction};
 use lockstep_net::Driver;
 use lockstep_record::command::ReportMember;
 
@@ -205,7 +205,7 @@ impl<D: Driver> GroupConsensus<D> {
                 }
                 heard => {
                     if let Heard::Notice(node, Notice::Place(place)) = heard
-                        && (!place.may_have_forgotten || place.has_truncated_tail)
+                        && place.restriction != Some(Restriction::DataLoss)
                     {
                         self.peers.rely_on(node);
                     }

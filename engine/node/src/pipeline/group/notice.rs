@@ -8,8 +8,8 @@ use super::greeting::History;
 use super::reports;
 use crate::pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
 use crate::pipeline::audit::Fragment;
-use lockstep_group::NodeId;
 use lockstep_group::message::MESSAGE_LENGTH;
+use lockstep_group::{NodeId, Restriction};
 use lockstep_journal::filling::{Copied, PieceAt};
 use lockstep_journal::folder::{Acknowledged, NodeNumbers};
 use lockstep_record::command::ReportMember;
@@ -132,10 +132,8 @@ pub struct Place {
     pub sequence: u64,
     /// The node that leads, as far as the sender knows; 0 = nobody.
     pub leader: u64,
-    /// See [`lockstep_group::Member::is_recovering`].
-    pub may_have_forgotten: bool,
-    /// The only reason for that is [`lockstep_group::Restriction::TruncatedTail`].
-    pub has_truncated_tail: bool,
+    /// See [`lockstep_group::Member::restriction`].
+    pub restriction: Option<Restriction>,
     /// The random number of the receiver's start that the sender has on stable storage; 0 = none.
     pub known_start: u64,
 }
@@ -197,11 +195,11 @@ impl Notice {
                     p.last_term,
                     p.timestamp,
                     p.sequence,
-                    0,
                     p.known_start,
+                    0,
                 ];
                 let leader = u32::try_from(p.leader).unwrap_or(0);
-                let flags = u8::from(p.may_have_forgotten) | u8::from(p.has_truncated_tail) << 1;
+                let flags = p.restriction.map_or(0, |restriction| restriction as u8);
                 (128, flags, leader, words)
             }
             Self::Clock(clock) => {
@@ -305,9 +303,12 @@ impl Notice {
                 timestamp: words[3],
                 sequence: words[4],
                 leader: u64::from(session),
-                may_have_forgotten: bytes[3] & 1 != 0,
-                has_truncated_tail: bytes[3] & 2 != 0,
-                known_start: words[6],
+                restriction: match bytes[3] {
+                    0 => None,
+                    1 => Some(Restriction::TruncatedTail),
+                    _ => Some(Restriction::DataLoss),
+                },
+                known_start: words[5],
             }),
             144 => Self::Clock(ClockReport {
                 host_ns: words[0],
@@ -458,8 +459,7 @@ mod tests {
                 timestamp: 4,
                 sequence: 5,
                 leader: 6,
-                may_have_forgotten: true,
-                has_truncated_tail: true,
+                restriction: Some(Restriction::TruncatedTail),
                 known_start: 7,
             }),
             Notice::State(State {

@@ -17,16 +17,13 @@ impl<D: Driver> GroupConsensus<D> {
     /// Too many nodes may have forgotten what they confirmed. An operator says that the group goes on with what is left.
     fn accept_loss(&mut self, accepted: AcceptedLoss, now: Now) -> Result<(), LossRefused> {
         self.watch.check_loss(&self.core)?;
-        accepted.check(&self.known(now).outlook())?;
+        let known = self.known(now);
+        accepted.check(&known.outlook())?;
         tracing::warn!(
             "cluster: an operator accepts the loss of what this group may have forgotten"
         );
         // A quorum is connected, so one of these nodes has seen the term of the last leader.
-        let terms = self
-            .known(now)
-            .connected
-            .into_iter()
-            .map(|(_, place)| place.term);
+        let terms = known.connected.iter().map(|(_, place)| place.term);
         let term = terms.fold(self.core.member.term().0, u64::max);
         self.peers.loss_term = self.peers.loss_term.max(term + 1);
         self.send_loss_term();

@@ -160,19 +160,13 @@ pub struct Promotion {
     identity: String,
 }
 
-/// The furthest end of a log of which another node has told.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Furthest {
-    pub place: Place,
-    pub heard_ns: u64,
-}
-
 /// What is known of the other nodes.
 #[derive(Clone, Debug)]
 pub struct Known {
     pub own: Place,
     pub time_step: TimeStep,
-    pub furthest: Option<Furthest>,
+    /// The furthest end of a log that a peer has reported.
+    pub furthest: Option<Place>,
     /// When another voter has last told where its log ends.
     pub voter_heard_ns: Option<u64>,
     /// The other voters that are not connected.
@@ -189,9 +183,8 @@ pub struct Known {
 impl Known {
     pub fn outlook(&self) -> Outlook {
         let own = &self.own;
-        let ahead = self.furthest.filter(|f| f.place.order() > own.order());
-        let lacks =
-            |of: fn(&Place) -> u64| ahead.map_or(0, |f| of(&f.place).saturating_sub(of(own)));
+        let ahead = self.furthest.filter(|f| f.order() > own.order());
+        let lacks = |of: fn(&Place) -> u64| ahead.map_or(0, |f| of(&f).saturating_sub(of(own)));
         let silent = |heard_ns: u64| self.now_ns.saturating_sub(heard_ns);
         Outlook {
             sequence: own.sequence,

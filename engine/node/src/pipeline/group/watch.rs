@@ -10,7 +10,7 @@ use super::loss;
 use super::notice::{Notice, Place};
 use super::others::{Others, Verdict};
 use super::peers::{Heard, Peers};
-use super::promotion::{Furthest, Known};
+use super::promotion::Known;
 use super::queries::LossRefused;
 use crate::pipeline::digests::DigestTrail;
 use crate::pipeline::status::Status;
@@ -71,7 +71,7 @@ pub struct Watch {
     /// As they were at the last look.
     voters: Vec<NodeId>,
     /// What a promotion of this node would lose depends on it.
-    pub furthest: Option<Furthest>,
+    pub furthest: Option<Place>,
     /// When another voter has last told where its log ends.
     voter_heard_ns: Option<u64>,
 }
@@ -134,10 +134,9 @@ impl Watch {
                     self.voter_heard_ns = Some(self.platform.monotonic_ns());
                 }
                 self.others.handle_place(from, place);
-                let known = self.furthest.map(|furthest| furthest.place.order());
+                let known = self.furthest.map(|furthest| furthest.order());
                 if known.is_none_or(|known| place.order() >= known) {
-                    let heard_ns = self.platform.monotonic_ns();
-                    self.furthest = Some(Furthest { place, heard_ns });
+                    self.furthest = Some(place);
                 }
             }
             Heard::Notice(from, Notice::Clock(report)) => {
@@ -391,8 +390,8 @@ impl Watch {
             return Err(LossRefused::NoMajority { reached, voters });
         }
         let own = self.place(core);
-        let mut places = voting.map(|(_, place)| place);
-        if !own.may_have_forgotten && !places.any(|place| place.may_have_forgotten) {
+        let mut places = voting.map(|(_, place)| place).chain([&own]);
+        if places.all(|place| place.restriction.is_none()) {
             return Err(LossRefused::NothingForgotten);
         }
         let longest = heard.iter().max_by_key(|(_, place)| place.order());
@@ -432,6 +431,7 @@ impl Watch {
         let own = self.place(core);
         let places = self.others.iter().filter_map(|o| Some((o.node, o.place?)));
         let places: Vec<_> = [(self.node, own)].into_iter().chain(places).collect();
+        let any_is = |kind| places.iter().any(|(_, p)| p.restriction == Some(kind));
         let leader = self.others.leader(core.member.term().0);
         if is_refused {
             tracing::warn!(
@@ -444,12 +444,12 @@ impl Watch {
                 %told_by,
                 "cluster: another node leads, and this one does not reach it: look at the network between them"
             );
-        } else if core.member.health().lacks_cluster_time && !own.may_have_forgotten {
+        } else if core.member.health().lacks_cluster_time && own.restriction.is_none() {
             tracing::error!(
                 "cluster: this node cannot lead, because no peer has cluster time and {}",
                 self.time.why_unknown(own.timestamp)
             );
-        } else if !away.is_empty() && places.iter().any(|(_, place)| place.has_truncated_tail) {
+        } else if !away.is_empty() && any_is(Restriction::TruncatedTail) {
             tracing::error!(
                 away,
                 "cluster: no leader: a node truncated its log tail at its start, and votes only when all voters are present. Start \
@@ -461,7 +461,7 @@ impl Watch {
                 "cluster: no node leads yet: at a group's first start each node must meet each other one once; start those that \
                  are away"
             );
-        } else if places.iter().any(|(_, place)| place.may_have_forgotten) {
+        } else if places.iter().any(|(_, place)| place.restriction.is_some()) {
             let ends: Vec<_> = places
                 .iter()
                 .map(|(node, place)| end_text(*node, place))
@@ -530,8 +530,7 @@ impl Watch {
             timestamp: tail.timestamp,
             sequence: tail.next_sequence.saturating_sub(1),
             leader: core.member.leader().map_or(0, |leader| leader.0),
-            may_have_forgotten: core.member.is_recovering(),
-            has_truncated_tail: core.member.restriction() == Some(Restriction::TruncatedTail),
+            restriction: core.member.restriction(),
             known_start: 0,
         }
     }
@@ -561,7 +560,7 @@ fn tell_health(before: Health, now: Health) {
 
 fn end_text(node: NodeId, place: &Place) -> String {
     let time = Timestamp::from_nanosecond(i128::from(place.timestamp)).unwrap_or_default();
-    let forgot = match place.may_have_forgotten {
+    let forgot = match place.restriction.is_some() {
         true => " (may have forgotten more)",
         false => "",
     };

@@ -10,7 +10,7 @@ pub enum Role {
     Follower,
     /// Has the log but no vote.
     Learner,
-    /// May have forgotten what it confirmed, and has not caught up yet. It neither votes nor counts.
+    /// Restricted until it has caught up: its acknowledgements do not count, and its vote only in a unanimous election.
     Recovering,
 }
 

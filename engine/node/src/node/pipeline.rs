@@ -99,6 +99,7 @@ impl<N: Network> Parts<N> {
         let recovered = recover_in(data, config, &mut outside)?;
         let log_ns = recovered.log.tail.timestamp;
         // A node of a cluster whose clock is behind the log can take cluster time from a peer, and writes nothing before it has.
+        // A clock that is far ahead still stops it: retention would remove snapshots and segments by that clock.
         if !config.cluster.is_group() || self.platform.wall_ns() >= log_ns {
             self.check_clock(log_ns)?;
         }

@@ -14,7 +14,7 @@ use thiserror::Error;
 /// This process must hold the journal, and no node may run on it.
 ///
 /// The caller must remove a log buffer of this boot that still has the cut batches. Otherwise the next recovery
-/// restores them or refuses again. A member of a group may have confirmed what is cut, so it does not vote until its group
+/// restores them or refuses again. A member of a group may have confirmed what is cut, so it is restricted until its group
 /// has given it back. `from`: the start of the existing log. `witness_index`: the index that a snapshot
 /// proves; batches up to it are never cut.
 pub fn cut_at<S: Storage>(

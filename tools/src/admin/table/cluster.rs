@@ -201,7 +201,7 @@ fn hint_of_stranger(view: &ClusterView) -> Option<String> {
     })
 }
 
-/// Why connected voters do not vote while there is no leader, and how to get one.
+/// Why connected voters are restricted while there is no leader, and how to get one.
 fn restriction_hints(view: &ClusterView) -> Vec<String> {
     let voters = || view.members.iter().filter(|member| member.votes);
     let hint = |member: &MemberView| {
@@ -213,7 +213,7 @@ fn restriction_hints(view: &ClusterView) -> Vec<String> {
         } else {
             return None;
         };
-        Some(format!("Node {} does not vote: {why}.", member.node))
+        Some(format!("Node {} is restricted: {why}.", member.node))
     };
     let mut hints: Vec<_> = voters().filter_map(hint).collect();
     if hints.is_empty() || view.leader.is_some() {
@@ -410,11 +410,11 @@ mod tests {
         assert!(check_leader(&apart).is_err());
 
         // Two of three nodes are connected, and still there is no leader.
-        assert!(!text.contains("does not vote"), "{text}");
+        assert!(!text.contains("is restricted"), "{text}");
         apart.members[0].ailments = vec![MemberView::TRUNCATED_TAIL.to_owned()];
         let text = status(&apart);
         for part in [
-            "Node 1 does not vote: it truncated its log tail",
+            "Node 1 is restricted: it truncated its log tail",
             "If one never returns, run `lockstep cluster recover --accept-loss",
         ] {
             assert!(text.contains(part), "{text}");

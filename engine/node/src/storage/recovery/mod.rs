@@ -91,7 +91,7 @@ pub struct MemberLog<S: Storage = DirectStorage> {
     /// The last change of the members that was replayed. The hard state may have a later one, or lack this one.
     pub members: Option<MembersRecord>,
     /// If this is not 0, the member may have lost batches up to this index that it had confirmed. Until it has caught
-    /// up, it does not vote, and its storage does not count. Then consensus stores 0.
+    /// up, it is restricted (decision 0056). Then consensus stores 0.
     pub owed_index: u64,
     /// Whether recovery has truncated the log since this node last caught up.
     pub has_truncated_tail: bool,

@@ -187,8 +187,8 @@ pub struct PolicyView {
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct ClusterView {
     pub node: u64,
-    /// `leader`, `candidate`, `follower`, `learner` (has no vote) or `recovering` (neither votes nor counts until it has
-    /// caught up).
+    /// `leader`, `candidate`, `follower`, `learner` (has no vote) or `recovering` (restricted until it has caught up: its
+    /// acknowledgements do not count, and its vote only in a unanimous election).
     pub role: String,
     pub term: u64,
     /// Absent: no node leads, as far as this one knows.

@@ -336,7 +336,7 @@ impl Peers {
             tracing::error!(
                 %node,
                 "cluster: another node has seen a later state of this one's journal: an old copy was put in its place. This node \
-                 neither votes nor counts until it has caught up"
+                 does not count towards a quorum until it has caught up, and votes only when all voters are present"
             );
             core.member.handle_older_disk();
         }

@@ -12,7 +12,7 @@ use super::server::CommandContext;
 use super::views;
 use crate::runtime::task::Steps;
 use lockstep_net::{BypassOrder, BypassReport, BypassRequests, BypassView, XdpMode};
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Longer than a gateway without work sleeps.
@@ -137,7 +137,7 @@ impl CommandContext {
 }
 
 /// One line for each session. The driver may still know the last connection of a session that has logged in again.
-fn by_session(answer: &BypassView, users: &HashMap<u32, String>) -> Vec<CarrierView> {
+fn by_session(answer: &BypassView, users: &BTreeMap<u32, String>) -> Vec<CarrierView> {
     let mut sessions: Vec<_> = answer
         .sessions
         .iter()

@@ -5,7 +5,7 @@ use super::super::protocol::{
     ShowStatistics, StatisticsView, TickBand,
 };
 use super::{
-    Page, bounds, by_id, find_instrument, letter, lower, not_found, scan, text, timed_out,
+    Page, bounds, by_id, find_instrument, letter, lower, names, not_found, text, timed_out,
 };
 use crate::config::definition::InstrumentDefinition;
 use crate::config::{AllocationConfig, CollarActionConfig};
@@ -38,24 +38,8 @@ pub async fn symbols(
     queries: &EngineQueries,
     ids: &[u32],
 ) -> Result<BTreeMap<u32, String>, Problem> {
-    let add = |machine: &StateMachine, id, found: &mut Vec<_>| {
-        found.extend(
-            machine
-                .instrument(InstrumentId(id))
-                .map(|it| (id, it.symbol)),
-        );
-    };
-    let found = scan(
-        queries,
-        ids.iter().copied(),
-        Vec::with_capacity(ids.len()),
-        add,
-    )
-    .await?;
-    Ok(found
-        .iter()
-        .map(|(id, symbol)| (*id, text(symbol)))
-        .collect())
+    let symbol_of = |machine: &StateMachine, id| Some(machine.instrument(InstrumentId(id))?.symbol);
+    names(queries, ids, symbol_of).await
 }
 
 #[derive(Clone, Copy)]

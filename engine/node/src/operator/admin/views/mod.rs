@@ -19,6 +19,7 @@ use lockstep_record::{InstrumentId, SessionId};
 pub use orders::orders;
 pub use risk::{firm, positions, trade};
 pub use session::{session, sessions, users};
+use std::collections::BTreeMap;
 
 pub fn timed_out() -> Problem {
     let what = "the engine did not answer in time; is the node overloaded or stopping?";
@@ -109,6 +110,20 @@ pub async fn scan<S: Send + 'static>(
         });
         seen = answer.await.ok_or_else(timed_out)?;
     }
+}
+
+/// The names of those ids that exist.
+async fn names<const N: usize>(
+    queries: &EngineQueries,
+    ids: &[u32],
+    name_of: fn(&StateMachine, u32) -> Option<[u8; N]>,
+) -> Result<BTreeMap<u32, String>, Problem> {
+    let add = move |machine: &StateMachine, id, found: &mut Vec<_>| {
+        found.extend(name_of(machine, id).map(|name| (id, name)));
+    };
+    let found = Vec::with_capacity(ids.len());
+    let found = scan(queries, ids.iter().copied(), found, add).await?;
+    Ok(found.iter().map(|(id, name)| (*id, text(name))).collect())
 }
 
 /// How many entries the venue has.

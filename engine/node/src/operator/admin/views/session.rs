@@ -4,13 +4,13 @@ use super::super::protocol::{
     Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
 };
 use super::risk::{Account, limits_view};
-use super::{Page, bounds, by_id, id_named, lower, not_found, scan, text, timed_out};
+use super::{Page, bounds, by_id, id_named, lower, names, not_found, text, timed_out};
 use crate::config::SelfTradeModeConfig;
 use crate::pipeline::questions::{EngineQueries, PAGE_SCAN};
 use crate::runtime::notation::escaped;
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
 use lockstep_record::SessionId;
-use std::collections::HashMap;
+use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]
 struct SessionEntry {
@@ -78,18 +78,8 @@ fn user_of(machine: &StateMachine, id: u32) -> Option<[u8; 6]> {
 }
 
 /// The users of these sessions.
-pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<HashMap<u32, String>, Problem> {
-    let add = |machine: &StateMachine, id, found: &mut Vec<_>| {
-        found.extend(user_of(machine, id).map(|user| (id, user)));
-    };
-    let found = scan(
-        queries,
-        ids.iter().copied(),
-        Vec::with_capacity(ids.len()),
-        add,
-    )
-    .await?;
-    Ok(found.iter().map(|(id, user)| (*id, text(user))).collect())
+pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<BTreeMap<u32, String>, Problem> {
+    names(queries, ids, user_of).await
 }
 
 struct Seen {

@@ -7,8 +7,9 @@ use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::Fault;
 use crate::common::pair::{BOUNDS, Pair};
 use crate::common::*;
+use lockstep_record::batch::BatchKind;
 use lockstep_record::command::*;
-use lockstep_record::event::{CancelReason, Control};
+use lockstep_record::event::{CancelReason, Control, Delivery, Event, EventSink};
 use lockstep_record::*;
 use proptest::strategy::{Strategy, ValueTree};
 use proptest::test_runner::TestRunner;
@@ -332,4 +333,36 @@ fn executed_notional_never_exceeds_the_limit() {
         println!("{mix:?}: {cancels} cancels");
         assert!(cancels >= 10 && violations != 0, "{mix:?}: {cancels}");
     }
+}
+
+/// Story: the check of an auction visited every sell twice without an event, so the node took the engine for hung.
+#[test]
+fn the_check_of_an_auction_reports_progress() {
+    #[derive(Default)]
+    struct Steps(u32);
+    impl EventSink for Steps {
+        fn deliver(&mut self, _: &Delivery, _: Event<'_>) {}
+        fn control(&mut self, _: &Control) {}
+        fn progress(&mut self) {
+            self.0 += 1;
+        }
+    }
+    const SELLS: u32 = 10;
+    let mut driver = venue();
+    driver.tell(&[
+        limits(b'F', 1, (0, 1_000_000)),
+        set_state(1, b'H'),
+        set_state(1, b'P'),
+        order(2, 1, b'B', 100, 10_000),
+    ]);
+    for number in 1..=SELLS {
+        driver.tell(&[order(1, number, b'S', 1, 100)]);
+    }
+    let mut records = Records::default();
+    set_state(1, b'T').write(&mut records);
+    let batch = driver.batch(BatchKind::Commands, records.count);
+    let mut steps = Steps::default();
+    let applied = records.with(|bytes| driver.machine.apply_before(&batch, bytes, &[], &mut steps));
+    applied.unwrap();
+    assert!(steps.0 >= 2 * SELLS, "{} steps", steps.0);
 }

@@ -706,6 +706,10 @@ impl EventSink for &mut dyn EventSink {
     fn control(&mut self, control: &Control) {
         (**self).control(control);
     }
+
+    fn progress(&mut self) {
+        (**self).progress();
+    }
 }
 
 /// Discards everything, for a replay that needs only the state.

@@ -3,7 +3,7 @@
 //! A limit price bounds a buy's notional, but not a sell's, and a market order has no price. So an order is checked at
 //! entry at its *valuation*, and again whenever it is about to execute above its own limit price. It never executes
 //! above its *cap*: the highest price at which its quantity fits the limits. Callers of the second check test
-//! `risk.tracking` first, so a venue without limits pays one branch.
+//! `risk.tracking` first, so a venue without limits and positions pays one branch.
 
 use crate::book::pool::{LANES, Order, side_of};
 use crate::book::uncross::market_tick;
@@ -169,6 +169,7 @@ impl StateMachine {
             // An order that fits counts at this price while the following ones are checked, because they execute
             // together.
             self.for_each_undervalued(id, state, checked, |machine, slot| {
+                out.sink.progress();
                 if price > machine.cap_of(slot) {
                     return machine.cancel_live(slot, CancelReason::NotionalLimit, out);
                 }
@@ -177,6 +178,7 @@ impl StateMachine {
                 machine.risk.opened(&Counted { price, ..counted }, open);
             });
             self.for_each_undervalued(id, state, checked, |machine, slot| {
+                out.sink.progress();
                 let (counted, open) = (machine.counted(slot), machine.open_of(slot));
                 machine.risk.closed(&Counted { price, ..counted }, open);
                 machine.risk.opened(&counted, open);

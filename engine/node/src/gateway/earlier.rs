@@ -176,6 +176,10 @@ impl<S: StreamSource> Gateway<S> {
     }
 
     fn begin_earlier_day(&mut self, id: ConnectionId, place: StreamPlace, out: &mut impl Out) {
+        if self.reject_if_revoked(id, out) {
+            self.earlier.forget(id);
+            return;
+        }
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {
             return;

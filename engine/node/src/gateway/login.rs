@@ -156,6 +156,19 @@ impl<S: StreamSource> Gateway<S> {
         self.drop_connection(id, reason::PEER_CLOSED, true, out);
     }
 
+    /// Rejects a login whose credential was removed or changed after its verification, and returns whether it did. Such a login
+    /// can reach the log after the record that disconnects its session, or wait for a reader meanwhile.
+    pub(super) fn reject_if_revoked(&mut self, id: ConnectionId, out: &mut impl Out) -> bool {
+        let login = self.connection(id).and_then(|c| c.login);
+        let passwords = self.verifier.passwords();
+        let is_revoked = login.is_some_and(|l| passwords.is_revoked(&l.user, l.generation));
+        if is_revoked {
+            self.tell_refusal(id, LoginRefusal::WrongPassword);
+            self.reject_login(id, LoginRejectReason::NotAuthorized, out);
+        }
+        is_revoked
+    }
+
     /// Answers a committed login, replays the messages that the client lacks, and continues to read.
     pub(super) fn accept_login(&mut self, accepted: &AcceptedLogin, out: &mut impl Out) {
         let AcceptedLogin {
@@ -169,16 +182,7 @@ impl<S: StreamSource> Gateway<S> {
         if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
             entry.next_number = next.0;
         }
-        // A login that was verified just before its user was removed can reach the log after the record that disconnects
-        // the session.
-        if let Some(login) = self.connection(id).and_then(|c| c.login)
-            && self
-                .verifier
-                .passwords()
-                .is_revoked(&login.user, login.generation)
-        {
-            self.tell_refusal(id, LoginRefusal::WrongPassword);
-            self.reject_login(id, LoginRejectReason::NotAuthorized, out);
+        if self.reject_if_revoked(id, out) {
             self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
             return;
         }

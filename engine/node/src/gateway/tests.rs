@@ -537,6 +537,22 @@ fn a_login_in_progress_is_rejected_if_its_user_is_removed() {
     }
 }
 
+/// Story: only a login to the current session was checked again, so a removed user could still read an earlier one.
+#[test]
+fn a_login_to_an_earlier_session_is_rejected_if_its_user_is_removed() {
+    let mut bed = Bed::new();
+    bed.accept(0);
+    bed.feed(0, &login_packet("alice", "secret", 1));
+    assert_eq!(bed.wait_record(), (Kind::LOGIN, SESSION.0, 0));
+    bed.gateway.verifier.passwords().replace(Vec::new());
+    bed.control(&Control::LoginRejected {
+        gateway: GatewayId(1),
+        connection: id(0).0,
+        reason: LoginRejectReason::LostSession,
+    });
+    assert_eq!(bed.sent(0), b"\0\x02JA");
+}
+
 #[test]
 fn the_newest_login_wins() {
     let mut bed = Bed::new();

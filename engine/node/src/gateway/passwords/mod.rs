@@ -88,13 +88,11 @@ impl Passwords {
         self.generation.load(Ordering::Acquire)
     }
 
-    /// Returns whether a user's credential was removed or changed after `generation`. It never blocks: if some
-    /// credential has changed and the lock is taken, the answer is yes.
+    /// Returns whether a user's credential was removed or changed after `generation`. It takes the lock only if some
+    /// credential has changed since then.
     pub fn is_revoked(&self, user: &User, generation: u64) -> bool {
         self.generation() != generation
-            && !self.credentials.try_lock().is_ok_and(|current| {
-                entry(&current, user).is_some_and(|(_, since)| *since <= generation)
-            })
+            && entry(&self.lock(), user).is_none_or(|(_, since)| *since > generation)
     }
 
     fn find(&self, user: &User) -> Option<Credential> {

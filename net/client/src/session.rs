@@ -69,6 +69,9 @@ pub struct Session {
     next_number: u64,
     /// The trading session in `login` has no more messages, so the next login asks for the current one.
     has_ended: bool,
+    /// Messages below this number were already delivered. End of Session also comes when a newer login takes over, and then the
+    /// current trading session is still the same one.
+    delivered_below: u64,
     /// The connection has brought a Debug packet. A node that does not lead sends one before it refuses a login.
     is_redirected: bool,
 }
@@ -85,6 +88,7 @@ impl Session {
             soup: ClientSession::new(0, timing),
             next_number: 0,
             has_ended: false,
+            delivered_below: 0,
             is_redirected: false,
         }
     }
@@ -117,6 +121,7 @@ impl Session {
         let taken = self.soup.handle_bytes(bytes, now_ns);
         let taken = taken.map_err(SessionEnd::Violation)?;
         let heard = match taken.input {
+            Some(ServerInput::Sequenced { number, .. }) if number.0 < self.delivered_below => None,
             Some(ServerInput::Sequenced { number, payload }) => {
                 self.next_number = number.0 + 1;
                 Some(Heard::Answer { number, payload })
@@ -133,8 +138,11 @@ impl Session {
                 if asked > 0 && asked != given {
                     return Err(SessionEnd::Gap { asked, given });
                 }
-                self.follow_day(day);
-                self.next_number = given;
+                if day != self.login.session {
+                    self.follow_day(day);
+                }
+                (self.next_number, self.has_ended) = (given.max(self.delivered_below), false);
+                let number = StreamNumber(self.next_number);
                 Some(Heard::LoggedIn { day, number })
             }
             Some(ServerInput::LoginRejected(reason)) => {
@@ -144,7 +152,7 @@ impl Session {
                 return Err(SessionEnd::LoginRejected(reason));
             }
             Some(ServerInput::EndOfSession) => {
-                self.has_ended = true;
+                (self.has_ended, self.delivered_below) = (true, self.next_number);
                 return Err(SessionEnd::EndOfSession);
             }
             Some(ServerInput::Debug(_)) => {
@@ -181,12 +189,12 @@ impl Session {
 
     /// Makes the next connection ask for the stream from message `number` of the day.
     pub fn rewind(&mut self, number: u64) {
-        self.next_number = number;
+        (self.next_number, self.delivered_below) = (number, 0);
     }
 
     /// Makes the next connection ask for this trading session; spaces: the current one.
     pub fn follow_day(&mut self, day: [u8; 10]) {
-        (self.login.session, self.has_ended) = (day, false);
+        (self.login.session, self.has_ended, self.delivered_below) = (day, false, 0);
     }
 
     #[inline]
@@ -315,6 +323,21 @@ mod tests {
             assert_eq!(hear(&mut session, refusal, 1000), refused);
             assert_eq!(session.asked_number(), number);
         }
+    }
+
+    /// Story: after a newer login had taken over, the session delivered the whole day a second time.
+    #[test]
+    fn a_session_that_was_taken_over_delivers_no_message_twice() {
+        let mut session = session(1);
+        let bytes = stream(&mut session, 1, &[b"a", b"b"]);
+        hear(&mut session, &bytes, 1000).expect("legal");
+        let ended = hear(&mut session, b"\0\x01Z", 1000);
+        assert_eq!(ended, Err(SessionEnd::EndOfSession));
+        let bytes = stream(&mut session, 1, &[b"a", b"b", b"c"]);
+        assert_eq!(
+            hear(&mut session, &bytes, 1000),
+            Ok(vec![(3, b"c".to_vec())])
+        );
     }
 
     #[test]

@@ -28,10 +28,6 @@ fn accumulates(state: u8) -> bool {
 }
 
 impl Displays {
-    pub fn new() -> Self {
-        Self::default()
-    }
-
     /// Begins with the live orders of a state, which `ledger` also has.
     pub fn begin(&mut self, machine: &StateMachine, ledger: &Ledger) {
         let states = machine.instruments();

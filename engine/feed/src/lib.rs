@@ -83,7 +83,7 @@ impl<O: Output> Feed<O> {
             open: false,
             publisher: Publisher::new(output),
             ledger: Ledger::default(),
-            displays: Displays::new(),
+            displays: Displays::default(),
             incoming: None,
             listed: BTreeMap::new(),
             defined: BTreeMap::new(),

@@ -4,8 +4,8 @@
 //! Affected instruments wait in a list (`state/touched.rs`), so that no rule calls itself.
 //!
 //! A record starts no further order here once its work (`state/work.rs`) has reached `work_max`. The remaining ones
-//! are the *backlog*: they keep their order, and continue after the next record or at the start of the next batch. An
-//! order that has started has its own `work_max` executions, so no participant's order is cut short by another's work.
+//! are the *backlog*: they keep their order within an instrument, and continue after the next record or at the start of the next batch.
+//! An order that has started has its own `work_max` executions, so no participant's order is cut short by another's work.
 
 use crate::book::take::Limit;
 use crate::rules::execution::Outcome;

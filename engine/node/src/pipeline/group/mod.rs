@@ -122,7 +122,7 @@ pub struct GroupParts {
     /// All members except this one.
     pub others: Vec<MemberAddress>,
     pub hard_state: HardState,
-    /// See [`Memory::loss_term`].
+    /// See `loss_term` in the journal's hard state.
     pub loss_term: u64,
     /// Which journals the others had when this node first met them.
     pub journals: MemberJournals,

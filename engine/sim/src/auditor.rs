@@ -157,6 +157,10 @@ pub struct Auditor {
     streams: Streams,
     /// Messages that clients got but that the log, as far as it was read, does not contain yet.
     heard: Vec<Told>,
+    /// The messages of the batches that no header has proved to be committed, with their batch's index.
+    unproven: Vec<(u64, Told)>,
+    /// Those of them that were left when a timeline started, since the last [`Auditor::take_fork_tail`].
+    fork_tail: Vec<Told>,
     pub compared_messages: u64,
     pub compared_states: u64,
 }
@@ -169,6 +173,8 @@ impl Default for Auditor {
             tail: LogTail::EMPTY,
             streams: Streams::default(),
             heard: Vec::new(),
+            unproven: Vec::new(),
+            fork_tail: Vec::new(),
             compared_messages: 0,
             compared_states: 0,
         }
@@ -225,6 +231,7 @@ impl Auditor {
             }
             check_terms(&batch)?;
             self.tail = LogTail::after(&batch.header, batch.position);
+            let (timeline, known) = (self.day().timeline, self.streams.new.len());
             self.replayer
                 .apply(&batch, &mut self.streams)
                 .map_err(|fatal| {
@@ -234,6 +241,15 @@ impl Auditor {
                     };
                     Broken::new(rule, fatal.message)
                 })?;
+            let committed = batch.header.commit_index;
+            self.unproven.retain(|(index, _)| *index > committed);
+            if self.day().timeline != timeline {
+                let tail = self.unproven.drain(..).map(|(_, told)| told);
+                self.fork_tail.extend(tail);
+            }
+            let messages = self.streams.new[known..].iter();
+            self.unproven
+                .extend(messages.map(|told| (batch.header.index, *told)));
             self.digests.push(self.replayer.machine.digest());
             if std::mem::take(&mut self.streams.has_reverted) {
                 self.begin_anew()?;
@@ -258,6 +274,11 @@ impl Auditor {
     /// The messages that the log has given since the last call.
     pub fn take_messages(&mut self) -> Vec<Told> {
         std::mem::take(&mut self.streams.new)
+    }
+
+    /// The messages of the uncommitted tails at which timelines have started since the last call.
+    pub fn take_fork_tail(&mut self) -> Vec<Told> {
+        std::mem::take(&mut self.fork_tail)
     }
 
     /// Adds a message that a client got.

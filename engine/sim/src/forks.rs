@@ -1,13 +1,13 @@
 //! Checks that clients never see a fork, over all histories of a run: also those that a promotion or a power cut has ended.
 
-use crate::auditor::Told;
+use crate::auditor::{Auditor, Told};
 use crate::rule::{Broken, Rule};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::recovery::{Decides, RecoveryError, RecoveryOptions, cut_at, recover};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BootId, LogTail};
 use lockstep_node::config::JOURNAL_FOLDER;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
 /// Something that the venue must give only one meaning.
@@ -24,18 +24,55 @@ pub enum Key {
 
 /// The first meaning of each key, from clients and from committed logs.
 #[derive(Debug, Default)]
-pub struct Meanings(BTreeMap<Key, u64>);
+pub struct Meanings {
+    first: BTreeMap<Key, u64>,
+    /// The keys of a recovered node's uncommitted tail, which a lost leader may have replaced (decision 0054).
+    exempt: BTreeSet<Key>,
+    /// The streams in which such a message really has two contents: the name of the trading session, and the session.
+    replaced: BTreeSet<([u8; 10], u32)>,
+    /// What clients got since the last check. It waits, because only the log shows what is exempt.
+    heard: Vec<Told>,
+}
+
+fn keys(told: &Told) -> impl Iterator<Item = (Key, u64)> + use<> {
+    let message = Key::Message {
+        name: told.name,
+        session: told.session,
+        number: told.number,
+    };
+    [(message, told.fingerprint)].into_iter().chain(told.id)
+}
 
 impl Meanings {
-    pub fn check(&mut self, told: &Told) -> Result<(), Broken> {
+    pub fn hear(&mut self, told: Told) {
+        self.heard.push(told);
+    }
+
+    /// Checks what the auditor has read and what clients have got since the last call.
+    pub fn check(&mut self, auditor: &mut Auditor) -> Result<(), Broken> {
+        let tail = auditor.take_fork_tail();
+        self.exempt
+            .extend(tail.iter().flat_map(keys).map(|(key, _)| key));
+        let messages = [auditor.take_messages(), std::mem::take(&mut self.heard)].concat();
+        messages.iter().try_for_each(|told| self.check_one(told))
+    }
+
+    /// Whether the end of this stream differs from what a lost leader published.
+    pub fn is_replaced(&self, name: [u8; 10], session: u32) -> bool {
+        self.replaced.contains(&(name, session))
+    }
+
+    fn check_one(&mut self, told: &Told) -> Result<(), Broken> {
         let (name, session, number) = (told.name, told.session, told.number);
-        let message = Key::Message {
-            name,
-            session,
-            number,
-        };
-        for (key, meaning) in [(message, told.fingerprint)].into_iter().chain(told.id) {
-            if *self.0.entry(key).or_insert(meaning) != meaning {
+        for (key, meaning) in keys(told) {
+            if *self.first.entry(key).or_insert(meaning) == meaning {
+                continue;
+            }
+            if self.exempt.contains(&key) {
+                if matches!(key, Key::Message { .. }) {
+                    self.replaced.insert((name, session));
+                }
+            } else {
                 let what = match key {
                     Key::Message { .. } => "has two contents".to_owned(),
                     id => format!("gives {id:?} a second meaning"),

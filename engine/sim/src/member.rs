@@ -367,6 +367,17 @@ impl Member {
         Ok(())
     }
 
+    /// It has found that a recovery replaced the end of its stream, and relies on the restatements of the new session.
+    pub fn abandon_session(&mut self, diary: &Diary) {
+        let (session, day) = (self.session, text(&self.day));
+        diary.note(format_args!(
+            "session {session} finds the end of {day} replaced"
+        ));
+        self.forget_day();
+        self.client.cut(0);
+        self.client.flush();
+    }
+
     /// Its next login asks for the present day from the first message on.
     fn forget_day(&mut self) {
         // After a recovery the day goes on, and with it the numbers of requests.

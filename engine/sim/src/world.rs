@@ -332,7 +332,7 @@ impl World {
                 if self.lost_after.is_some() {
                     // What clients have received beyond this log is only checked for forks.
                     self.lost_after = Some(recovery.index);
-                    self.check_forks()?;
+                    self.meanings.check(&mut self.auditor)?;
                     self.auditor = Auditor::default();
                 } else {
                     self.compare_members(&recovery)?;
@@ -481,35 +481,34 @@ impl World {
             may_lose_days: self.has_lost_power || self.has_disk_trouble || self.sites.history > 1,
             may_lose_data: self.sites.history > 0 || (self.has_lost_power && self.is_local()),
         };
-        let mut work = 0;
-        for member in &mut self.members {
+        let (mut work, mut failures) = (0, Vec::new());
+        for (at, member) in self.members.iter_mut().enumerate() {
             let auditor = match member.history == self.sites.history {
                 true => &mut self.auditor,
                 false => self.sites.before(),
             };
-            let mut forked = Ok(());
             let mut hear = |told| {
-                if forked.is_ok() {
-                    forked = self.meanings.check(&told);
-                }
+                self.meanings.hear(told);
                 auditor.hear(told);
             };
-            let polled = member.poll(self.now_ns, &venue, &self.diary, &mut hear);
-            work += forked.and(polled)?;
+            match member.poll(self.now_ns, &venue, &self.diary, &mut hear) {
+                Ok(done) => work += done,
+                Err(broken) => failures.push((at, broken)),
+            }
+        }
+        for (at, broken) in failures {
+            self.read_log()?;
+            let member = &mut self.members[at];
+            if !(self.meanings).is_replaced(member.session_name(), member.session) {
+                return Err(broken);
+            }
+            member.abandon_session(&self.diary);
         }
         Ok(work)
     }
 
     fn is_local(&self) -> bool {
         self.machines[0].config.acknowledge.policy == AcknowledgePolicy::Local
-    }
-
-    /// Compares the messages that the log has given meanwhile with those of all histories.
-    fn check_forks(&mut self) -> Result<(), Broken> {
-        let messages = self.auditor.take_messages();
-        messages
-            .iter()
-            .try_for_each(|told| self.meanings.check(told))
     }
 
     /// The auditor reads the committed batches.
@@ -530,7 +529,7 @@ impl World {
         }
         let index = self.auditor.index();
         self.lost_after.take_if(|after| index > *after);
-        self.check_forks()?;
+        self.meanings.check(&mut self.auditor)?;
         self.check_before()?;
         self.auditor.compare_heard()
     }

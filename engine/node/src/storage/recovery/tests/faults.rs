@@ -173,7 +173,11 @@ fn boot(machine: &mut Machine<FaultyStorage>, anyway: bool) {
 fn a_node_lives_through_every_fault_of_an_honest_disk() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut hits, mut refused, mut archived) = (0, 0, 0);
-    for seed in 0..SEEDS {
+    for seed in 0..5 * SEEDS {
+        // Few seeds get as far as the archive, and each new file operation changes which ones do.
+        if seed >= SEEDS && archived > 0 {
+            break;
+        }
         let (mut machine, mut known) = venue(plan(seed, HONEST));
         let mut random = Random(seed);
         for round in 0..12 {

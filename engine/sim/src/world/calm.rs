@@ -49,8 +49,8 @@ impl World {
         }
     }
 
-    /// Opens the day and lets all members trade. Returns false if the node ended meanwhile or another one leads,
-    /// because then the commands are lost.
+    /// Opens the day and lets all members trade. Returns false if the node ended meanwhile, another one leads or the
+    /// day has changed, because then the commands may be lost or outdated.
     fn open_venue(&mut self, until_ns: u64) -> Result<bool, Broken> {
         self.step_until(until_ns, "the node listens", |world| {
             let listens = |machine: &Machine| {
@@ -65,15 +65,19 @@ impl World {
             !world.operator.is_waiting()
         })?;
         self.audit()?;
-        let before = (self.starts, self.leader());
+        // The auditor reads the disk, which may trail the commit index: it can learn late that the day is closed.
+        let state = |world: &Self| {
+            let day = world.auditor.day();
+            (world.starts, world.leader(), day.open, day.date)
+        };
+        let before = state(self);
         trouble::open_for_all(self);
         let what = "every client is logged in and every command done";
         self.step_until(until_ns, what, |world| {
             let is_ready = world.members.iter().all(Member::is_ready);
-            let has_changed = (world.starts, world.leader()) != before;
-            has_changed || is_ready && !world.operator.is_waiting()
+            state(world) != before || is_ready && !world.operator.is_waiting()
         })?;
-        Ok((self.starts, self.leader()) == before)
+        Ok(state(self) == before)
     }
 
     fn step_until(

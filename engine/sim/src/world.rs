@@ -102,6 +102,10 @@ impl World {
         };
         let has_power = policy != AcknowledgePolicy::Durable;
         let mut config = venue::config(scenario.policy);
+        // With the usual limit, hardly any batch is full.
+        if seed.is_multiple_of(7) {
+            config.journal.batch_records_max = 16;
+        }
         config.snapshot.every_records = *random.pick(&[40, 200, 700]);
         if chosen.contains(&Trouble::Operator) && random.happens(50) {
             // This needs an operator, because somebody must resume trading.

@@ -6,7 +6,10 @@
 use super::lane::{BlockingLane, Completion, LogBytes, WriteLane};
 use super::{StorageError, StorageFile};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+
+/// Once an operation is this old in the disk's time, every poll ends one. Otherwise a caller that polls seldom would see a disk that hangs.
+const LATENCY_NS_MAX: u64 = 20_000_000;
 
 #[derive(Debug)]
 enum Operation {
@@ -19,6 +22,7 @@ struct Pending<F> {
     file: F,
     name: String,
     token: u64,
+    submitted_ns: u64,
     operation: Operation,
 }
 
@@ -28,6 +32,8 @@ pub struct DeferredLane<F> {
     random: u64,
     /// The number of unfinished operations in all lanes of the disk.
     all_pending: Arc<AtomicUsize>,
+    /// The disk's time.
+    now_ns: Arc<AtomicU64>,
 }
 
 /// If the process is killed, operations that have not ended never take effect.
@@ -44,11 +50,12 @@ pub trait SharedFile: StorageFile + Clone {
 }
 
 impl<F: SharedFile> DeferredLane<F> {
-    pub fn new(seed: u64, all_pending: &Arc<AtomicUsize>) -> Self {
+    pub fn new(seed: u64, all_pending: &Arc<AtomicUsize>, now_ns: &Arc<AtomicU64>) -> Self {
         Self {
             pending: Vec::new(),
             random: seed,
             all_pending: Arc::clone(all_pending),
+            now_ns: Arc::clone(now_ns),
         }
     }
 
@@ -75,6 +82,7 @@ impl<F: SharedFile> DeferredLane<F> {
             file: file.clone(),
             name: file.name().to_owned(),
             token,
+            submitted_ns: self.now_ns.load(Ordering::Relaxed),
             operation,
         });
     }
@@ -82,7 +90,10 @@ impl<F: SharedFile> DeferredLane<F> {
 
 impl<F: SharedFile> DeferredLane<F> {
     fn poll(&mut self) -> Option<Completion> {
-        if self.pending.is_empty() || self.below(4) != 0 {
+        let now_ns = self.now_ns.load(Ordering::Relaxed);
+        let is_due =
+            |pending: &Pending<F>| now_ns.saturating_sub(pending.submitted_ns) >= LATENCY_NS_MAX;
+        if self.pending.is_empty() || self.below(4) != 0 && !self.pending.iter().any(is_due) {
             return None;
         }
         let at = self.below(self.pending.len());

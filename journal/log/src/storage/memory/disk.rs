@@ -14,7 +14,7 @@ pub(super) struct Disk {
     /// The number of writes to files, including those before a power cut.
     writes: AtomicU64,
     /// Since the Unix epoch. It changes only if somebody sets it.
-    now_ns: AtomicU64,
+    pub now_ns: Arc<AtomicU64>,
     /// Seed of lanes whose operations end late and in any order; 0 = they end at once.
     defer_seed: AtomicU64,
     /// Distinguishes files from their copies; see `FileId`.
@@ -30,7 +30,7 @@ impl Default for Disk {
             size: AtomicU64::new(SIZE_DEFAULT),
             used: AtomicU64::new(0),
             writes: AtomicU64::new(0),
-            now_ns: AtomicU64::new(0),
+            now_ns: Arc::default(),
             defer_seed: AtomicU64::new(0),
             inode: AtomicU64::new(0),
             device: AtomicU64::new(0),
@@ -48,7 +48,7 @@ impl Disk {
             used: AtomicU64::new(0),
             // The files of the new disk may differ from those of the old one.
             writes: AtomicU64::new(self.write_count() + 1),
-            now_ns: copy(&self.now_ns),
+            now_ns: Arc::new(copy(&self.now_ns)),
             defer_seed: copy(&self.defer_seed),
             inode: copy(&self.inode),
             device: copy(&self.device),

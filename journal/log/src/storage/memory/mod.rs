@@ -89,7 +89,11 @@ impl MemoryStorage {
 
     pub(super) fn new_lane<F: SharedFile>(&self, driver: &'static str) -> MemoryLane<F> {
         match self.disk.defer_seed() {
-            Some(seed) => MemoryLane::Deferred(DeferredLane::new(seed, &self.disk.deferred)),
+            Some(seed) => MemoryLane::Deferred(DeferredLane::new(
+                seed,
+                &self.disk.deferred,
+                &self.disk.now_ns,
+            )),
             None => MemoryLane::Blocking(BlockingLane::new(driver)),
         }
     }

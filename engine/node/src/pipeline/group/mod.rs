@@ -751,8 +751,8 @@ fn has_met_all(member: &Member, node: NodeId, journals: &MemberJournals) -> bool
 
 fn removed(node: NodeId) -> Fatal {
     let what = format!(
-        "node {node} was removed from its group: `cluster remove` or `cluster replace` took its place, for ever. Nothing is lost: the \
-         others have its whole log. To use this machine again, format a new journal in another folder and bring it in under a new \
+        "node {node} was removed from its group: `cluster remove` or `cluster replace` took its place, for ever. If the cluster \
+         has accepted a loss, keep this journal: it may have lost orders. To use this machine again, format a new journal in another folder and bring it in under a new \
          number, with `lockstep cluster add` on the leader (docs/cluster.md, \"A node was removed\")"
     );
     Fatal::new(ExitCode::Removed, what)

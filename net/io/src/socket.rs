@@ -183,7 +183,13 @@ pub struct ReservedAddress {
     _socket: OwnedFd,
 }
 
+/// The kernel tears down the io_uring of a killed process in the background, and its listening socket lives until then.
+const BIND_RETRIES: u32 = 200;
+const BIND_BACKOFF: std::time::Duration = std::time::Duration::from_millis(10);
+
 impl ReservedAddress {
+    /// Blocks for up to 2 s while the address is in use.
+    ///
     /// # Errors
     /// [`NetError::Listen`] if another process listens there, or if this host does not have the address.
     pub fn new(address: SocketAddr) -> Result<Self, NetError> {
@@ -194,7 +200,14 @@ impl ReservedAddress {
         // With this option on both sockets, the system lets both have the address while neither listens.
         set_option(fd, libc::SOL_SOCKET, libc::SO_REUSEADDR, &on).map_err(failed)?;
         // SAFETY: pointer and length describe `raw`, which the kernel only reads.
-        check(unsafe { libc::bind(fd, raw.pointer(), raw.length()) }).map_err(failed)?;
+        let bind = || check(unsafe { libc::bind(fd, raw.pointer(), raw.length()) });
+        let mut retries = 0..BIND_RETRIES;
+        while let Err(error) = bind() {
+            if error.kind() != io::ErrorKind::AddrInUse || retries.next().is_none() {
+                return Err(failed(error));
+            }
+            std::thread::sleep(BIND_BACKOFF);
+        }
         Ok(Self { _socket: socket })
     }
 }
@@ -373,6 +386,18 @@ mod tests {
         let raw = raw_v4(v4);
         assert_eq!(raw.sin_addr.s_addr.to_ne_bytes(), [1, 2, 3, 4]);
         assert_eq!(raw.sin_port.to_ne_bytes(), [0, 5]);
+    }
+
+    /// Story: a start right after `kill -9` failed, because the listening socket outlived its process by some milliseconds.
+    #[test]
+    fn an_address_is_reserved_once_its_listener_has_closed() {
+        let (held, address) = listen("127.0.0.1:0".parse().unwrap(), 4, Mode::Blocking).unwrap();
+        let closer = std::thread::spawn(move || {
+            std::thread::sleep(5 * BIND_BACKOFF);
+            drop(held);
+        });
+        ReservedAddress::new(address).unwrap();
+        closer.join().unwrap();
     }
 
     #[test]

@@ -81,6 +81,8 @@ class Operator:
             failures.append(self.outcome(self.spawn(self.group.leader(), words)))
             if failures[-1] is None:
                 break
+            if "hand leadership over first" in failures[-1]:
+                self.outcome(self.spawn(self.group.leader(), ["transfer"]))
             time.sleep(0.2)
         else:
             raise AssertionError(f"cluster {words} keeps failing: {failures[0]}, {failures[-1]}\n{self.group.tails()}")

@@ -16,6 +16,7 @@ mod output;
 mod serve;
 mod snapshotter;
 mod start;
+mod table;
 
 use clap::{Parser, Subcommand};
 use lockstep_bench::cli::BenchError;

@@ -8,7 +8,6 @@ pub mod builder;
 
 pub use crate::flow::records as flow;
 
-use crate::flow::options::LIVE_ORDERS_MAX;
 use crate::measure::setting::Setting;
 use builder::{BuildError, BuildOptions, JournalBuilder};
 use clap::Args;
@@ -20,6 +19,7 @@ use lockstep_journal::storage::{DirectStorage, StorageError};
 use lockstep_node::runtime::fatal::Fatal;
 use lockstep_node::storage::replay::Replayer;
 use lockstep_record::event::{Event, EventSink, NullSink};
+use lockstep_testkit::model::options::LIVE_ORDERS_MAX;
 use serde::Serialize;
 use std::fmt;
 use std::hint::black_box;

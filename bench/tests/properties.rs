@@ -1,7 +1,5 @@
 //! Property tests: a replay of any possible market finds no difference, and no input makes a reader panic.
 
-use lockstep_bench::flow::model::{Flow, FlowAction};
-use lockstep_bench::flow::options::{Behaviour, FlowOptions, SymbolOptions};
 use lockstep_bench::load::session::InFlight;
 use lockstep_bench::local::{LocalLimits, LocalVenue};
 use lockstep_bench::market::link::Conversation;
@@ -13,6 +11,8 @@ use lockstep_bench::workload::record::WorkRecord;
 use lockstep_client::Orders;
 use lockstep_client::request::symbol;
 use lockstep_record::Side;
+use lockstep_testkit::model::options::{Behaviour, FlowOptions, SymbolOptions};
+use lockstep_testkit::model::{Flow, FlowAction};
 use lockstep_wire::ouch::Outbound;
 use proptest::prelude::*;
 use std::collections::BTreeMap;

@@ -14,10 +14,10 @@ use lockstep_bench::market::rows::LobsterRecording;
 use lockstep_bench::market::run::run;
 use lockstep_bench::market::sockets::{SocketLink, SocketOptions};
 use lockstep_bench::measure::thread::Idle;
-use lockstep_bench::random::Random;
 use lockstep_client::{Change, NewOrder, Phase, RequestError, Trader, TraderLimits, Traders};
 use lockstep_net::{AnyDriver, DriverKind, Limits, probe};
 use lockstep_record::{Price, SessionId, Side};
+use lockstep_testkit::random::Random;
 use lockstep_wire::soup::Login;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -323,7 +323,7 @@ fn the_replay_runs_over_sockets_and_again_on_the_same_day() {
 #[test]
 fn a_real_file_runs_over_sockets() {
     let name = "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz";
-    let Some(path) = lockstep_bench::test_data::file(name) else {
+    let Some(path) = lockstep_testkit::test_data::file(name) else {
         return;
     };
     let symbol = *b"AAPL    ";

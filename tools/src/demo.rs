@@ -16,15 +16,13 @@ use lockstep_journal::storage::Volatility;
 use lockstep_node::operator::admin::client::ClientError;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use lockstep_node::runtime::signals;
-use lockstep_tools::harness::flow::{Flow, FlowError, Sums};
-use lockstep_tools::harness::proof::{self, ProofError};
-use lockstep_tools::harness::site::SiteError;
-use lockstep_tools::harness::venue::{
-    self, Ended, VenueError, VenueFolder, VenuePlan, VenueProcess,
-};
+use lockstep_testkit::audit::{self, AuditError};
+use lockstep_testkit::flow::{Flow, FlowError, Totals};
+use lockstep_testkit::standby::StandbyError;
+use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
 use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, Instant};
 use thiserror::Error;
 
 /// Longest load in seconds, because the clients remember every message of a run.
@@ -41,10 +39,6 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// A proof with fewer messages would show nothing.
 const MESSAGES_MIN: u64 = 1_000;
 const TRADES_MIN: u64 = 50;
-
-/// The venue shares the machine's cores with the demo's clients.
-pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\n\
-    agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
 
 #[derive(Args)]
 pub struct DemoArguments {
@@ -79,7 +73,7 @@ pub enum DemoError {
     #[error(transparent)]
     Flow(#[from] FlowError),
     #[error("PROOF FAILED: {0}")]
-    Proof(#[from] ProofError),
+    Proof(#[from] AuditError),
     #[error("PROOF FAILED: {0}")]
     Clients(FlowError),
     #[error("{what} {}: {error}", path.display())]
@@ -95,7 +89,7 @@ pub enum DemoError {
     #[error("the venue's admin socket: {0}")]
     Admin(#[from] ClientError),
     #[error(transparent)]
-    Site(#[from] SiteError),
+    Site(#[from] StandbyError),
     #[error("PROOF FAILED: {0}")]
     Feature(String),
 }
@@ -104,7 +98,7 @@ impl DemoError {
     /// If the clients' records contradict the venue, a proof has failed. Other errors come from the environment.
     fn of_clients(error: FlowError) -> Self {
         match error {
-            FlowError::Venue(_) | FlowError::Trade { .. } | FlowError::TooSlow { .. } => {
+            FlowError::Venue(_) | FlowError::Trade { .. } | FlowError::Timeout { .. } => {
                 Self::Clients(error)
             }
             FlowError::Interrupted => Self::Interrupted,
@@ -118,9 +112,9 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     signals::install().map_err(setup)?;
     signals::stop_on_hangup();
     let binary = std::env::current_exe().map_err(setup)?;
-    let path = folder(arguments.dir.as_deref(), &binary);
+    let path = venue::create_run_dir(arguments.dir.as_deref(), "demo");
     let failed = |e: DemoError| Fatal::new(ExitCode::CheckFailed, format!("demo: {e}"));
-    let path = path.map_err(failed)?;
+    let path = path.map_err(|error| failed(error.into()))?;
     say(&format!("everything is in {}", path.display()));
     let result = match (arguments.cluster, arguments.bypass) {
         _ if arguments.upgrade => upgrade::run(&binary, &path, arguments),
@@ -143,41 +137,6 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
 fn say(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
-}
-
-fn new_folder(path: &Path) -> Result<(), DemoError> {
-    let what = "a new folder could not be made at";
-    let made = std::fs::create_dir(path);
-    made.map_err(|error| DemoError::Folder {
-        what,
-        path: path.to_owned(),
-        error,
-    })
-}
-
-/// Makes the folder `dir`, or one with a name of its own.
-pub fn folder(dir: Option<&Path>, binary: &Path) -> Result<PathBuf, DemoError> {
-    match dir {
-        Some(path) => new_folder(path).map(|()| path.to_owned()),
-        None => default_folder(binary),
-    }
-}
-
-/// `demo-TIME` in the build's target folder, or in the current folder for an installed binary.
-fn default_folder(binary: &Path) -> Result<PathBuf, DemoError> {
-    let target = binary.ancestors().find(|folder| folder.ends_with("target"));
-    let (parent, name) = match target {
-        Some(target) => (target.to_owned(), "demo"),
-        None => (PathBuf::from("."), "lockstep-demo"),
-    };
-    let since = SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .unwrap_or_default();
-    let path = parent.join(format!("{name}-{}", since.as_millis()));
-    new_folder(&path)?;
-    let what = "cannot be found again:";
-    path.canonicalize()
-        .map_err(|error| DemoError::Folder { what, path, error })
 }
 
 /// A log buffer in memory, if the machine has a place for it. It is removed however the demo ends.
@@ -210,7 +169,7 @@ struct Demo<'a> {
     stay: bool,
     load: Duration,
     allow_volatile: bool,
-    folder: VenueFolder,
+    folder: VenueDir,
     // It must be dropped after the process that uses it, which `Demo::run` owns.
     _log_buffer: LogBufferPlace,
 }
@@ -231,17 +190,17 @@ impl<'a> Demo<'a> {
             ));
         }
         let log_buffer = LogBufferPlace::new(path, "venue");
-        let plan = VenuePlan {
+        let plan = VenueOptions {
             sessions: SESSIONS,
             symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"]
                 .map(str::to_owned)
                 .into(),
-            more: LAYOUT.to_owned(),
+            more: venue::ONE_THREAD.to_owned(),
             allow_volatile,
             segment_bytes: 16 << 20,
             log_buffer_bytes: 8 << 20,
             log_buffer: Some(log_buffer.0.clone()),
-            ..VenuePlan::default()
+            ..VenueOptions::default()
         };
         Ok(Self {
             binary,
@@ -250,7 +209,7 @@ impl<'a> Demo<'a> {
             stay: arguments.stay,
             load: Duration::from_secs(arguments.seconds),
             allow_volatile,
-            folder: VenueFolder::create(path, plan)?,
+            folder: VenueDir::create(path, plan)?,
             _log_buffer: log_buffer,
         })
     }
@@ -300,7 +259,7 @@ impl<'a> Demo<'a> {
         let kill_at = self.load * 2 / 5;
         let mut venue = Some(venue);
         let mut killed = None;
-        let mut progress = Progress::new(flow.sums());
+        let mut progress = Progress::new(flow.totals());
         let traded = flow.trade(self.load, RATE_PER_S, &mut |sums| {
             progress.show(sums);
             if begun.elapsed() >= kill_at
@@ -320,7 +279,7 @@ impl<'a> Demo<'a> {
             ended?;
         }
         flow.wait_down(PATIENCE).map_err(DemoError::of_clients)?;
-        let sums = flow.sums();
+        let sums = flow.totals();
         say(&format!(
             "  SIGKILL under load: clients have received {} acknowledgements, {} requests have no answer yet",
             sums.acknowledgements, sums.unanswered
@@ -332,7 +291,7 @@ impl<'a> Demo<'a> {
     fn restart_and_trade(&mut self, flow: &mut Flow) -> Result<Ended, DemoError> {
         let venue = self.start("durable")?;
         self.connect(flow, &venue)?;
-        let mut progress = Progress::new(flow.sums());
+        let mut progress = Progress::new(flow.totals());
         let traded = flow.trade(self.load / 5, RATE_PER_S, &mut |sums| {
             progress.show(sums);
             !signals::stop_requested()
@@ -343,9 +302,9 @@ impl<'a> Demo<'a> {
             return Err(DemoError::Interrupted);
         }
         trade_enough(flow)?;
-        let remembered = flow.sums().acknowledgements;
+        let remembered = flow.totals().acknowledgements;
         let same = flow
-            .hear_again(venue.address, PATIENCE)
+            .reread_streams(venue.address, PATIENCE)
             .map_err(DemoError::of_clients)?;
         say("proof");
         at_least("acknowledgements", remembered, MESSAGES_MIN)?;
@@ -371,11 +330,11 @@ impl<'a> Demo<'a> {
             return Err(VenueError::Ended { status, log }.into());
         }
         let begun = Instant::now();
-        let replayed = proof::replay(&self.folder.journal())?;
+        let replayed = audit::replay(&self.folder.journal())?;
         let elapsed = begun.elapsed();
-        proof::compare_hashes(ended.state(), &replayed)?;
-        let apart = proof::replay_apart(self.binary, &self.folder.data())?;
-        proof::compare_hashes(Some(apart), &replayed)?;
+        audit::compare_hashes(ended.state(), &replayed)?;
+        let apart = audit::replay_in_child(self.binary, &self.folder.data())?;
+        audit::compare_hashes(Some(apart), &replayed)?;
         say(&format!(
             "  the venue's state hash is the same as that of an independent replay: {} at sequence {}\n  \
              (`lockstep journal replay` in its own process; {} records in {} batches replayed in {} ms, {} digests in the log compared)",
@@ -386,7 +345,7 @@ impl<'a> Demo<'a> {
             elapsed.as_millis(),
             replayed.digests_compared
         ));
-        let compared = proof::compare_sessions(flow, &replayed.machine)?;
+        let compared = audit::compare_sessions(flow, &replayed.machine)?;
         at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
         say(&format!(
             "  the state agrees with everything that {} sessions received: {} open orders with their terms, and \
@@ -473,10 +432,10 @@ impl<'a> Demo<'a> {
     }
 
     fn connect(&self, flow: &mut Flow, venue: &VenueProcess) -> Result<(), DemoError> {
-        let before = flow.sums();
+        let before = flow.totals();
         flow.connect(venue.address, PATIENCE)
             .map_err(DemoError::of_clients)?;
-        let after = flow.sums();
+        let after = flow.totals();
         let missed = after.acknowledgements - before.acknowledgements;
         say(&format!(
             "  {SESSIONS} sessions logged in again: received {missed} missed messages, sent {} unanswered \
@@ -489,9 +448,9 @@ impl<'a> Demo<'a> {
 
 /// Trades on if a busy host has done too little for a proof in the planned time, and waits for all responses.
 fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
-    let is_short = |sums: &Sums| sums.acknowledgements < MESSAGES_MIN || sums.trades < TRADES_MIN;
-    if is_short(&flow.sums()) {
-        let mut goes_on = |sums: &Sums| is_short(sums) && !signals::stop_requested();
+    let is_short = |sums: &Totals| sums.acknowledgements < MESSAGES_MIN || sums.trades < TRADES_MIN;
+    if is_short(&flow.totals()) {
+        let mut goes_on = |sums: &Totals| is_short(sums) && !signals::stop_requested();
         let traded = flow.trade(PATIENCE, cluster::RATE_PER_S, &mut goes_on);
         traded.map_err(DemoError::of_clients)?;
     }
@@ -500,7 +459,7 @@ fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
 
 fn at_least(what: &'static str, compared: u64, least: u64) -> Result<(), DemoError> {
     if compared < least {
-        return Err(ProofError::TooFew {
+        return Err(AuditError::TooFew {
             what,
             compared,
             least,
@@ -530,11 +489,11 @@ struct Progress {
     shown: Instant,
     period: Duration,
     is_terminal: bool,
-    before: Sums,
+    before: Totals,
 }
 
 impl Progress {
-    fn new(before: Sums) -> Self {
+    fn new(before: Totals) -> Self {
         let is_terminal = std::io::stdout().is_terminal();
         let period = Duration::from_millis(if is_terminal { 100 } else { 1000 });
         let now = Instant::now();
@@ -547,7 +506,7 @@ impl Progress {
         }
     }
 
-    fn show(&mut self, sums: &Sums) {
+    fn show(&mut self, sums: &Totals) {
         if self.shown.elapsed() < self.period {
             return;
         }

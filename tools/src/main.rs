@@ -6,16 +6,13 @@
 
 mod admin;
 mod allocation;
-mod catch_up;
 mod demo;
 mod doctor;
-mod failover;
 mod init;
 mod journal;
 mod output;
 mod serve;
 mod snapshotter;
-mod start;
 mod table;
 
 use clap::{Parser, Subcommand};
@@ -45,7 +42,7 @@ enum Command {
     Format(serve::FormatArguments),
     /// Measure: load generator, order book, journal, market replay
     #[command(subcommand)]
-    Bench(BenchCommand),
+    Bench(Box<lockstep_bench::cli::BenchCommand>),
     /// Show everything: trade, kill the venue under load, restart it, prove that nothing was lost
     Demo(demo::DemoArguments),
     /// Inspect, verify, replay, export and repair a journal
@@ -70,33 +67,13 @@ enum Command {
     Snapshotter(snapshotter::SnapshotterArguments),
 }
 
-#[derive(Subcommand)]
-enum BenchCommand {
-    #[command(flatten)]
-    Here(Box<lockstep_bench::cli::BenchCommand>),
-    /// Kill, freeze or replace the leader of a group again and again, and measure how long clients wait.
-    Failover(failover::FailoverArguments),
-    /// Measure how fast a standby gets and applies what it lacks, and what that costs the leader and its clients.
-    CatchUp(catch_up::CatchUpArguments),
-    /// Measure how long it takes until a venue trades again of which only the cold copy is left.
-    Restore(start::restore::RestoreArguments),
-    /// Measure how long a start takes from a snapshot of the previous release, and from one of this release.
-    Start(start::StartArguments),
-}
-
 fn main() -> std::process::ExitCode {
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Command::Init(a) => init::run(&a),
         Command::Serve(a) => serve::serve(&a),
         Command::Format(a) => serve::format(&a),
-        Command::Bench(c) => match c {
-            BenchCommand::Here(c) => bench(&c),
-            BenchCommand::Failover(a) => failover::run(&a),
-            BenchCommand::CatchUp(a) => catch_up::run(&a),
-            BenchCommand::Restore(a) => start::restore::run(&a),
-            BenchCommand::Start(a) => start::run(&a),
-        },
+        Command::Bench(c) => bench(&c),
         Command::Demo(a) => demo::run(&a),
         Command::Journal(c) => journal::run(&c),
         Command::Snapshot(c) => journal::snapshots::run(&c),

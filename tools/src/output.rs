@@ -6,7 +6,6 @@
 
 use lockstep_bench::cli::Verdict;
 use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use serde::Serialize;
 use std::fmt::Display;
 use std::io::{self, Write};
 
@@ -33,22 +32,6 @@ pub fn printed(result: io::Result<()>) -> Result<(), Fatal> {
 pub fn print(text: &str) -> Result<(), Fatal> {
     let mut out = io::stdout().lock();
     printed(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
-}
-
-/// Prints what a bench has measured, as a table or as one JSON object, and ends with the exit code of its verdict.
-pub fn print_report<R: Serialize + Display>(
-    bench: &str,
-    measured: Result<R, impl Display>,
-    as_json: bool,
-    verdict: impl FnOnce(&R) -> Verdict,
-) -> Result<(), Fatal> {
-    let failed = |e: &dyn Display| Fatal::new(ExitCode::CheckFailed, format!("bench {bench}: {e}"));
-    let report = measured.map_err(|e| failed(&e))?;
-    match as_json {
-        true => print(&(serde_json::to_string_pretty(&report).map_err(|e| failed(&e))? + "\n"))?,
-        false => print(&report.to_string())?,
-    }
-    exit_with(verdict(&report))
 }
 
 /// The exit code of every bench that has printed its report (docs/bench.md).

@@ -38,14 +38,22 @@ const ROOMS: &[Room] = &[
     (
         "engine/group",
         "lockstep-group",
-        &["lockstep-random", "lockstep-record"],
+        &[
+            "lockstep-random",
+            "lockstep-record",
+            "lockstep-testkit-alloc",
+        ],
     ),
-    ("journal/log", "lockstep-journal", &["lockstep-random"]),
+    (
+        "journal/log",
+        "lockstep-journal",
+        &["lockstep-random", "lockstep-testkit-alloc"],
+    ),
     ("net/wire", "lockstep-wire", &["lockstep-record"]),
     (
         "net/io",
         "lockstep-net",
-        &["lockstep-random", "lockstep-wire"],
+        &["lockstep-random", "lockstep-wire", "lockstep-testkit-alloc"],
     ),
     (
         "net/client",
@@ -84,6 +92,21 @@ const ROOMS: &[Room] = &[
             "lockstep-node",
         ],
     ),
+    ("tools/testkit/alloc", "lockstep-testkit-alloc", &[]),
+    (
+        "tools/testkit",
+        "lockstep-testkit",
+        &[
+            "lockstep-random",
+            "lockstep-record",
+            "lockstep-core",
+            "lockstep-journal",
+            "lockstep-wire",
+            "lockstep-net",
+            "lockstep-client",
+            "lockstep-node",
+        ],
+    ),
     (
         "bench",
         "lockstep-bench",
@@ -96,6 +119,7 @@ const ROOMS: &[Room] = &[
             "lockstep-net",
             "lockstep-client",
             "lockstep-node",
+            "lockstep-testkit",
         ],
     ),
     (
@@ -111,6 +135,7 @@ const ROOMS: &[Room] = &[
             "lockstep-client",
             "lockstep-node",
             "lockstep-sim",
+            "lockstep-testkit",
             "lockstep-bench",
         ],
     ),

@@ -3,7 +3,6 @@
 //! A replay of the journal must give the same state hash. The recorded files are not part of the repository: see
 //! `LOCKSTEP_TEST_DATA` in `docs/testing.md`.
 
-use lockstep_bench::test_data;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
@@ -11,7 +10,8 @@ use lockstep_journal::storage::DirectStorage;
 use lockstep_node::runtime::signals;
 use lockstep_node::storage::replay::Replayer;
 use lockstep_record::event::NullSink;
-use lockstep_tools::harness::child::{Running, WithDeadline};
+use lockstep_testkit::child::{Running, WithDeadline};
+use lockstep_testkit::test_data;
 use std::path::Path;
 use std::process::Command;
 

@@ -2,11 +2,11 @@
 //!
 //! Each stream first fills the books, and the clock starts afterwards.
 
-use crate::random::Random;
 use crate::workload::generate::{Away, Generator, Path, StreamShape, generate_shape};
 use crate::workload::record::{Operation, TradeHash, WorkRecord};
 use lockstep_core::book::BookBounds;
 use lockstep_record::Side;
+use lockstep_testkit::random::Random;
 
 /// A stream and its expected result.
 #[derive(Clone, Debug)]

@@ -41,7 +41,7 @@ fn the_book_gives_the_generators_trades_for_many_seeds() {
 /// Compares with the published generator's own output: trades, quantity, hash and the last book.
 #[test]
 fn files_of_the_published_generator_give_what_it_prints() {
-    let Some(source) = crate::test_data::file("workload/generate.cpp") else {
+    let Some(source) = lockstep_testkit::test_data::file("workload/generate.cpp") else {
         return;
     };
     let folder = tempfile::tempdir().expect("temporary folder");

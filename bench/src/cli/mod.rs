@@ -77,6 +77,14 @@ pub enum BenchCommand {
     Layout(crate::layout::LayoutArgs),
     /// Compare kernel bypass with the kernel, on the network cards of two machines or on virtual ones
     Bypass(crate::bypass::BypassArgs),
+    /// Kill, freeze or replace the leader of a group again and again, and measure how long clients wait.
+    Failover(crate::failover::FailoverArguments),
+    /// Measure how fast a standby gets and applies what it lacks, and what that costs the leader and its clients.
+    CatchUp(crate::catch_up::CatchUpArguments),
+    /// Measure how long it takes until a venue trades again of which only the cold copy is left.
+    Restore(crate::start::restore::RestoreArguments),
+    /// Measure how long a start takes from a snapshot of the previous release, and from one of this release.
+    Start(crate::start::StartArguments),
 }
 
 /// The result of a run.
@@ -143,6 +151,12 @@ pub enum BenchError {
     Flow(#[from] crate::flow::compare::CompareFlowError),
     #[error(transparent)]
     Pin(#[from] PinError),
+    #[error(transparent)]
+    Failover(#[from] crate::failover::FailoverError),
+    #[error(transparent)]
+    CatchUp(#[from] crate::catch_up::CatchUpError),
+    #[error(transparent)]
+    Start(#[from] crate::start::StartError),
     #[error("--login-pattern: {0}")]
     Pattern(String),
     #[error("--sweep measures one server: leave --floor-rounds out")]
@@ -232,6 +246,26 @@ pub fn run_to(command: &BenchCommand, out: &mut dyn Write) -> Result<Verdict, Be
             let report = crate::migration::run(args)?;
             print(&report, args.json, out)?;
             Ok(Verdict::of_target(report.is_good))
+        }
+        BenchCommand::Failover(args) => {
+            let report = crate::failover::run(args)?;
+            print(&report, args.json, out)?;
+            Ok(Verdict::of_target(report.is_good))
+        }
+        BenchCommand::CatchUp(args) => {
+            let report = crate::catch_up::run(args)?;
+            print(&report, args.json, out)?;
+            Ok(Verdict::of_target(report.is_good))
+        }
+        BenchCommand::Start(args) => {
+            let report = crate::start::run(args)?;
+            print(&report, args.json, out)?;
+            Ok(Verdict::of_target(report.is_good))
+        }
+        BenchCommand::Restore(args) => {
+            let report = crate::start::restore::run(args)?;
+            print(&report, args.json, out)?;
+            Ok(Verdict::Good)
         }
         BenchCommand::Layout(args) => {
             print(&crate::layout::run(args)?, args.json, out)?;

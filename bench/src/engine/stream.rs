@@ -6,7 +6,6 @@
 //! then name orders that are gone, as those of a real client do; `Counts::silent` counts these commands.
 
 use super::EngineArgs;
-use crate::random::Random;
 use crate::workload::generate::{Generator, StreamShape};
 use crate::workload::record::{Operation, WorkRecord};
 use lockstep_core::{ApplyError, Capacity, StateMachine};
@@ -21,6 +20,7 @@ use lockstep_record::{
     BatchInfo, Body, ConnectionEpoch, LogIndex, PartTag, Policy, RECORD_LENGTH_MAX, RecordWriter,
     Sequence, SessionId, Source, Term, Timestamp,
 };
+use lockstep_testkit::random::Random;
 
 const MIDNIGHT: u64 = 1_767_312_000_000_000_000;
 const BEGIN: u64 = MIDNIGHT + 34_200_000_000_000;

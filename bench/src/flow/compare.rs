@@ -3,9 +3,9 @@
 //! The ranges are wide, because the model is one market and not the average of the recorded ones. The table is in
 //! `docs/flow-model.md`, and a test compares the document with the result here.
 
-use super::options::{FlowError, FlowOptions, SymbolOptions};
 use super::recorded::{RecordedError, of_file};
 use super::statistics::{Statistics, of_flow};
+use lockstep_testkit::model::options::{FlowError, FlowOptions, SymbolOptions};
 use serde::Serialize;
 use std::fmt;
 use std::path::Path;
@@ -242,7 +242,10 @@ mod tests {
             "data/AAPL_2012-06-21_34200000_57600000_message_10_head.csv.xz",
             "data/ritch_example_framed.itch.gz",
         ];
-        names.into_iter().map(crate::test_data::file).collect()
+        names
+            .into_iter()
+            .map(lockstep_testkit::test_data::file)
+            .collect()
     }
 
     #[test]

@@ -2,9 +2,6 @@
 //!
 //! It depends only on its seed. The number of live orders is limited.
 
-use super::model::{Flow as Model, FlowAction, FlowEvent};
-use super::options::{FlowOptions as ModelOptions, LIVE_ORDERS_MAX, SymbolOptions};
-use crate::random::Random;
 use crate::replay::builder::{BuildError, JournalBuilder, Records};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
@@ -13,6 +10,11 @@ use lockstep_record::command::{
 };
 use lockstep_record::event::EventSink;
 use lockstep_record::{Body, ConnectionEpoch, Gateway, RecordWriter, SessionId, Side, Source};
+use lockstep_testkit::model::options::{
+    FlowOptions as ModelOptions, LIVE_ORDERS_MAX, SymbolOptions,
+};
+use lockstep_testkit::model::{Flow as Model, FlowAction, FlowEvent};
+use lockstep_testkit::random::Random;
 
 pub const SESSIONS_MAX: u32 = 64;
 pub const INSTRUMENTS_MAX: u32 = 16;

@@ -1,8 +1,8 @@
 //! Statistics of a flow which a recorded file has too, so that the two can be compared.
 
-use super::model::{Flow, FlowAction};
-use super::options::{FlowError, FlowOptions};
 use lockstep_record::Side;
+use lockstep_testkit::model::options::{FlowError, FlowOptions};
+use lockstep_testkit::model::{Flow, FlowAction};
 use serde::Serialize;
 use std::collections::VecDeque;
 

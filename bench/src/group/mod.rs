@@ -31,12 +31,12 @@ use lockstep_node::pipeline::group::frame::HEAD_LENGTH;
 use lockstep_node::pipeline::group::limits;
 use lockstep_node::runtime::fatal::Fatal;
 use lockstep_node::runtime::platform::ThisMachine;
+use lockstep_testkit::cluster::free_addresses;
 use member::{Member, config};
 use serde::Serialize;
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
 use std::io;
-use std::net::{Ipv4Addr, SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
@@ -393,16 +393,6 @@ impl Stored {
             raw_write,
         }
     }
-}
-
-/// Ports that the system finds free now, all different. They are on a random loopback address: on 127.0.0.1 any other process, or an
-/// outgoing connection, could take one before its node listens, or while the node is down.
-pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    let [a, b, c, ..] = RandomState::new().hash_one(()).to_le_bytes();
-    let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
-    let listeners = (0..count).map(|_| TcpListener::bind((host, 0)));
-    let listeners: Vec<_> = listeners.collect::<io::Result<_>>()?;
-    listeners.iter().map(TcpListener::local_addr).collect()
 }
 
 fn verdict(is_good: bool) -> &'static str {

@@ -2,8 +2,6 @@ use super::counts::{ItchCounts, Skip};
 use super::plan::{ItchRecording, Needs, needs};
 use super::reader::{ItchError, ItchFile, ItchKind};
 use super::survey::Survey;
-use crate::flow::model::{Flow, FlowAction};
-use crate::flow::options::{FlowOptions, SymbolOptions};
 use crate::local::{LocalLimits, LocalVenue};
 use crate::market::link::{Conversation, LinkError, VenueLink};
 use crate::market::plan::Event;
@@ -12,6 +10,8 @@ use crate::market::report::{Ended, Report};
 use crate::market::run::{Recording, run};
 use lockstep_client::request::REQUEST_LENGTH_MAX;
 use lockstep_record::Side;
+use lockstep_testkit::model::options::{FlowOptions, SymbolOptions};
+use lockstep_testkit::model::{Flow, FlowAction};
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -275,7 +275,7 @@ fn a_venues_own_file_comes_back_whole_and_needs_no_lanes() {
 
 #[test]
 fn the_sample_file_comes_back_whole() {
-    let Some(path) = crate::test_data::file("data/ritch_example_framed.itch.gz") else {
+    let Some(path) = lockstep_testkit::test_data::file("data/ritch_example_framed.itch.gz") else {
         return;
     };
     let needs = needs(&path, u64::MAX).expect("sound");

@@ -10,9 +10,9 @@
 //! Every request gets an answer: resting orders never trade, and a session sends no more crosses than baits, so each
 //! cross finds a bait.
 
-use crate::random::Random;
 use lockstep_client::request::{LimitOrder, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::{Price, Side};
+use lockstep_testkit::random::Random;
 use serde::Serialize;
 use std::collections::VecDeque;
 

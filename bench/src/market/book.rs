@@ -2,8 +2,8 @@
 //!
 //! It is simple on purpose, and never matches two orders.
 
-use super::levels::is_better;
 use lockstep_record::Side;
+use lockstep_testkit::model::is_better;
 use std::collections::{BTreeMap, HashMap, VecDeque};
 
 /// One live order.

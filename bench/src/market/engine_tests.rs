@@ -5,8 +5,8 @@ use super::replay::ReplayOptions;
 use super::rows::LobsterRecording;
 use super::run::run;
 use crate::local::{LocalLimits, LocalVenue};
-use crate::test_data;
 use lockstep_client::request::symbol;
+use lockstep_testkit::test_data;
 use std::path::Path;
 
 const USERS: [[u8; 6]; 3] = [*b"MAKER ", *b"TAKER ", *b"REVEAL"];

@@ -5,6 +5,7 @@
 
 use super::lobster::{EventKind, Message};
 use lockstep_record::Side;
+use lockstep_testkit::model::is_better;
 
 /// One price level.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -18,14 +19,6 @@ pub struct Level {
 /// The levels of one side, best first, without duplicates.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Levels(Vec<Level>);
-
-/// Returns whether `a` is a better price than `b` on that side.
-pub const fn is_better(side: Side, a: u64, b: u64) -> bool {
-    match side {
-        Side::Buy => a > b,
-        Side::Sell => a < b,
-    }
-}
 
 impl Levels {
     /// Appends a level. Returns false and does nothing if it is not worse than the last one.

@@ -271,7 +271,7 @@ fn the_real_files_agree_with_a_naive_venue() {
         ),
     ];
     for (name, ticker, rows_min) in targets {
-        let Some(path) = crate::test_data::file(name) else {
+        let Some(path) = lockstep_testkit::test_data::file(name) else {
             return;
         };
         let files = LobsterFiles::open(&path).expect("readable files");

@@ -8,34 +8,9 @@ use lockstep_group::{
     AcknowledgePolicy, Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Member, Membership,
     Message, NodeId, Outgoing, Term,
 };
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::cell::Cell;
+use lockstep_testkit_alloc::thread_allocations;
 
 const MS: u64 = 1_000_000;
-
-thread_local! {
-    static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
-}
-
-struct Counting;
-
-#[allow(unsafe_code)]
-// SAFETY: all calls go to `System`, which keeps the contract.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        let _ = ALLOCATIONS.try_with(|count| count.set(count.get() + 1));
-        // SAFETY: the caller keeps the contract of `GlobalAlloc`, which is that of `System`.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, memory: *mut u8, layout: Layout) {
-        // SAFETY: as above.
-        unsafe { System.dealloc(memory, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
 
 struct Trio {
     members: Vec<Member>,
@@ -177,9 +152,9 @@ fn run(batches: u64) -> u64 {
     let mut trio = Trio::new(AcknowledgePolicy::Durable);
     // The first batches fill buffers that grow only once.
     (0..5_000).for_each(|_| trio.replicate());
-    let before = ALLOCATIONS.get();
+    let before = thread_allocations();
     (0..batches).for_each(|_| trio.replicate());
-    ALLOCATIONS.get() - before
+    thread_allocations() - before
 }
 
 /// Counts the leader and both followers together.

@@ -1,33 +1,10 @@
 //! The hot path allocates nothing: append, seal, read and write to disk, checked with a counting allocator.
-#![allow(unsafe_code)]
 
 use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::recovery::Decides;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{Journal, LogTail, RING_LENGTH_MIN, SealFields, StartOptions};
-use std::alloc::{GlobalAlloc, Layout, System};
-use std::sync::atomic::{AtomicU64, Ordering};
-
-static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
-
-struct Counting;
-
-// SAFETY: passes every call on to the system's allocator unchanged; counting touches no memory of it.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
-        // SAFETY: the caller's promise, passed on.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise, passed on.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+use lockstep_testkit_alloc::process_allocations;
 
 #[test]
 fn append_read_and_write_allocate_nothing() {
@@ -91,11 +68,11 @@ fn append_read_and_write_allocate_nothing() {
     };
     // Warm up: create the ring of completions, and let an idle cycle open the next segment.
     (0..100).for_each(|_| cycle(3, true));
-    let before = ALLOCATIONS.load(Ordering::Relaxed);
+    let before = process_allocations();
     for round in 0..1000 {
         cycle(round % 50, false);
     }
-    assert_eq!(ALLOCATIONS.load(Ordering::Relaxed) - before, 0);
+    assert_eq!(process_allocations() - before, 0);
     assert!(
         journal.buffer.published_position().0 > RING_LENGTH_MIN,
         "more than a lap"

@@ -3,49 +3,20 @@
 //!
 //! An allocator counts for the whole process. Therefore this is a program with one thread and without the test harness,
 //! whose own thread would count as well.
-#![allow(unsafe_code)]
 
 #[path = "common/wire.rs"]
 mod wire;
 
-use std::alloc::{GlobalAlloc, Layout, System};
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::sync::LazyLock;
-use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use lockstep_net::{
     AnyDriver, BypassRequests, BypassSetup, Close, CloseReason, ConnectionId, Connections, Driver,
     DriverKind, Handler, Limits, ListenerId, probe,
 };
-
-struct Counting;
-
-static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
-
-// SAFETY: every call goes to the system allocator unchanged; counting touches no memory of it.
-unsafe impl GlobalAlloc for Counting {
-    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
-        // SAFETY: the caller's promise, passed on.
-        unsafe { System.alloc(layout) }
-    }
-
-    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
-        // SAFETY: the caller's promise, passed on.
-        unsafe { System.dealloc(pointer, layout) }
-    }
-
-    unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
-        ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
-        // SAFETY: the caller's promise, passed on.
-        unsafe { System.realloc(pointer, layout, size) }
-    }
-}
-
-#[global_allocator]
-static ALLOCATOR: Counting = Counting;
+use lockstep_testkit_alloc::process_allocations;
 
 /// Echoes whole 16-byte frames. Pauses when the out buffer is full.
 ///
@@ -176,7 +147,7 @@ fn changes_of_carrier(limits: &Limits, kind: DriverKind) {
     let mut stream = wire.as_client(|| TcpStream::connect(address).unwrap());
     stream.set_nodelay(true).unwrap();
     stream.set_nonblocking(true).unwrap();
-    let before = ALLOCATIONS.load(Ordering::Relaxed);
+    let before = process_allocations();
     for round in 1..=ROUNDS {
         exchange(&mut driver, &mut frames, &mut stream, FRAME);
         if round % (ROUNDS / CHANGES) == 0 {
@@ -184,7 +155,7 @@ fn changes_of_carrier(limits: &Limits, kind: DriverKind) {
             driver.let_leave(None);
         }
     }
-    let count = ALLOCATIONS.load(Ordering::Relaxed) - before;
+    let count = process_allocations() - before;
     assert_eq!(count, 0, "{kind} with kernel bypass allocates");
     let stats = driver.bypass_stats().unwrap();
     assert!(stats.taken > 10 && stats.frames_sent > 1_000, "{stats:?}");
@@ -208,19 +179,19 @@ fn main() {
         let (_, address) = driver.listen("127.0.0.1:0".parse().unwrap(), 16).unwrap();
         let mut frames = Frames::default();
         let mut stream = peer(&mut driver, &mut frames, address);
-        let before = ALLOCATIONS.load(Ordering::Relaxed);
+        let before = process_allocations();
         exchange(&mut driver, &mut frames, &mut stream, 300_000 * FRAME);
         for _ in 0..200 {
             open_and_close(&mut driver, &mut frames, address);
         }
-        let count = ALLOCATIONS.load(Ordering::Relaxed) - before;
+        let count = process_allocations() - before;
         assert_eq!(count, 0, "{kind} allocates");
         // The run must have tested something: the out buffer was full at times, and the counter works.
         assert!(frames.sendable > 0, "{kind}: the out buffer never ran full");
         assert_eq!(frames.closed, 800);
         assert!(driver.stats().bytes_received > 4_000_000);
         drop(std::hint::black_box(Box::new(1u64)));
-        assert!(ALLOCATIONS.load(Ordering::Relaxed) > before);
+        assert!(process_allocations() > before);
         println!("no allocation on {kind} ... ok");
         drop(driver);
         if wire::allowed() {

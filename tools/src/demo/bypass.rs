@@ -12,8 +12,8 @@ use lockstep_net::{PacketLoss, VirtualWire};
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command, SetBypass};
 use lockstep_node::runtime::signals;
-use lockstep_tools::harness::flow::Flow;
-use lockstep_tools::harness::venue::{self, VenueFolder, VenuePlan, VenueProcess};
+use lockstep_testkit::flow::Flow;
+use lockstep_testkit::venue::{self, VenueDir, VenueOptions, VenueProcess};
 use std::path::Path;
 use std::time::Duration;
 
@@ -26,7 +26,7 @@ const RATE_PER_S: u64 = 600;
 
 struct Demo {
     wire: VirtualWire,
-    folder: VenueFolder,
+    folder: VenueDir,
     venue: VenueProcess,
     admin: AdminClient,
     cores: Cores,
@@ -36,7 +36,7 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
     let wire = VirtualWire::new(1).map_err(DemoError::Wire)?;
     let log_buffer = LogBufferPlace::new(path, "bypass");
     let cores = Cores::of_this_machine();
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         policy: "local",
         // One more for the latency. It trades in a symbol of its own.
         sessions: SESSIONS + 1,
@@ -46,9 +46,9 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
         listen: format!("{}:0", VirtualWire::VENUE),
         allow_volatile: true,
         log_buffer: Some(log_buffer.0.clone()),
-        ..VenuePlan::default()
+        ..VenueOptions::default()
     };
-    let folder = VenueFolder::create(path, plan)?;
+    let folder = VenueDir::create(path, plan)?;
     venue::format(binary, &folder)?;
     let venue = VenueProcess::start(binary, &folder)?;
     let admin = AdminClient::connect_within(&folder.admin_socket(), PATIENCE)?;
@@ -163,8 +163,8 @@ impl Demo {
                 .map_err(DemoError::of_clients)?;
             flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
             drop(loss);
-            let remembered = flow.sums();
-            flow.hear_again(address, PATIENCE)
+            let remembered = flow.totals();
+            flow.reread_streams(address, PATIENCE)
                 .map_err(DemoError::of_clients)?;
             flow.check_trades().map_err(DemoError::of_clients)?;
             flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;

@@ -8,10 +8,10 @@ use super::{
 use lockstep_journal::storage::Volatility;
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_node::runtime::signals;
-use lockstep_tools::harness::flow::Flow;
-use lockstep_tools::harness::group::{Group, LAYOUT};
-use lockstep_tools::harness::proof;
-use lockstep_tools::harness::venue::{VenueError, VenuePlan};
+use lockstep_testkit::audit;
+use lockstep_testkit::cluster::{Cluster, LAYOUT};
+use lockstep_testkit::flow::Flow;
+use lockstep_testkit::venue::{VenueError, VenueOptions};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -31,7 +31,7 @@ pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), 
 
 /// Three nodes, and the clients that trade with them.
 pub(super) struct ClusterDemo {
-    pub group: Group,
+    pub group: Cluster,
     pub flow: Flow,
     pub load: Duration,
     /// Where the clients trade.
@@ -46,7 +46,7 @@ impl ClusterDemo {
             path: path.to_owned(),
             error,
         })?;
-        let plan = VenuePlan {
+        let plan = VenueOptions {
             sessions: SESSIONS,
             symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"]
                 .map(str::to_owned)
@@ -56,9 +56,9 @@ impl ClusterDemo {
             segment_bytes: 16 << 20,
             log_buffer_bytes: 8 << 20,
             default_log_buffer: true,
-            ..VenuePlan::default()
+            ..VenueOptions::default()
         };
-        let group = Group::create(binary, path, NODES, &plan, CLUSTER)?;
+        let group = Cluster::create(binary, path, NODES, &plan, CLUSTER)?;
         let mut flow = Flow::new(&group.nodes[0].folder, SEED).map_err(DemoError::of_clients)?;
         flow.stop_when(signals::stop_requested);
         let mut demo = Self {
@@ -80,12 +80,12 @@ impl ClusterDemo {
             "three nodes, an order is acknowledged when the disks of two have it; node {} leads",
             leader + 1
         ));
-        let before = self.flow.sums();
+        let before = self.flow.totals();
         let killed = self.trade_until_killed(leader)?;
-        let unanswered = self.flow.sums().unanswered;
+        let unanswered = self.flow.totals().unanswered;
         self.find_leader()?;
         let (next, gap) = (self.leader, killed.elapsed());
-        let resent = self.flow.sums().resent - before.resent;
+        let resent = self.flow.totals().resent - before.resent;
         say(&format!(
             "  SIGKILL to node {} under load, with {unanswered} requests in doubt\n  \
              node {} leads: after {} ms all {SESSIONS} sessions trade again, and have sent {resent} requests again",
@@ -112,7 +112,7 @@ impl ClusterDemo {
     fn trade_until_killed(&mut self, leader: usize) -> Result<Instant, DemoError> {
         let (begun, kill_after) = (Instant::now(), self.load * 2 / 5);
         let (group, mut killed) = (&mut self.group, None);
-        let mut progress = Progress::new(self.flow.sums());
+        let mut progress = Progress::new(self.flow.totals());
         let traded = self.flow.trade(self.load, RATE_PER_S, &mut |sums| {
             progress.show(sums);
             if killed.is_none() && begun.elapsed() >= kill_after {
@@ -135,7 +135,7 @@ impl ClusterDemo {
     }
 
     pub(super) fn trade(&mut self, duration: Duration) -> Result<(), DemoError> {
-        let mut progress = Progress::new(self.flow.sums());
+        let mut progress = Progress::new(self.flow.totals());
         let traded = self.flow.trade(duration, RATE_PER_S, &mut |sums| {
             progress.show(sums);
             !signals::stop_requested()
@@ -153,8 +153,8 @@ impl ClusterDemo {
         super::trade_enough(&mut self.flow)?;
         let leader = self.leader;
         let address = self.group.nodes[leader].clients;
-        let remembered = self.flow.sums().acknowledgements;
-        let heard = self.flow.hear_again(address, PATIENCE);
+        let remembered = self.flow.totals().acknowledgements;
+        let heard = self.flow.reread_streams(address, PATIENCE);
         let same = heard.map_err(DemoError::of_clients)?;
         say("proof");
         at_least("acknowledgements", remembered, MESSAGES_MIN)?;
@@ -169,7 +169,7 @@ impl ClusterDemo {
             "  each of {trades} trades was told to one buyer and one seller, alike"
         ));
         self.flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;
-        self.group.wait_alike(PATIENCE)?;
+        self.group.await_converged(PATIENCE)?;
         self.compare_states(leader)
     }
 
@@ -190,7 +190,7 @@ impl ClusterDemo {
         }
         states.sort_unstable();
         let journal = self.group.nodes[leader].folder.journal();
-        let replayed = proof::replay(&journal)?;
+        let replayed = audit::replay(&journal)?;
         let mut all = match states.len() {
             2 => "both are equal, and equal",
             _ => "all three are equal, and equal",
@@ -209,17 +209,17 @@ impl ClusterDemo {
                 .as_ref()
                 .is_some_and(|(_, sequence)| *sequence == replayed.sequence());
             if has_all_records && index < replayed.machine.last_index().0 {
-                proof::compare_hashes(state, &proof::replay_until(&journal, index)?)?;
+                audit::compare_hashes(state, &audit::replay_until(&journal, index)?)?;
                 all = "the nodes stopped at different empty batches; up to its last one, each hash is equal";
             } else {
-                proof::compare_hashes(state, &replayed)?;
+                audit::compare_hashes(state, &replayed)?;
             }
         }
         say(&format!(
             "  {all} to that of an independent replay of {} records",
             replayed.records
         ));
-        let compared = proof::compare_sessions(&self.flow, &replayed.machine)?;
+        let compared = audit::compare_sessions(&self.flow, &replayed.machine)?;
         at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
         say(&format!(
             "  it holds what {} sessions were told: {} open orders, next numbers after {} messages",

@@ -10,7 +10,7 @@ use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::measure::latency::Summary;
 use lockstep_bench::measure::thread::Idle;
 use lockstep_net::DriverKind;
-use lockstep_tools::harness::venue::{VenueError, VenueFolder, VenuePlan, VenueProcess, format};
+use lockstep_testkit::venue::{VenueDir, VenueError, VenueOptions, VenueProcess, format};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -56,7 +56,7 @@ impl Cores {
                 "[[thread]]\ncore = 1\nidle = \"spin\"\n\
                  agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]"
             }
-            Self::Shared => super::LAYOUT,
+            Self::Shared => lockstep_testkit::venue::ONE_THREAD,
         }
     }
 
@@ -86,16 +86,16 @@ pub fn measure(
     log_buffer: PathBuf,
     allow_volatile: bool,
 ) -> Result<Row, LatencyError> {
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         policy,
         sessions: 1,
         symbols: vec![SYMBOL.to_owned()],
         more: cores.layout().to_owned(),
         allow_volatile,
         log_buffer: Some(log_buffer),
-        ..VenuePlan::default()
+        ..VenueOptions::default()
     };
-    let folder = VenueFolder::create(path, plan)?;
+    let folder = VenueDir::create(path, plan)?;
     format(binary, &folder)?;
     let venue = VenueProcess::start(binary, &folder)?;
     let report = load(&folder, venue.address, 1, cores, DURATION)?;
@@ -111,7 +111,7 @@ pub fn measure(
 
 /// Measures a running venue with one session, which trades in the symbol [`SYMBOL`].
 pub fn load(
-    folder: &VenueFolder,
+    folder: &VenueDir,
     address: SocketAddr,
     session: u32,
     cores: Cores,

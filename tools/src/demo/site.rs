@@ -3,8 +3,8 @@
 
 use super::cluster::ClusterDemo;
 use super::{DemoError, PATIENCE, SESSIONS, say};
-use lockstep_tools::harness::child::WithDeadline;
-use lockstep_tools::harness::site::{self, SiteError};
+use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit::standby::{self, StandbyError};
 use std::path::Path;
 use std::process;
 use std::time::{Duration, Instant};
@@ -15,16 +15,16 @@ const PAUSE: Duration = Duration::from_millis(5);
 impl ClusterDemo {
     pub(super) fn lose_the_site(&mut self, binary: &Path) -> Result<(), DemoError> {
         let site_of_leader = self.group.nodes.len();
-        let standby = site::add(&mut self.group, self.leader, site_of_leader + 1, true)?;
+        let standby = standby::add(&mut self.group, self.leader, site_of_leader + 1, true)?;
         say(&format!(
             "node {} joins as the standby of another site: it has every order, and no vote",
             standby + 1
         ));
         self.trade(self.load / 5)?;
         self.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
-        site::await_alike(&self.group, self.leader, standby)?;
+        standby::await_caught_up(&self.group, self.leader, standby)?;
         let old = self.leader;
-        let mut operator = site::operator(&self.group, standby)?;
+        let mut operator = standby::operator(&self.group, standby)?;
         (0..site_of_leader).try_for_each(|at| self.group.kill(at))?;
         self.flow
             .wait_down(PATIENCE)
@@ -32,11 +32,11 @@ impl ClusterDemo {
         let until = Instant::now() + PATIENCE;
         let (begun, view) = loop {
             let begun = Instant::now();
-            if let Some(view) = site::promote(&mut operator)? {
+            if let Some(view) = standby::promote(&mut operator)? {
                 break (begun, view);
             }
             if begun >= until {
-                return Err(SiteError::TooSlow {
+                return Err(StandbyError::Timeout {
                     what: "the promotion",
                 }
                 .into());
@@ -81,11 +81,11 @@ impl ClusterDemo {
 
     /// A new machine at the first site gets the log, and the group moves there.
     fn come_back(&mut self, standby: usize) -> Result<(), DemoError> {
-        let back = site::add(&mut self.group, standby, standby + 2, true)?;
+        let back = standby::add(&mut self.group, standby, standby + 2, true)?;
         self.trade(self.load / 5)?;
         self.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
-        let mut operator = site::operator(&self.group, standby)?;
-        let moved = site::switch(&mut operator, back as u64 + 1)?;
+        let mut operator = standby::operator(&self.group, standby)?;
+        let moved = standby::switch(&mut operator, back as u64 + 1)?;
         self.flow
             .wait_down(PATIENCE)
             .map_err(DemoError::of_clients)?;

@@ -10,7 +10,7 @@ use lockstep_node::operator::admin::protocol::{
     RecordOutcome, RevertFeature,
 };
 use lockstep_node::runtime::signals;
-use lockstep_tools::harness::flow::Answer;
+use lockstep_testkit::flow::Response;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
@@ -177,14 +177,14 @@ impl Operator {
 fn trade(
     demo: &mut ClusterDemo,
     operator: Operator,
-) -> Result<(Vec<Moment>, Vec<Answer>), DemoError> {
+) -> Result<(Vec<Moment>, Vec<Response>), DemoError> {
     let (load, begun) = (demo.load, Instant::now());
     // The operator waits for each result in a thread of its own, while the clients trade on.
     let (give, given) = channel();
     let operator = std::thread::spawn(move || operator.carry_out(&given));
-    demo.flow.take_answers();
+    demo.flow.take_responses();
     let mut waiting = steps().into_iter().peekable();
-    let mut progress = Progress::new(demo.flow.sums());
+    let mut progress = Progress::new(demo.flow.totals());
     let mut give = Some(give);
     // On a busy host the operator and the guard need longer than the load, and the guard acts only on orders.
     let awaits_guard = |demo: &ClusterDemo| -> Result<bool, DemoError> {
@@ -218,11 +218,11 @@ fn trade(
     let moments = operator.join();
     let moments = moments.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     demo.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
-    Ok((moments?, demo.flow.take_answers()))
+    Ok((moments?, demo.flow.take_responses()))
 }
 
 /// The clients' latency before and after each change.
-fn table(steps: &[Step], moments: &[Moment], answers: &[Answer]) {
+fn table(steps: &[Step], moments: &[Moment], answers: &[Response]) {
     say(&format!(
         "latency of a new order in the {} ms before and after each change, in µs\n  {:<34}{:>24}   {:>24}  rejected",
         WINDOW.as_millis(),
@@ -243,12 +243,12 @@ fn table(steps: &[Step], moments: &[Moment], answers: &[Answer]) {
     }
 }
 
-fn between(answers: &[Answer], from: Instant, until: Instant) -> Vec<Answer> {
-    let sent = |answer: &&Answer| (from..until).contains(&answer.sent);
+fn between(answers: &[Response], from: Instant, until: Instant) -> Vec<Response> {
+    let sent = |answer: &&Response| (from..until).contains(&answer.sent);
     answers.iter().filter(sent).copied().collect()
 }
 
-fn figures(answers: &[Answer]) -> String {
+fn figures(answers: &[Response]) -> String {
     let mut took: Vec<_> = answers
         .iter()
         .map(|answer| answer.took.as_micros())
@@ -262,7 +262,7 @@ fn figures(answers: &[Answer]) -> String {
 }
 
 /// The last change is over although nobody took it back.
-fn guarded(admin: &mut AdminClient, answers: &[Answer], moment: Moment) -> Result<(), DemoError> {
+fn guarded(admin: &mut AdminClient, answers: &[Response], moment: Moment) -> Result<(), DemoError> {
     if is_active(admin, LIMIT)? {
         let what = format!("the guard has not reverted {LIMIT} within {PATIENCE:?}");
         return Err(DemoError::Feature(what));

@@ -2,7 +2,7 @@
 
 use crate::common::run;
 use crate::flow::Flow;
-use crate::venue::VenueFolder;
+use crate::venue::VenueDir;
 use serde_json::Value;
 
 /// What the journal tools report about a journal.
@@ -16,7 +16,7 @@ pub struct Asked {
     pub next_numbers: Vec<(u32, u64)>,
 }
 
-fn tool(folder: &VenueFolder, command: &str, more: &[&str]) -> Result<Value, String> {
+fn tool(folder: &VenueDir, command: &str, more: &[&str]) -> Result<Value, String> {
     let (data, log_buffer) = (folder.data(), folder.log_buffer());
     let mut arguments = vec!["journal", command, data.to_str().expect("UTF-8"), "--json"];
     // A clean stop removes the log buffer.
@@ -37,7 +37,7 @@ fn tool(folder: &VenueFolder, command: &str, more: &[&str]) -> Result<Value, Str
 }
 
 /// Verifies the journal (all checksums and the hash chain) and replays it (all state digests).
-pub fn ask(folder: &VenueFolder) -> Result<Asked, String> {
+pub fn ask(folder: &VenueDir) -> Result<Asked, String> {
     let verified = tool(folder, "verify", &[])?;
     let replayed = tool(folder, "replay", &["--sessions"])?;
     if verified["damage"] != 0 || verified["last_sequence"] != replayed["sequence"] {
@@ -78,7 +78,7 @@ pub fn missing(flow: &Flow, asked: &Asked) -> Option<String> {
 }
 
 /// Cuts off the last third of the log. This simulates a venue that acknowledges a request before it writes it.
-pub fn lose_the_end(folder: &VenueFolder, last_sequence: u64) {
+pub fn lose_the_end(folder: &VenueDir, last_sequence: u64) {
     let listing = |sequence: u64| -> u64 {
         // Cuts at the start of the batch which contains this sequence.
         let refused = tool(

@@ -12,15 +12,15 @@ mod common;
 
 mod journal;
 
+use audit::{compare_hashes, compare_sessions, replay};
 use common::{Fixture, PATIENCE, TWO_THREADS, binary, from_environment, plan, stop_in_order};
 use flow::{Flow, FlowError};
 use journal::{Asked, ask, missing};
-use lockstep_bench::random::Random;
 use lockstep_node::runtime::counters::CounterId;
-use lockstep_tools::harness::{flow, proof, venue};
-use proof::{compare_hashes, compare_sessions, replay};
+use lockstep_testkit::random::Random;
+use lockstep_testkit::{audit, flow, venue};
 use std::time::{Duration, Instant};
-use venue::{VenuePlan, VenueProcess};
+use venue::{VenueOptions, VenueProcess};
 
 const RATE_PER_S: u64 = 8_000;
 /// Number of runs on one journal. Then the whole journal is checked and a new one begins. This limits how much a start
@@ -67,7 +67,7 @@ struct Loop {
 }
 
 impl Loop {
-    fn new(plan: VenuePlan, seed: u64) -> Self {
+    fn new(plan: VenueOptions, seed: u64) -> Self {
         let fixture = Fixture::formatted(plan);
         let flow = Flow::new(&fixture.folder, seed).expect("clients");
         Self {
@@ -92,7 +92,7 @@ impl Loop {
             Death::Stop => self.killed_in_stop(),
             Death::CleanStop => Some(self.clean_stop()),
         };
-        self.in_doubt += self.flow.sums().unanswered;
+        self.in_doubt += self.flow.totals().unanswered;
         let asked = ask(&self.fixture.folder).expect("the journal of a dead venue is whole");
         assert!(
             asked.sequence >= self.last.sequence,
@@ -122,7 +122,7 @@ impl Loop {
         // In this time a client may receive none, some or all of the messages it missed.
         let patience = self.draw_ms(40);
         match self.flow.connect(venue.address, patience) {
-            Ok(()) | Err(FlowError::TooSlow { .. }) => {}
+            Ok(()) | Err(FlowError::Timeout { .. }) => {}
             Err(error) => panic!("{error}"),
         }
         venue.kill().expect("an end");
@@ -169,7 +169,7 @@ impl Loop {
         let connected = self.flow.connect(venue.address, PATIENCE);
         connected.expect("sessions survive: nothing missing, nothing twice");
         let at_most = self.draw_ms(400) + Duration::from_millis(20);
-        let (begun, before) = (Instant::now(), self.flow.sums().acknowledgements);
+        let (begun, before) = (Instant::now(), self.flow.totals().acknowledgements);
         self.flow
             .trade(PATIENCE, RATE_PER_S, &mut |sums| {
                 begun.elapsed() < at_most || sums.acknowledgements == before
@@ -191,8 +191,8 @@ impl Loop {
         let flow = &mut self.flow;
         flow.connect(venue.address, PATIENCE).expect("sessions");
         flow.settle(PATIENCE).expect("answers");
-        let remembered = flow.sums().acknowledgements;
-        let same = flow.hear_again(venue.address, PATIENCE);
+        let remembered = flow.totals().acknowledgements;
+        let same = flow.reread_streams(venue.address, PATIENCE);
         let same = same.expect("the same day again");
         assert!(same >= remembered, "{same} of {remembered} were told again");
         let trades = flow.check_trades().expect("trades fit");
@@ -205,7 +205,7 @@ impl Loop {
         assert!(remembered > 500 && trades > 20, "{remembered} {trades}");
         println!(
             "{compared:?}, {trades} trades, {} resent, {} in doubt over all deaths",
-            self.flow.sums().resent,
+            self.flow.totals().resent,
             self.in_doubt
         );
     }
@@ -218,7 +218,7 @@ fn seed() -> u64 {
 }
 
 /// Runs the loop. Returns the largest number of snapshots that one journal had.
-fn run(plan: &VenuePlan) -> u64 {
+fn run(plan: &VenueOptions) -> u64 {
     let cycles = from_environment("LOCKSTEP_CYCLES", 7);
     let seed = seed();
     println!("LOCKSTEP_SEED={seed} LOCKSTEP_CYCLES={cycles}");
@@ -248,7 +248,7 @@ fn lives_under_local() {
         "{TWO_THREADS}\n[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]\n\
          [snapshot]\nevery_records = 700\n"
     );
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         policy: "local",
         more,
         ..plan()

@@ -4,7 +4,6 @@
 //! The flow has hidden and reserve orders, prevented self-trades, reductions, modifications, expiries and halts.
 
 use super::fixture::{Making, begin};
-use lockstep_bench::random::Random;
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
@@ -15,6 +14,7 @@ use lockstep_record::event::EventSink;
 use lockstep_record::{
     Body, ConnectionEpoch, Gateway, PartTag, Policy, RecordWriter, SessionId, Source,
 };
+use lockstep_testkit::random::Random;
 
 pub const FIRST_DAY: u32 = 20_260_102;
 pub const SECOND_DAY: u32 = 20_260_103;

@@ -279,7 +279,7 @@ fn a_batch_out_of_order_breaks_the_log() {
 fn a_damaged_byte_anywhere_is_an_outcome() {
     let made = stopped();
     let batches = made.batches();
-    let mut random = lockstep_bench::random::Random::new(5);
+    let mut random = lockstep_testkit::random::Random::new(5);
     let mut damaged = 0;
     for _ in 0..60 {
         let at = batches[random.below(batches.len() as u64) as usize];

@@ -8,7 +8,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, Checksum};
 use lockstep_record::event::{EventSink, NullSink};
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::os::unix::fs::MetadataExt;

@@ -2,7 +2,7 @@
 
 use crate::fixture::{Made, begin, fingerprint, run_on, stopped};
 use lockstep_record::event::NullSink;
-use lockstep_tools::harness::child::Running;
+use lockstep_testkit::child::Running;
 use serde_json::Value;
 use std::collections::HashSet;
 use std::process::{Command, Stdio};

@@ -4,7 +4,7 @@
 //! disk was lost, with exit code 0.
 
 use crate::fixture::stopped;
-use lockstep_tools::harness::child::{Running, WithDeadline};
+use lockstep_testkit::child::{Running, WithDeadline};
 use std::fs::{self, OpenOptions};
 use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;

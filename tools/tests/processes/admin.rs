@@ -2,10 +2,10 @@
 
 use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_in_order, wait_until};
 use crate::raw::{Raw, Witness, bid};
-use crate::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{Command, InstrumentView, ShowOrders};
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
@@ -13,12 +13,12 @@ use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::Output;
 
-pub fn socket(folder: &VenueFolder) -> PathBuf {
+pub fn socket(folder: &VenueDir) -> PathBuf {
     folder.data().join("admin.sock")
 }
 
 /// Runs `lockstep admin --config … ARGUMENTS`.
-pub fn admin(folder: &VenueFolder, arguments: &[&str]) -> Output {
+pub fn admin(folder: &VenueDir, arguments: &[&str]) -> Output {
     let config = folder.config();
     let mut all = vec!["admin", "--config", config.to_str().expect("UTF-8")];
     all.extend(arguments);
@@ -27,7 +27,7 @@ pub fn admin(folder: &VenueFolder, arguments: &[&str]) -> Output {
 
 /// Runs a command which must succeed, and returns its standard output.
 #[track_caller]
-pub fn good(folder: &VenueFolder, arguments: &[&str]) -> String {
+pub fn good(folder: &VenueDir, arguments: &[&str]) -> String {
     let output = admin(folder, arguments);
     let error = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "{arguments:?}: {error}");
@@ -35,14 +35,14 @@ pub fn good(folder: &VenueFolder, arguments: &[&str]) -> String {
 }
 
 #[track_caller]
-pub fn json(folder: &VenueFolder, arguments: &[&str]) -> Value {
+pub fn json(folder: &VenueDir, arguments: &[&str]) -> Value {
     let mut all = vec!["--json"];
     all.extend(arguments);
     serde_json::from_str(&good(folder, &all)).expect("JSON")
 }
 
 #[track_caller]
-pub fn bad(folder: &VenueFolder, arguments: &[&str], code: i32, names: &str) {
+pub fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &str) {
     let output = admin(folder, arguments);
     let error = String::from_utf8_lossy(&output.stderr).into_owned();
     assert_eq!(output.status.code(), Some(code), "{arguments:?}: {error}");
@@ -186,7 +186,7 @@ fn a_halt_is_a_record_with_its_operator_and_clients_feel_it() {
 
 #[test]
 fn the_operator_opens_and_closes_days_and_is_told_why_not() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
         ..plan()
     });
@@ -258,7 +258,7 @@ fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
     stop_in_order(venue);
 }
 
-fn more_definitions(folder: &VenueFolder) -> String {
+fn more_definitions(folder: &VenueDir) -> String {
     let text = std::fs::read_to_string(folder.config()).expect("read");
     let hash_line = text
         .lines()
@@ -404,7 +404,7 @@ fn roles_are_the_kernel_s_word() {
             .gid(65_534)
             .output_in_time()
     };
-    let (mut fixture, venue) = Fixture::serving(VenuePlan {
+    let (mut fixture, venue) = Fixture::serving(VenueOptions {
         more: admin_section(""),
         ..plan()
     });

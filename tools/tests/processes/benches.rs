@@ -1,7 +1,7 @@
 //! The benches that run whole nodes, with little work, so that they keep working. Their figures mean nothing here.
 
 use crate::common::binary;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
 

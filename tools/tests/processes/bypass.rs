@@ -4,7 +4,7 @@ use crate::admin::{bad, good};
 use crate::common::{Fixture, PATIENCE, assert_end, plan, run, stop_in_order, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, typed};
-use crate::venue::VenuePlan;
+use crate::venue::VenueOptions;
 use lockstep_net::VirtualWire;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command, SetBypass};
@@ -22,8 +22,8 @@ pub fn wire() -> Option<VirtualWire> {
     wire.ok()
 }
 
-pub fn bypass_plan(bypass: &str) -> VenuePlan {
-    VenuePlan {
+pub fn bypass_plan(bypass: &str) -> VenueOptions {
+    VenueOptions {
         sessions: SESSIONS,
         listen: format!("{}:0", VirtualWire::VENUE),
         network: format!("bypass = \"{bypass}\""),
@@ -143,7 +143,7 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
         });
         assert!(admin.ask_json(set(true, Some(99)), None).is_err());
         flow.settle(PATIENCE).expect("every request is answered");
-        flow.hear_again(venue.address, PATIENCE)
+        flow.reread_streams(venue.address, PATIENCE)
             .expect("the same day");
         flow.check_trades().expect("both sides");
         flow.log_out(PATIENCE).expect("an end");
@@ -216,7 +216,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
 
 #[test]
 fn a_host_without_the_card_refuses_the_start_or_leaves_it_to_the_kernel() {
-    let on = |bypass| VenuePlan {
+    let on = |bypass| VenueOptions {
         network: format!("bypass = \"{bypass}\"\ninterface = \"lockstep-none\""),
         ..plan()
     };

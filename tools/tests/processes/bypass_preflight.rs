@@ -4,11 +4,11 @@
 use crate::bypass::{bypass_plan, trade_until};
 use crate::common::{Fixture, PATIENCE, assert_end, binary, stop_in_order, succeed, wait_until};
 use crate::flow::Flow;
-use crate::venue::{VenuePlan, VenueProcess};
+use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_net::VirtualWire;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command as Admin, SetBypass};
-use lockstep_tools::harness::child::{WithDeadline, children_of};
+use lockstep_testkit::child::{WithDeadline, children_of};
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
@@ -31,8 +31,8 @@ pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n\
 const FIREWALL: &str = "table ip firewall { chain input { type filter hook input priority 0; policy drop; \
     iif lo accept; ct state established,related accept; ct state invalid drop; tcp dport 9001 accept; }; }";
 
-fn plan(bypass: &str) -> VenuePlan {
-    VenuePlan {
+fn plan(bypass: &str) -> VenueOptions {
+    VenueOptions {
         listen: format!("{}:{PORT}", VirtualWire::VENUE),
         more: format!("{LAYOUT}\n[admin]\noperate_uids = [0]"),
         ..bypass_plan(bypass)

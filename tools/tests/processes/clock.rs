@@ -2,7 +2,7 @@
 
 use crate::admin::{good, json};
 use crate::common::{Fixture, PATIENCE, assert_end, binary, plan, stop_in_order, wait_until};
-use crate::venue::{VenueFolder, VenueProcess};
+use crate::venue::{VenueDir, VenueProcess};
 use lockstep_journal::SealFields;
 use lockstep_node::config::Config;
 use lockstep_node::runtime::clock::system_time_ns;
@@ -12,7 +12,7 @@ use lockstep_record::batch::BatchKind;
 const HOUR_NS: u64 = 3_600_000_000_000;
 
 /// Appends an empty batch with this time to the log, as a run with a wrong clock would have done.
-fn write_batch_at(folder: &VenueFolder, timestamp: u64) {
+fn write_batch_at(folder: &VenueDir, timestamp: u64) {
     let config = Config::load(&folder.config()).expect("configuration");
     let mut recovered = recover(&config, |_| ()).expect("recovery");
     let log = &mut recovered.log;

@@ -1,7 +1,7 @@
 //! Valid and invalid configurations and command lines, as an operator uses them.
 
 use crate::common::{Fixture, assert_end, binary, plan, run, stop_in_order};
-use crate::venue::{VenueFolder, VenuePlan, format};
+use crate::venue::{VenueDir, VenueOptions, format};
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
@@ -106,7 +106,7 @@ fn wrong_configurations_are_exit_code_10_and_name_what_is_wrong() {
 fn an_address_in_use_is_exit_code_22() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("bind");
     let address = taken.local_addr().expect("address").to_string();
-    let fixture = Fixture::formatted(VenuePlan {
+    let fixture = Fixture::formatted(VenueOptions {
         listen: address.clone(),
         ..plan()
     });
@@ -149,7 +149,7 @@ fn counters_are_readable_while_running_and_after_the_end() {
 #[test]
 fn a_load_that_the_venue_refuses_ends_and_says_why() {
     let (fixture, venue) = Fixture::serving(plan());
-    let login = format!("{}:{}", VenueFolder::user(1), fixture.folder.password);
+    let login = format!("{}:{}", VenueDir::user(1), fixture.folder.password);
     let address = venue.address.to_string();
     let bench = |symbol: &str| {
         let fixed = ["bench", "order", "--warm-up", "0", "--duration", "0.2"];

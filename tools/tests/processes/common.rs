@@ -1,8 +1,8 @@
 //! Starts a venue for one test, and reads its counters.
 
-use crate::venue::{Ended, VenueFolder, VenuePlan, VenueProcess, format};
+use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
 use lockstep_node::runtime::counters::{CounterId, read_counter};
-use lockstep_tools::harness::child::{Running, WithDeadline};
+use lockstep_testkit::child::{Running, WithDeadline};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
@@ -25,33 +25,33 @@ pub fn binary() -> &'static Path {
 }
 
 /// Small limits, so that a start is fast. With the default of a million orders, it first fills hundreds of megabytes.
-pub fn plan() -> VenuePlan {
-    VenuePlan {
+pub fn plan() -> VenueOptions {
+    VenueOptions {
         open_orders_max: 1 << 14,
         price_levels_max: 1 << 14,
         bounds: "positions_max = 4096\ntrades_max = 4096".to_owned(),
         // The temporary folder may be in memory. A test which needs a real disk changes this setting.
         allow_volatile: true,
         more: LAYOUT.to_owned(),
-        ..VenuePlan::default()
+        ..VenueOptions::default()
     }
 }
 
 /// A venue's folder, removed at the end of the test.
 pub struct Fixture {
     _temporary: TempDir,
-    pub folder: VenueFolder,
+    pub folder: VenueDir,
 }
 
 impl Fixture {
     /// Creates a folder with a configuration but no journal.
-    pub fn new(plan: VenuePlan) -> Self {
+    pub fn new(plan: VenueOptions) -> Self {
         let temporary = tempfile::tempdir().expect("temporary folder");
         Self::in_folder(temporary, plan)
     }
 
-    pub fn in_folder(temporary: TempDir, plan: VenuePlan) -> Self {
-        let folder = VenueFolder::create(temporary.path(), plan).expect("configuration");
+    pub fn in_folder(temporary: TempDir, plan: VenueOptions) -> Self {
+        let folder = VenueDir::create(temporary.path(), plan).expect("configuration");
         Self {
             _temporary: temporary,
             folder,
@@ -59,14 +59,14 @@ impl Fixture {
     }
 
     /// Creates a folder with a configuration and an empty journal.
-    pub fn formatted(plan: VenuePlan) -> Self {
+    pub fn formatted(plan: VenueOptions) -> Self {
         let fixture = Self::new(plan);
         format(binary(), &fixture.folder).expect("format");
         fixture
     }
 
     /// Creates a folder with an empty journal and starts a venue on it.
-    pub fn serving(plan: VenuePlan) -> (Self, VenueProcess) {
+    pub fn serving(plan: VenueOptions) -> (Self, VenueProcess) {
         let fixture = Self::formatted(plan);
         let venue = fixture.start();
         (fixture, venue)
@@ -170,7 +170,7 @@ impl Page {
 
     /// The next block, as a command in the folder of a node. `place`: on which node it is to be given, as its first line says.
     #[track_caller]
-    pub fn next(&mut self, place: &str, folder: &VenueFolder) -> Command {
+    pub fn next(&mut self, place: &str, folder: &VenueDir) -> Command {
         let block = self.blocks.pop_front();
         let block = block.unwrap_or_else(|| panic!("{:?} has no further commands", self.heading));
         let first = block.lines().next();
@@ -242,7 +242,7 @@ pub fn from_environment(name: &str, default: u64) -> u64 {
 }
 
 /// Returns the segment files of a venue in their order, including the prepared one.
-pub fn segments(folder: &VenueFolder) -> Vec<PathBuf> {
+pub fn segments(folder: &VenueDir) -> Vec<PathBuf> {
     let names = std::fs::read_dir(folder.journal()).expect("journal folder");
     let mut segments: Vec<_> = names
         .map(|entry| entry.expect("entry").path())

@@ -2,16 +2,16 @@
 
 use crate::common::{Fixture, binary, plan, run, stop_in_order};
 use crate::raw::{Raw, Said, bid, login_packet};
-use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::log_buffer::{DEFAULT_FOLDER, list};
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::process::Command;
 
 /// A configuration without a log buffer path, as most operators have.
-fn by_default(policy: &'static str) -> VenuePlan {
-    VenuePlan {
+fn by_default(policy: &'static str) -> VenueOptions {
+    VenueOptions {
         policy,
         default_log_buffer: true,
         ..plan()
@@ -19,7 +19,7 @@ fn by_default(policy: &'static str) -> VenuePlan {
 }
 
 /// Copies the whole venue, including its configuration, with `cp -a`.
-fn copy(fixture: &Fixture, name: &str) -> VenueFolder {
+fn copy(fixture: &Fixture, name: &str) -> VenueDir {
     let path = fixture.folder.path.join(name);
     std::fs::create_dir(&path).expect("folder");
     let data = fixture.folder.data();
@@ -34,7 +34,7 @@ fn copy(fixture: &Fixture, name: &str) -> VenueFolder {
 }
 
 /// Enters these orders as session T1.
-fn trade(address: SocketAddr, folder: &VenueFolder, user_refs: std::ops::Range<u32>) {
+fn trade(address: SocketAddr, folder: &VenueDir, user_refs: std::ops::Range<u32>) {
     let mut client = Raw::logged_in(address, folder, 1, 1);
     for user_ref in user_refs {
         client.message(&bid(user_ref));
@@ -43,7 +43,7 @@ fn trade(address: SocketAddr, folder: &VenueFolder, user_refs: std::ops::Range<u
 }
 
 /// Returns the number of messages which the venue has for session T1.
-fn messages(address: SocketAddr, folder: &VenueFolder) -> u64 {
+fn messages(address: SocketAddr, folder: &VenueDir) -> u64 {
     let mut client = Raw::connect(address);
     client.send(&login_packet(&folder.login(1, 0).expect("login")));
     match client.said() {
@@ -52,7 +52,7 @@ fn messages(address: SocketAddr, folder: &VenueFolder) -> u64 {
     }
 }
 
-fn start(folder: &VenueFolder) -> VenueProcess {
+fn start(folder: &VenueDir) -> VenueProcess {
     VenueProcess::start(binary(), folder).expect("the venue listens")
 }
 
@@ -159,7 +159,7 @@ fn a_tool_on_a_backup_reads_the_backup_and_nothing_else() {
 /// default configuration did not start.
 #[test]
 fn the_default_configuration_starts_with_64_mib_of_shared_memory() {
-    let fixture = Fixture::formatted(VenuePlan {
+    let fixture = Fixture::formatted(VenueOptions {
         log_buffer_bytes: 64 << 20,
         segment_bytes: 64 << 20,
         ..by_default("durable")

@@ -4,14 +4,14 @@
 //! one which the clients calculated. At the end, each client receives the whole day again and compares every message
 //! with the first time. One test shows that a lost acknowledgement is really found.
 
+use crate::audit::{AuditError, compare_hashes, compare_sessions, replay, replay_in_child};
 use crate::common::{
     Fixture, LAYOUT, PATIENCE, TWO_THREADS, binary, from_environment, plan, run, stop_in_order,
 };
 use crate::flow::{Flow, FlowError};
-use crate::proof::{ProofError, compare_hashes, compare_sessions, replay, replay_apart};
-use crate::venue::VenuePlan;
-use lockstep_bench::random::Random;
+use crate::venue::VenueOptions;
 use lockstep_node::runtime::counters::CounterId;
+use lockstep_testkit::random::Random;
 use std::time::{Duration, Instant};
 
 const RATE_PER_S: u64 = 10_000;
@@ -23,7 +23,7 @@ const ACKNOWLEDGEMENTS_MIN: u64 = 200;
 ///
 /// If the venue takes snapshots, each run lasts at least until it has written one. Without this rule, a slow disk once
 /// had only one snapshot after three runs.
-fn kill_again_and_again(plan: VenuePlan, cycles: u64, seed: u64) -> (Flow, Fixture, u64) {
+fn kill_again_and_again(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture, u64) {
     let takes_snapshots = plan.more.contains("[snapshot]");
     let fixture = Fixture::formatted(plan);
     let mut flow = Flow::new(&fixture.folder, seed).expect("clients");
@@ -37,7 +37,7 @@ fn kill_again_and_again(plan: VenuePlan, cycles: u64, seed: u64) -> (Flow, Fixtu
         flow.connect(address, PATIENCE).expect("sessions survive");
         let kill_at = Duration::from_millis(200 + moments.below(500));
         let begun = Instant::now();
-        let before = flow.sums().acknowledgements;
+        let before = flow.totals().acknowledgements;
         flow.trade(PATIENCE, RATE_PER_S, &mut |sums| {
             // With a slow disk there may be no answer for a while. A kill before the first answer would test little.
             if begun.elapsed() >= kill_at
@@ -53,7 +53,7 @@ fn kill_again_and_again(plan: VenuePlan, cycles: u64, seed: u64) -> (Flow, Fixtu
         .expect("the venue tells nothing that cannot be");
         flow.wait_down(PATIENCE)
             .expect("connections end with the process");
-        let sums = flow.sums();
+        let sums = flow.totals();
         assert!(
             sums.acknowledgements >= before + ACKNOWLEDGEMENTS_MIN,
             "cycle {cycle}: the venue ended by itself"
@@ -73,9 +73,9 @@ fn prove(flow: &mut Flow, fixture: &Fixture) {
     flow.trade(Duration::from_millis(200), RATE_PER_S, &mut |_| true)
         .expect("flow");
     flow.settle(PATIENCE).expect("answers");
-    let remembered = flow.sums().acknowledgements;
+    let remembered = flow.totals().acknowledgements;
     let same = flow
-        .hear_again(venue.address, PATIENCE)
+        .reread_streams(venue.address, PATIENCE)
         .expect("the same day again");
     assert!(
         same >= remembered,
@@ -86,7 +86,7 @@ fn prove(flow: &mut Flow, fixture: &Fixture) {
     let ended = stop_in_order(venue);
     let replayed = replay(&fixture.folder.journal()).expect("whole");
     compare_hashes(ended.state(), &replayed).expect("one state");
-    let apart = replay_apart(binary(), &fixture.folder.data()).expect("journal replay");
+    let apart = replay_in_child(binary(), &fixture.folder.data()).expect("journal replay");
     compare_hashes(Some(apart), &replayed).expect("one state");
     let data = fixture.folder.data();
     let verified = run(&["journal", "verify", data.to_str().expect("UTF-8")]);
@@ -98,8 +98,8 @@ fn prove(flow: &mut Flow, fixture: &Fixture) {
     );
     println!(
         "{compared:?}, {} trades, {} resent",
-        flow.sums().trades,
-        flow.sums().resent
+        flow.totals().trades,
+        flow.totals().resent
     );
 }
 
@@ -119,7 +119,7 @@ fn kill_9_under_durable_loses_and_doubles_nothing() {
 
 #[test]
 fn kill_9_under_local_loses_and_doubles_nothing() {
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         policy: "local",
         more: TWO_THREADS.to_owned(),
         ..plan()
@@ -155,16 +155,16 @@ fn a_journal_that_lost_an_acknowledged_order_fails_the_proof() {
     copy_folder(&saved, &fixture.folder.journal());
     let older = replay(&fixture.folder.journal()).expect("whole in itself");
     let hashes = compare_hashes(ended.state(), &older);
-    assert!(matches!(hashes, Err(ProofError::Hash { .. })), "{hashes:?}");
+    assert!(matches!(hashes, Err(AuditError::Hash { .. })), "{hashes:?}");
     let sessions = compare_sessions(&flow, &older.machine);
     assert!(
-        matches!(sessions, Err(ProofError::Session { .. })),
+        matches!(sessions, Err(AuditError::Session { .. })),
         "{sessions:?}"
     );
     // A client which logs in notices it, too, because its session has ended.
     let venue = fixture.start();
     let found = flow.connect(venue.address, Duration::from_secs(2));
-    assert!(matches!(found, Err(FlowError::TooSlow { .. })), "{found:?}");
+    assert!(matches!(found, Err(FlowError::Timeout { .. })), "{found:?}");
 }
 
 /// Trades for a while, waits for all answers and logs out.
@@ -188,7 +188,7 @@ fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
 #[test]
 fn kill_9_between_snapshots_loses_and_doubles_nothing() {
     let snapshots = "[snapshot]\nevery_records = 500\n[seal]\nenabled = true";
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         more: format!("{LAYOUT}\n{snapshots}"),
         ..plan()
     };

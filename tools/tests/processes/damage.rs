@@ -1,18 +1,18 @@
 //! Journals with an incomplete last write, which a start cuts off, and journals with real damage, which it must not cut
 //! off.
 
+use crate::audit::replay;
 use crate::common::{
     Fixture, PATIENCE, assert_end, binary, plan, run, segments, stop_in_order, succeed, wait_until,
 };
 use crate::live_copy::{backed_up_cluster, trade_and_back_up};
-use crate::proof::replay;
 use crate::raw::{Raw, bid};
 use crate::replace::{NODES, cluster, status};
-use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
@@ -30,7 +30,7 @@ struct Place {
 }
 
 /// Returns the position of every batch of the journal, in order.
-fn batches(folder: &VenueFolder) -> Vec<Place> {
+fn batches(folder: &VenueDir) -> Vec<Place> {
     let storage = DirectStorage::open(&folder.journal()).expect("journal");
     let meta = read_meta(&storage).expect("meta");
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
@@ -46,7 +46,7 @@ fn batches(folder: &VenueFolder) -> Vec<Place> {
     places
 }
 
-fn flip(folder: &VenueFolder, place: &Place) -> PathBuf {
+fn flip(folder: &VenueDir, place: &Place) -> PathBuf {
     let path = segments(folder)[place.segment].clone();
     let file = OpenOptions::new()
         .read(true)
@@ -63,7 +63,7 @@ fn flip(folder: &VenueFolder, place: &Place) -> PathBuf {
 
 /// Returns a venue with one order in each batch.
 fn traded(policy: &'static str) -> (Fixture, VenueProcess) {
-    let (fixture, venue) = Fixture::serving(VenuePlan { policy, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { policy, ..plan() });
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     for user_ref in 1..=40 {
         client.message(&bid(user_ref));
@@ -190,7 +190,7 @@ fn a_follower_with_a_damaged_tail_catches_up_after_the_remedy_that_its_start_nam
     let temporary = tempfile::tempdir().expect("temporary folder");
     let (mut group, leader) = backed_up_cluster(temporary.path());
     trade_and_back_up(&group.nodes[leader]);
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
     let follower = (leader + 1) % NODES;
     group.stop(follower).expect("its end");
     let folder = group.nodes[follower].folder.clone();

@@ -3,15 +3,15 @@
 use crate::admin::{bad, good, json};
 use crate::common::{Fixture, LAYOUT, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, bid, cancel, login_packet, order};
-use crate::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_node::config::DayConfig;
 use lockstep_node::operator::day;
 use lockstep_record::Side;
 use lockstep_wire::soup::Login;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-pub fn with_day(section: &str) -> VenuePlan {
-    VenuePlan {
+pub fn with_day(section: &str) -> VenueOptions {
+    VenueOptions {
         more: format!("{LAYOUT}\n[day]\n{section}\n"),
         ..plan()
     }
@@ -26,7 +26,7 @@ pub fn zones_at_noon() -> [String; 2] {
     [hour as i64 - 12, hour as i64 - 11].map(|west| format!("Etc/GMT{west:+}"))
 }
 
-fn replace(folder: &VenueFolder, old: &str, new: &str) {
+fn replace(folder: &VenueDir, old: &str, new: &str) {
     let text = std::fs::read_to_string(folder.config()).expect("read");
     assert!(text.contains(old), "{old}");
     std::fs::write(folder.config(), text.replace(old, new)).expect("write");
@@ -116,11 +116,9 @@ fn killed_in_a_call(section: &str) -> Fixture {
 /// reconnect.
 #[test]
 fn after_an_outage_the_configuration_says_whether_auctions_trade() {
-    let trades = |folder: &VenueFolder| {
-        json(folder, &["show", "statistics", "AAPL"])[0]["trade_count"].clone()
-    };
-    let state =
-        |folder: &VenueFolder| json(folder, &["show", "instrument", "AAPL"])["state"].clone();
+    let trades =
+        |folder: &VenueDir| json(folder, &["show", "statistics", "AAPL"])[0]["trade_count"].clone();
+    let state = |folder: &VenueDir| json(folder, &["show", "instrument", "AAPL"])["state"].clone();
 
     let fixture = killed_in_a_call("");
     let (venue, folder) = (fixture.start(), &fixture.folder);

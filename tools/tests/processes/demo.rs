@@ -1,7 +1,7 @@
 //! Runs the demo as a new user does.
 
 use crate::common::{run, wait_until};
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::process::{Command, Stdio};
 
 #[test]

@@ -4,7 +4,7 @@
 use crate::admin::{admin, bad, good, json, socket};
 use crate::common::{Fixture, LAYOUT, plan, run, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, bid, login_packet, order};
-use crate::venue::VenuePlan;
+use crate::venue::VenueOptions;
 use lockstep_record::Side;
 use lockstep_wire::soup::Login;
 use std::os::unix::net::UnixStream;
@@ -246,7 +246,7 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
 /// Story: the refusals were "a value is not allowed" and "a bound of the log is reached".
 #[test]
 fn a_refusal_by_a_capacity_names_the_key_its_value_and_the_remedy() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         bounds: "positions_max = 0\ntrades_max = 1\nprotections_max = 0\nfirms_max = 3".to_owned(),
         ..plan()
     });
@@ -285,7 +285,7 @@ fn a_refusal_by_a_capacity_names_the_key_its_value_and_the_remedy() {
 /// long. Halting one of them fetched all.
 #[test]
 fn commands_on_twenty_thousand_instruments_report_the_truth() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         symbols: (1..=20_000).map(|id| format!("C{id}")).collect(),
         bounds: "instruments_max = 20000".to_owned(),
         ..plan()

@@ -3,7 +3,7 @@
 use crate::admin::{good, json};
 use crate::common::{Fixture, PATIENCE, binary, plan, wait_until};
 use crate::raw::{Raw, Said, bid, login_packet, typed};
-use crate::venue::{VenueFolder, VenuePlan, listening};
+use crate::venue::{VenueDir, VenueOptions, listening};
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_node::runtime::signals;
 use serde_json::Value;
@@ -26,7 +26,7 @@ impl Drop for Serving {
 }
 
 impl Serving {
-    fn start(folder: &VenueFolder, out: impl Into<Stdio>, errors: impl Into<Stdio>) -> Self {
+    fn start(folder: &VenueDir, out: impl Into<Stdio>, errors: impl Into<Stdio>) -> Self {
         let child = Command::new(binary())
             .args(["serve", "--end-with-parent", "--config"])
             .arg(folder.config())
@@ -110,15 +110,15 @@ fn stalled() -> (std::io::PipeReader, std::io::PipeWriter) {
     (reader, writer)
 }
 
-fn entries(folder: &VenueFolder, name: &str) -> Vec<Value> {
+fn entries(folder: &VenueDir, name: &str) -> Vec<Value> {
     let text = std::fs::read_to_string(folder.path.join(name)).unwrap_or_default();
     let lines = text.lines().map(serde_json::from_str);
     lines.map(|line| line.expect("JSON")).collect()
 }
 
-fn with_log_file(more: &str) -> VenuePlan {
+fn with_log_file(more: &str) -> VenueOptions {
     let plan = plan();
-    VenuePlan {
+    VenueOptions {
         more: format!(
             "{}\n[log]\nfile = \"events.log\"\nformat = \"json\"\n{more}",
             plan.more
@@ -127,7 +127,7 @@ fn with_log_file(more: &str) -> VenuePlan {
     }
 }
 
-fn address(folder: &VenueFolder) -> SocketAddr {
+fn address(folder: &VenueDir) -> SocketAddr {
     let mut found = None;
     wait_until("the log names the address", || {
         let listens = |entry: &Value| Some(listening(entry["event"].as_str()?)?.0);

@@ -3,7 +3,7 @@
 use crate::common::{Fixture, LAYOUT, assert_end, plan, run, segments, stop_in_order};
 use crate::days::{with_day, zones_at_noon};
 use crate::raw::{Raw, bid};
-use crate::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
@@ -16,7 +16,7 @@ use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
 /// Runs `lockstep feature --config … ARGUMENTS` and returns its exit code, output and error.
-fn feature(folder: &VenueFolder, arguments: &[&str]) -> (Option<i32>, String, String) {
+fn feature(folder: &VenueDir, arguments: &[&str]) -> (Option<i32>, String, String) {
     let config = folder.config();
     let mut all = vec!["feature", "--config", config.to_str().expect("UTF-8")];
     all.extend(arguments);
@@ -30,14 +30,14 @@ fn feature(folder: &VenueFolder, arguments: &[&str]) -> (Option<i32>, String, St
 }
 
 #[track_caller]
-fn good(folder: &VenueFolder, arguments: &[&str]) -> String {
+fn good(folder: &VenueDir, arguments: &[&str]) -> String {
     let (code, out, error) = feature(folder, arguments);
     assert_eq!(code, Some(0), "{arguments:?}: {out}{error}");
     out
 }
 
 #[track_caller]
-fn bad(folder: &VenueFolder, arguments: &[&str], code: i32, names: &[&str]) {
+fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &[&str]) {
     let (found, out, error) = feature(folder, arguments);
     let said = out + &error;
     assert_eq!(found, Some(code), "{arguments:?}: {said}");
@@ -50,7 +50,7 @@ fn bad(folder: &VenueFolder, arguments: &[&str], code: i32, names: &[&str]) {
 }
 
 /// The changes of `quantity_max` that `history` shows, as (what, before, after).
-fn history(folder: &VenueFolder, arguments: &[&str]) -> Vec<[String; 3]> {
+fn history(folder: &VenueDir, arguments: &[&str]) -> Vec<[String; 3]> {
     let mut all = vec!["--json", "history"];
     all.extend(arguments);
     let text = good(folder, &all);
@@ -336,7 +336,7 @@ fn professional_bid(user_ref: u32) -> Vec<u8> {
 fn what_cannot_be_undone_needs_a_yes_and_a_refusal_is_one_line() {
     let snapshots = "\n[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
     let more = LAYOUT.to_owned() + snapshots;
-    let (fixture, venue) = Fixture::serving(VenuePlan { more, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
     let folder = &fixture.folder;
     let said = good(folder, &["activate", "professional_customers=on"]);
     assert_eq!(said, "professional_customers is on; it was off\n");
@@ -384,7 +384,7 @@ fn what_cannot_be_undone_needs_a_yes_and_a_refusal_is_one_line() {
 }
 
 /// Changes the records of the batch that contains `text`, and the checksums of all batches from there on.
-fn forge(folder: &VenueFolder, text: &[u8], change: impl Fn(&mut [u8])) {
+fn forge(folder: &VenueDir, text: &[u8], change: impl Fn(&mut [u8])) {
     let storage = DirectStorage::open(&folder.journal()).expect("journal");
     let meta = read_meta(&storage).expect("meta");
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
@@ -422,7 +422,7 @@ fn forge(folder: &VenueFolder, text: &[u8], change: impl Fn(&mut [u8])) {
 }
 
 /// Name and content of each file of the journal, without the lock, which names the last process.
-fn files(folder: &VenueFolder) -> Vec<(PathBuf, Vec<u8>)> {
+fn files(folder: &VenueDir) -> Vec<(PathBuf, Vec<u8>)> {
     let entries = std::fs::read_dir(folder.journal()).expect("journal");
     let paths = entries.map(|entry| entry.expect("entry").path());
     let paths = paths.filter(|path| !path.ends_with("journal.lock"));

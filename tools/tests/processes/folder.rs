@@ -1,11 +1,11 @@
 //! Journal folders which a venue must refuse, each with its exit code and without any change to the folder.
 
+use crate::audit::replay;
 use crate::common::{Fixture, LAYOUT, assert_end, binary, plan, segments, stop_in_order};
-use crate::proof::replay;
 use crate::raw::{Raw, Witness, bid};
-use crate::venue::{VenuePlan, format};
+use crate::venue::{VenueOptions, format};
 use lockstep_journal::Checksum;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::Command;
@@ -36,7 +36,7 @@ fn a_folder_that_is_no_journal_is_exit_code_11() {
 /// trading. And the second process wrote its error to the log file of the first, as if the venue had stopped.
 #[test]
 fn a_second_process_on_one_journal_is_exit_code_12_and_the_first_serves_on() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[log]\nfile = \"events.log\""),
         ..plan()
     });
@@ -117,7 +117,7 @@ fn durable_on_a_file_system_in_memory_is_exit_code_16() {
         println!("SKIP: no /dev/shm to make a folder in");
         return;
     };
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         allow_volatile: false,
         ..plan()
     };
@@ -158,7 +158,7 @@ fn a_journal_of_a_newer_format_is_exit_code_17() {
 
 #[test]
 fn bounds_of_the_log_stand_over_the_configuration_s() {
-    let (mut fixture, venue) = Fixture::serving(VenuePlan {
+    let (mut fixture, venue) = Fixture::serving(VenueOptions {
         open_orders_max: 1000,
         ..plan()
     });

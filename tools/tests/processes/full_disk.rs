@@ -1,14 +1,14 @@
 //! A disk which becomes full while a venue runs. The exit code is 14, and no acknowledged order is lost once there is
 //! space again.
 
+use crate::audit::{compare_hashes, compare_sessions, replay};
 use crate::common::{
     Fixture, LAYOUT, PATIENCE, assert_end, binary, plan, stop_in_order, wait_until,
 };
 use crate::flow::Flow;
-use crate::proof::{compare_hashes, compare_sessions, replay};
 use crate::raw::{Raw, bid, cancel, user_ref_of};
-use crate::venue::{VenueError, VenueFolder, VenuePlan, VenueProcess};
-use lockstep_tools::harness::child::{Running, WithDeadline};
+use crate::venue::{VenueDir, VenueError, VenueOptions, VenueProcess};
+use lockstep_testkit::child::{Running, WithDeadline};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
@@ -78,7 +78,7 @@ impl SmallDisk {
     }
 
     /// Runs `lockstep admin ARGUMENTS` in the namespace. It must succeed.
-    fn admin(&self, folder: &VenueFolder, arguments: &[&str]) -> String {
+    fn admin(&self, folder: &VenueDir, arguments: &[&str]) -> String {
         let output = Command::new(&self.wrapper)
             .args(["admin", "--config"])
             .arg(folder.config())
@@ -91,7 +91,7 @@ impl SmallDisk {
     }
 
     /// Copies the journal to a folder which can be read from outside the namespace.
-    fn journal_copy(&self, folder: &VenueFolder) -> PathBuf {
+    fn journal_copy(&self, folder: &VenueDir) -> PathBuf {
         let copy = folder.path.join("journal-copy");
         let output = Command::new("nsenter")
             .arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()))
@@ -120,7 +120,7 @@ impl SmallDisk {
 /// was only partial, and the error "no space" would have come with the next write.
 #[test]
 fn a_full_disk_is_exit_code_14_and_space_brings_everything_back() {
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         segment_bytes: 4 << 20,
         sessions: 4,
         // Disables the cancel-only mode, so that orders fill the disk completely.
@@ -142,7 +142,7 @@ fn a_full_disk_is_exit_code_14_and_space_brings_everything_back() {
     flow.wait_down(PATIENCE).expect("the venue is gone");
     let ended = venue.ended(PATIENCE).expect("an end of its own");
     assert_end(&ended, 14, &["(exit code 14)"]);
-    let remembered = flow.sums().acknowledgements;
+    let remembered = flow.totals().acknowledgements;
     assert!(
         remembered > 10_000,
         "only {remembered} acknowledgements before the disk was full"
@@ -161,7 +161,7 @@ fn a_full_disk_is_exit_code_14_and_space_brings_everything_back() {
         .expect("sessions survive");
     flow.settle(PATIENCE).expect("answers");
     let same = flow
-        .hear_again(venue.address, PATIENCE)
+        .reread_streams(venue.address, PATIENCE)
         .expect("the same day again");
     assert!(same >= remembered);
     flow.check_trades().expect("trades fit");
@@ -189,7 +189,7 @@ fn is_taken(client: &mut Raw, user_ref: &mut u32) -> bool {
 /// moment later, and no member could cancel live orders.
 #[test]
 fn members_can_still_cancel_while_the_disk_is_full() {
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         segment_bytes: 4 << 20,
         ..plan()
     };

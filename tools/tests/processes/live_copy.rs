@@ -1,18 +1,18 @@
 //! `archive.live`: a folder that has the whole log, from which a venue can start when everything else is lost.
 
 use crate::admin::good;
+use crate::cluster::{Cluster, ClusterNode};
 use crate::common::{
     Fixture, LAYOUT, PATIENCE, Page, binary, plan, run_page, stop_in_order, succeed, wait_until,
 };
 use crate::flow::Flow;
-use crate::group::{Group, GroupNode};
 use crate::proofs::take;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster, status};
-use crate::venue::VenuePlan;
+use crate::venue::VenueOptions;
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_node::runtime::counters::CounterId;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -20,7 +20,7 @@ use std::process::Command;
 /// Story: a fire took the only machine. Its archive was on another one, and had everything but the open segment: the whole day.
 #[test]
 fn a_venue_starts_from_its_cold_copy_alone() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\nlive = true\n"),
         ..plan()
     });
@@ -69,15 +69,15 @@ fn a_group_goes_on_from_a_cold_copy_with_a_snapshot() {
 }
 
 /// Three nodes as they were first set up, with a continuous backup. Returns them and the leader's place.
-pub fn backed_up_cluster(path: &Path) -> (Group, usize) {
-    let plan = VenuePlan {
+pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
+    let plan = VenueOptions {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\nlive = true\n"),
         ..plan()
     };
-    let group = Group::create(binary(), path, NODES, &plan, CLUSTER);
+    let group = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let serving = |group: &Group| (0..NODES).find(|at| status(&group.nodes[*at].folder).serves);
+    let serving = |group: &Cluster| (0..NODES).find(|at| status(&group.nodes[*at].folder).serves);
     let mut leader = None;
     wait_until("a leader", || {
         leader = serving(&group);
@@ -87,7 +87,7 @@ pub fn backed_up_cluster(path: &Path) -> (Group, usize) {
 }
 
 /// Enters the orders 1 to 50, and waits until the backup has them.
-pub fn trade_and_back_up(node: &GroupNode) {
+pub fn trade_and_back_up(node: &ClusterNode) {
     let mut client = Raw::logged_in(node.clients, &node.folder, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
@@ -162,7 +162,7 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
             .map(|at| &group.nodes[at])
     };
     wait_until("production to reach the drill and refuse it", || {
-        let is_refused = |node: &GroupNode| node.counter(CounterId::MembersRefused) > 0;
+        let is_refused = |node: &ClusterNode| node.counter(CounterId::MembersRefused) > 0;
         production().all(is_refused)
     });
     wait_until("production to serve", || {

@@ -3,7 +3,7 @@
 
 use crate::common::{Fixture, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, Witness, bid, login_packet};
-use crate::venue::{VenuePlan, VenueProcess};
+use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
@@ -170,7 +170,7 @@ fn a_connection_that_fails_leaves_its_session_and_stream() {
 #[test]
 fn a_connection_too_many_is_closed_at_once() {
     let network = "connections_max = 3".to_owned();
-    let (fixture, venue) = Fixture::serving(VenuePlan { network, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let mut first = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     let _third = Raw::logged_in(venue.address, &fixture.folder, 3, 1);
@@ -185,7 +185,7 @@ fn a_connection_too_many_is_closed_at_once() {
 #[test]
 fn silence_is_broken_by_heartbeats_and_ends_a_peer_that_is_silent_too() {
     let network = "heartbeat = \"50ms\"\npeer_timeout = \"1s\"".to_owned();
-    let (fixture, venue) = Fixture::serving(VenuePlan { network, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     let address = venue.address;
     let mut alive = Raw::logged_in(address, &fixture.folder, 2, 0);
     let mut silent = Raw::logged_in(address, &fixture.folder, 1, 0);
@@ -226,7 +226,7 @@ fn closing_soon() -> (Fixture, VenueProcess) {
     for seconds in [12, 30, 90] {
         let more = crate::common::LAYOUT.to_owned() + &closing_in(seconds);
         let close = Instant::now() + Duration::from_secs(seconds);
-        let (fixture, venue) = Fixture::serving(VenuePlan { more, ..plan() });
+        let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
         if Instant::now() + Duration::from_secs(seconds / 2) < close {
             return (fixture, venue);
         }

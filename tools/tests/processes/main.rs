@@ -45,4 +45,4 @@ mod streams;
 mod tutorial;
 mod upgrade;
 
-use lockstep_tools::harness::{flow, group, proof, venue};
+use lockstep_testkit::{audit, cluster, flow, venue};

@@ -2,7 +2,7 @@
 
 use crate::common::{Fixture, LAYOUT, PATIENCE, assert_end, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, bid};
-use crate::venue::VenuePlan;
+use crate::venue::VenueOptions;
 use lockstep_node::runtime::counters::CounterId;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead};
@@ -68,7 +68,7 @@ fn flip_in(memory: &File, place: std::ops::Range<u64>, bytes: &[u8], copies: &mu
 #[test]
 fn a_flipped_bit_ends_the_node_and_the_next_start_loses_nothing() {
     let snapshots = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n{snapshots}\n"),
         ..plan()
     });

@@ -1,13 +1,13 @@
 //! What can go wrong before a new node of a group has its log.
 
 use crate::admin::good;
+use crate::cluster::Cluster;
 use crate::common::{PATIENCE, assert_end, assert_succeeds, binary, plan, wait_until};
-use crate::group::Group;
 use crate::proofs::{fill, take};
 use crate::raw::Raw;
 use crate::replace::{CLUSTER, NODES, cluster, status};
-use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
-use lockstep_tools::harness::child::WithDeadline;
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_testkit::child::WithDeadline;
 use std::fs;
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpListener, TcpStream};
@@ -16,12 +16,12 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 /// Three nodes that have traded on two days, more than a segment on each, and have snapshots. Returns the place of the leader.
-fn venue(path: &std::path::Path) -> (Group, usize) {
-    let plan = VenuePlan {
+fn venue(path: &std::path::Path) -> (Cluster, usize) {
+    let plan = VenueOptions {
         segment_bytes: 2 << 20,
         ..plan()
     };
-    let group = Group::create(binary(), path, NODES, &plan, CLUSTER);
+    let group = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let first = group.nodes[0].folder.clone();
@@ -52,7 +52,7 @@ fn has_said(process: &VenueProcess, text: &str) -> bool {
     process.lines().iter().any(|line| line.contains(text))
 }
 
-fn log_has(folder: &VenueFolder, text: &str) -> bool {
+fn log_has(folder: &VenueDir, text: &str) -> bool {
     let log = fs::read_to_string(folder.log());
     log.is_ok_and(|log| log.contains(text))
 }
@@ -108,7 +108,7 @@ fn a_new_node_stops_in_the_middle_of_its_copy_and_never_runs_with_a_part_of_it()
         let members = status(&leading).members;
         members.iter().any(|member| member.node == 4)
     });
-    let new = group.create_further(4).expect("a new machine");
+    let new = group.create_additional(4).expect("a new machine");
     let folder = group.nodes[new].folder.clone();
     let right = fs::read_to_string(folder.config()).expect("its file");
     // It reaches the others on a way that carries a part of the log.
@@ -152,7 +152,7 @@ fn a_new_node_stops_in_the_middle_of_its_copy_and_never_runs_with_a_part_of_it()
     fs::write(folder.config(), &right).expect("its file");
     group.start(new).expect("it listens");
     assert_succeeds(adding);
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
 }
 
 /// Story: an operator started a new node first, and gave `cluster add` then. The new node had begun with an empty journal, and waited for batches
@@ -162,7 +162,7 @@ fn a_new_node_may_be_started_before_it_has_a_place() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let (mut group, leader) = venue(temporary.path());
     let leading = group.nodes[leader].folder.clone();
-    let new = group.create_further(4).expect("a new machine");
+    let new = group.create_additional(4).expect("a new machine");
     let folder = group.nodes[new].folder.clone();
     let process = VenueProcess::spawn(binary(), &folder, &[]).expect("a process");
     wait_until("its hint", || {
@@ -179,5 +179,5 @@ fn a_new_node_may_be_started_before_it_has_a_place() {
     assert!(added.status.success(), "{added:?}");
     assert!(has_said(&process, "needs only the rest of the log"));
     group.nodes[new].process = Some(process);
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
 }

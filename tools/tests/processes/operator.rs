@@ -3,15 +3,15 @@
 use crate::admin::{admin, bad, good, json, socket};
 use crate::common::{Fixture, plan, run, stop_in_order};
 use crate::raw::{Raw, bid, order};
-use crate::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{BookView, Command, ShowBook};
 use lockstep_record::Side;
 use serde_json::Value;
 
 /// A venue which records positions, trades and protections.
-fn guarded() -> VenuePlan {
-    VenuePlan {
+fn guarded() -> VenueOptions {
+    VenueOptions {
         bounds: "positions_max = 64\ntrades_max = 64\nprotections_max = 8".to_owned(),
         ..plan()
     }
@@ -19,7 +19,7 @@ fn guarded() -> VenuePlan {
 
 /// Runs a command which the state machine must refuse with this reason.
 #[track_caller]
-fn refused(folder: &VenueFolder, arguments: &[&str], why: &str) {
+fn refused(folder: &VenueDir, arguments: &[&str], why: &str) {
     let output = admin(folder, arguments);
     let said = String::from_utf8_lossy(&output.stdout).into_owned();
     assert_eq!(output.status.code(), Some(1), "{arguments:?}: {said}");
@@ -125,7 +125,7 @@ fn an_operator_calls_auctions_and_sees_their_results() {
 
 /// `journal inspect` finds everything that was done with the instrument, by its symbol, and each kind of record by its
 /// name.
-fn in_the_journal(folder: &VenueFolder) {
+fn in_the_journal(folder: &VenueDir) {
     let journal = folder.journal();
     let journal = journal.to_str().expect("UTF-8");
     let kinds = |symbol: &str| -> Vec<String> {

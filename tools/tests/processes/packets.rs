@@ -3,8 +3,8 @@
 
 use crate::common::{Fixture, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, Witness, bid, login_packet, packet, typed};
-use lockstep_bench::random::Random;
 use lockstep_node::runtime::counters::CounterId;
+use lockstep_testkit::random::Random;
 
 /// Checks that the venue sends one debug message, closes the connection, and sends nothing else.
 #[track_caller]
@@ -79,7 +79,7 @@ fn truncated_packets_wait_and_are_understood_wherever_they_are_cut() {
 #[test]
 fn a_half_packet_and_silence_ends_at_the_login_timer() {
     let network = "login_timeout = \"300ms\"".to_owned();
-    let (fixture, venue) = Fixture::serving(crate::venue::VenuePlan { network, ..plan() });
+    let (fixture, venue) = Fixture::serving(crate::venue::VenueOptions { network, ..plan() });
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let mut client = Raw::connect(venue.address);
     client.send(b"\x00\x2f");

@@ -3,7 +3,7 @@
 use crate::admin::{json, socket};
 use crate::common::{Fixture, LAYOUT, assert_end, plan, run, stop_in_order, wait_until};
 use crate::raw::Witness;
-use crate::venue::VenuePlan;
+use crate::venue::VenueOptions;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{Command, SnapshotView};
 use lockstep_node::runtime::counters::CounterId;
@@ -15,7 +15,7 @@ use std::net::TcpListener;
 fn a_port_that_is_taken_is_found_before_anything_is_written() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
-    let fixture = Fixture::formatted(VenuePlan {
+    let fixture = Fixture::formatted(VenueOptions {
         listen: address.clone(),
         ..plan()
     });
@@ -43,7 +43,7 @@ fn a_port_that_is_taken_is_found_before_anything_is_written() {
 /// start in between had to replay two hours.
 #[test]
 fn a_snapshot_that_failed_is_tried_again_soon() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[snapshot]\nevery = \"1h\"\n"),
         ..plan()
     });

@@ -1,12 +1,12 @@
 //! A record whose application aborts the process: a venue on one machine, and a group.
 
 use crate::admin::{good, json};
+use crate::cluster::Cluster;
 use crate::common::{
     Fixture, PATIENCE, assert_end, binary, plan, run, run_page, stop_in_order, wait_until,
 };
-use crate::group::Group;
 use crate::raw::{Raw, Witness, bid};
-use crate::venue::{Ended, VenueFolder, VenueProcess};
+use crate::venue::{Ended, VenueDir, VenueProcess};
 use serde_json::Value;
 
 const PAGE: &str = "A record stops every node";
@@ -20,13 +20,13 @@ fn poison(user_ref: u32) -> Vec<u8> {
     message
 }
 
-fn skip(folder: &VenueFolder, record: u64) -> std::process::Output {
+fn skip(folder: &VenueDir, record: u64) -> std::process::Output {
     let (record, config) = (record.to_string(), folder.config());
     let config = config.to_str().expect("UTF-8");
     run(&["cluster", "skip", &record, "--yes", "--config", config])
 }
 
-fn assert_refused(folder: &VenueFolder, record: u64, why: &str) {
+fn assert_refused(folder: &VenueDir, record: u64, why: &str) {
     let output = skip(folder, record);
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{error}");
@@ -125,7 +125,7 @@ fn a_venue_on_one_machine_goes_on_without_the_record_that_aborts_it() {
     assert_eq!(output.stdout, records.as_bytes(), "it is logged once");
 }
 
-fn status(folder: &VenueFolder) -> Value {
+fn status(folder: &VenueDir) -> Value {
     let config = folder.config();
     let config = config.to_str().expect("UTF-8");
     let output = run(&["cluster", "status", "--json", "--config", config]);
@@ -133,7 +133,7 @@ fn status(folder: &VenueFolder) -> Value {
 }
 
 /// A supervisor starts what has ended.
-fn supervise(group: &mut Group) {
+fn supervise(group: &mut Cluster) {
     for at in 0..group.nodes.len() {
         let process = group.nodes[at].process.as_mut();
         let runs =
@@ -154,14 +154,14 @@ fn a_group_goes_on_without_the_record_that_aborts_its_nodes() {
         return;
     }
     let temporary = tempfile::tempdir().expect("temporary folder");
-    let group = Group::create(binary(), temporary.path(), 3, &plan(), CLUSTER);
+    let group = Cluster::create(binary(), temporary.path(), 3, &plan(), CLUSTER);
     let mut group = group.expect("three folders");
     (0..3).for_each(|at| group.start(at).expect("a node listens"));
-    let leader = |group: &Group| {
+    let leader = |group: &Cluster| {
         let told = status(&group.nodes[0].folder)["leader"].as_u64();
         told.map(|node| node as usize - 1)
     };
-    let serves = |group: &Group, at: usize| {
+    let serves = |group: &Cluster, at: usize| {
         let config = group.nodes[at].folder.config();
         let config = config.to_str().expect("UTF-8");
         // Only a leader that serves clients takes commands.
@@ -178,7 +178,7 @@ fn a_group_goes_on_without_the_record_that_aborts_its_nodes() {
     client.message(&poison(1));
     client.said_to_the_end();
 
-    let waits = |group: &Group, at: usize| {
+    let waits = |group: &Cluster, at: usize| {
         let view = status(&group.nodes[at].folder);
         let own = view["members"]
             .as_array()
@@ -202,5 +202,5 @@ fn a_group_goes_on_without_the_record_that_aborts_its_nodes() {
     });
     let at = leader(&group).expect("a leader");
     Witness::new(group.nodes[at].clients, &folder).is_served();
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
 }

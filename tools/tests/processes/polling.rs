@@ -3,15 +3,15 @@
 use crate::common::{PATIENCE, binary, succeed, wait_until};
 use crate::replace::{NODES, cluster, status};
 use crate::standbys::three_nodes;
-use crate::venue::VenueFolder;
-use lockstep_tools::harness::child::WithDeadline;
+use crate::venue::VenueDir;
+use lockstep_testkit::child::WithDeadline;
 use std::io::{self, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::process::{Command, Output};
 
 /// Runs `lockstep cluster ARGUMENTS` through a proxy for the leader's admin socket. `between` is called after each request has been
 /// carried out, before the command gets the response.
-fn run_stepped(leader: &VenueFolder, arguments: &[&str], mut between: impl FnMut()) -> Output {
+fn run_stepped(leader: &VenueDir, arguments: &[&str], mut between: impl FnMut()) -> Output {
     let path = leader.path.join("proxy.sock");
     let listener = UnixListener::bind(&path).expect("a socket");
     listener.set_nonblocking(true).expect("non-blocking");
@@ -49,7 +49,7 @@ fn read_frame(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
 }
 
 /// The ids of all nodes, once the changes that were requested so far are committed.
-fn nodes(leader: &VenueFolder) -> Vec<u64> {
+fn nodes(leader: &VenueDir) -> Vec<u64> {
     // It changes nothing, and waits while another change is in progress.
     succeed(&mut cluster(leader, &["policy", "durable"]));
     let members = status(leader).members;
@@ -72,7 +72,7 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
                 &nodes[NODES..]
             );
             if nodes.len() > group.nodes.len() {
-                let at = group.create_further(4).expect("a new machine");
+                let at = group.create_additional(4).expect("a new machine");
                 group.start(at).expect("it listens");
                 succeed(cluster(&leader, add).arg("4"));
             }

@@ -2,19 +2,19 @@
 
 use crate::common::{Fixture, LAYOUT, plan, run, stop_in_order, wait_until};
 use crate::raw::{Raw, bid, cancel, packet};
-use crate::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 use serde_json::Value;
 use std::fs;
 use std::path::PathBuf;
 
 const SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
 
-fn data(folder: &VenueFolder) -> String {
+fn data(folder: &VenueDir) -> String {
     folder.data().to_str().expect("UTF-8").to_owned()
 }
 
 /// Runs `snapshot take`. Returns its exit code, its JSON and its messages.
-pub fn take(folder: &VenueFolder, more: &[&str]) -> (i32, Value, String) {
+pub fn take(folder: &VenueDir, more: &[&str]) -> (i32, Value, String) {
     let (data, log_buffer) = (data(folder), folder.log_buffer());
     let log_buffer = log_buffer.to_str().expect("UTF-8");
     let mut arguments = vec![
@@ -62,7 +62,7 @@ pub fn fill(client: &mut Raw, from: u32) {
 /// `verify` confirms it against the log.
 #[test]
 fn a_snapshot_is_taken_by_the_running_node_when_asked() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n{SNAPSHOTS}\n"),
         ..plan()
     });
@@ -158,7 +158,7 @@ fn seals(seen: &Value) -> u64 {
 /// Returns a stopped venue with several sealed segments. The anchors contain an earlier seal, and more segments were
 /// sealed after it.
 fn sealed() -> Sealed {
-    let fixture = Fixture::new(VenuePlan {
+    let fixture = Fixture::new(VenueOptions {
         more: format!("{LAYOUT}\n[seal]\nenabled = true\nkey_file = \"seal.key\"\n"),
         segment_bytes: 2 << 20,
         ..plan()

@@ -1,7 +1,7 @@
 //! A client which can send any bytes and makes no assumptions about the answers.
 
 use crate::common::PATIENCE;
-use crate::venue::VenueFolder;
+use crate::venue::VenueDir;
 use lockstep_wire::ouch::Outbound;
 use lockstep_wire::soup::{
     LOGIN_REQUEST_FRAME_LENGTH, LOGOUT_REQUEST, Login, ServerPacket, encode_unsequenced,
@@ -51,7 +51,7 @@ impl Raw {
     }
 
     /// Connects and logs in, and requests messages from `number` on.
-    pub fn logged_in(address: SocketAddr, folder: &VenueFolder, session: u32, number: u64) -> Self {
+    pub fn logged_in(address: SocketAddr, folder: &VenueDir, session: u32, number: u64) -> Self {
         let mut client = Self::connect(address);
         client.send(&login_packet(
             &folder.login(session, number).expect("login"),
@@ -265,7 +265,7 @@ pub struct Witness {
 }
 
 impl Witness {
-    pub fn new(address: SocketAddr, folder: &VenueFolder) -> Self {
+    pub fn new(address: SocketAddr, folder: &VenueDir) -> Self {
         Self {
             client: Raw::logged_in(address, folder, 2, 1),
             user_ref: 0,

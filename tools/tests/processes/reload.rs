@@ -5,7 +5,7 @@
 use crate::admin::{admin, good, json};
 use crate::common::{Fixture, plan, stop_in_order};
 use crate::raw::{Raw, Said, bid, login_packet};
-use crate::venue::{VenueFolder, VenueProcess};
+use crate::venue::{VenueDir, VenueProcess};
 use lockstep_node::config::{HashCost, hash_password};
 use lockstep_wire::soup::{Login, Password};
 use std::net::SocketAddr;
@@ -23,13 +23,13 @@ const MEMBERS: [Entry<'_>; 4] = [
 /// Writes the configuration file with other sessions and no other change. Each hash of the same password is different,
 /// so each hash is calculated only once.
 struct File<'a> {
-    folder: &'a VenueFolder,
+    folder: &'a VenueDir,
     rest: String,
     hashes: Vec<(String, String)>,
 }
 
 impl<'a> File<'a> {
-    fn new(folder: &'a VenueFolder) -> Self {
+    fn new(folder: &'a VenueDir) -> Self {
         let text = std::fs::read_to_string(folder.config()).expect("read");
         let (before, sessions) = text.split_once("\n[[session]]").expect("sessions");
         let instruments = sessions.find("\n[[instrument]]").expect("instruments");

@@ -1,15 +1,15 @@
 //! `lockstep cluster replace` with real processes: a node loses its disk, and a new one takes its place under load.
 
 use crate::admin::good;
+use crate::cluster::Cluster;
 use crate::common::{PATIENCE, assert_succeeds, binary, plan, segments, wait_until};
 use crate::flow::Flow;
-use crate::group::Group;
 use crate::proofs::{fill, take};
 use crate::raw::{Raw, bid};
-use crate::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_node::operator::admin::protocol::ClusterView;
 use lockstep_node::runtime::counters::CounterId;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::process::Command;
 use std::time::Duration;
 
@@ -30,11 +30,11 @@ fn trade(flow: &mut Flow) {
 #[test]
 fn a_new_node_takes_the_place_of_a_dead_one_under_load_and_the_leader_can_die() {
     let temporary = tempfile::tempdir().expect("temporary folder");
-    let group = Group::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let mut flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
-    let find_leader = |flow: &mut Flow, group: &Group| {
+    let find_leader = |flow: &mut Flow, group: &Cluster| {
         let address = flow
             .find_leader(&group.addresses(), PATIENCE)
             .expect("a leader");
@@ -57,7 +57,7 @@ fn a_new_node_takes_the_place_of_a_dead_one_under_load_and_the_leader_can_die() 
     wait_until("the number of the new node", || {
         has_told(&mut flow, "Start node 4 now")
     });
-    let new = group.create_substitute(lost, 4).expect("a new machine");
+    let new = group.create_replacement(lost, 4).expect("a new machine");
     group.start(new).expect("it listens");
     wait_until("its vote", || has_told(&mut flow, "node 4 votes"));
     assert_succeeds(replace);
@@ -69,10 +69,10 @@ fn a_new_node_takes_the_place_of_a_dead_one_under_load_and_the_leader_can_die() 
     let next = find_leader(&mut flow, &group);
     trade(&mut flow);
     flow.settle(PATIENCE).expect("answers");
-    let remembered = flow.sums().acknowledgements;
+    let remembered = flow.totals().acknowledgements;
     let address = group.nodes[next].clients;
     let heard = flow
-        .hear_again(address, PATIENCE)
+        .reread_streams(address, PATIENCE)
         .expect("the same messages");
     assert!(
         remembered > 100 && heard >= remembered,
@@ -80,17 +80,17 @@ fn a_new_node_takes_the_place_of_a_dead_one_under_load_and_the_leader_can_die() 
     );
     flow.check_trades().expect("two sides of each trade");
     flow.log_out(PATIENCE).expect("the end of the day");
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
 }
 
-pub fn cluster(folder: &VenueFolder, arguments: &[&str]) -> Command {
+pub fn cluster(folder: &VenueDir, arguments: &[&str]) -> Command {
     let mut command = Command::new(binary());
     command.arg("cluster").args(arguments);
     command.arg("--config").arg(folder.config());
     command
 }
 
-pub fn status(folder: &VenueFolder) -> ClusterView {
+pub fn status(folder: &VenueDir) -> ClusterView {
     let output = cluster(folder, &["status", "--json"]).output_in_time();
     let output = output.expect("the binary runs");
     serde_json::from_slice(&output.stdout).expect("the status")
@@ -102,11 +102,11 @@ pub fn status(folder: &VenueFolder) -> ClusterView {
 #[test]
 fn a_new_node_needs_the_log_only_from_before_the_present_day() {
     let temporary = tempfile::tempdir().expect("temporary folder");
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         segment_bytes: 2 << 20,
         ..plan()
     };
-    let group = Group::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
+    let group = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let first = group.nodes[0].folder.clone();
@@ -119,7 +119,7 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
     // The first day fills more than a segment.
     let mut client = Raw::logged_in(address, &folder, 1, 1);
     fill(&mut client, 1);
-    let snapshots = |group: &Group| {
+    let snapshots = |group: &Cluster| {
         for node in &group.nodes {
             let (code, _, said) = take(&node.folder, &["--here"]);
             assert_eq!(code, 0, "{said}");
@@ -144,7 +144,7 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
         let members = status(&folder).members;
         members.iter().any(|member| member.node == 4)
     });
-    let new = group.create_substitute(lost, 4).expect("a new machine");
+    let new = group.create_replacement(lost, 4).expect("a new machine");
     let file = group.nodes[new].folder.config();
     let text = std::fs::read_to_string(&file).expect("its file");
     let further = "{ node = 5, address = \"127.0.0.1:1\", clients = \"127.0.0.1:2\" }";
@@ -176,10 +176,10 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
 #[test]
 fn a_node_formatted_with_a_wrong_key_learns_what_to_do_and_that_helps() {
     let temporary = tempfile::tempdir().expect("temporary folder");
-    let group = Group::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let mut group = group.expect("three folders");
     let folder = group.nodes[2].folder.clone();
-    let format = |folder: &VenueFolder| {
+    let format = |folder: &VenueDir| {
         std::fs::remove_dir_all(folder.data()).expect("no data");
         let made = Command::new(binary())
             .args(["format", "--config"])

@@ -2,17 +2,17 @@
 
 use crate::bypass::{bypass_plan, wire};
 use crate::bypass_preflight::{FOR_FALLBACK, LAYOUT, assert_capabilities};
+use crate::cluster::Cluster;
 use crate::common::{Fixture, PATIENCE, binary, plan, stop_in_order, wait_until};
 use crate::flow::Flow;
-use crate::group::Group;
 use crate::raw::{Raw, bid};
 use crate::replace::{self, CLUSTER, NODES};
-use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_net::VirtualWire;
 use lockstep_node::operator::admin::client::AdminClient;
 use lockstep_node::operator::admin::protocol::{CarriersView, Command};
 use lockstep_node::runtime::signals;
-use lockstep_tools::harness::child::{WithDeadline, children_of};
+use lockstep_testkit::child::{WithDeadline, children_of};
 use std::fs;
 use std::time::Duration;
 
@@ -20,7 +20,7 @@ use std::time::Duration;
 const ACK_DELAY_MAX: Duration = Duration::from_millis(500);
 
 /// Returns a client whose last order and its acknowledgement were bypassed, and the reference of that order.
-fn bypassed_client(wire: &VirtualWire, folder: &VenueFolder, venue: &VenueProcess) -> (Raw, u32) {
+fn bypassed_client(wire: &VirtualWire, folder: &VenueDir, venue: &VenueProcess) -> (Raw, u32) {
     let socket = folder.admin_socket();
     let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
     let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
@@ -74,7 +74,7 @@ fn check_quiet_client_is_reset(driver: &str) {
 }
 
 /// Kills the venue while it has a quiet, bypassed client. Returns whether that client's connection ends with an RST.
-fn is_reset_by_kill(wire: &VirtualWire, folder: &VenueFolder, venue: VenueProcess) -> bool {
+fn is_reset_by_kill(wire: &VirtualWire, folder: &VenueDir, venue: VenueProcess) -> bool {
     let (mut client, _) = bypassed_client(wire, folder, &venue);
     // If the client's kernel sent an ACK after the kill, the venue's kernel would answer it with an RST.
     venue.freeze().expect("SIGSTOP");
@@ -89,13 +89,13 @@ fn is_reset_by_kill(wire: &VirtualWire, folder: &VenueFolder, venue: VenueProces
 #[test]
 fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
     let Some(wire) = wire() else { return };
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         more: LAYOUT.to_owned(),
         ..plan()
     };
     wait_until("a kill while the session is bypassed", || {
         let temporary = tempfile::tempdir().expect("temporary folder");
-        let group = Group::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
+        let group = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
         let mut group = group.expect("three folders");
         // Only one process can use the NIC.
         let (folder, bypass) = (&mut group.nodes[0].folder, bypass_plan("required"));

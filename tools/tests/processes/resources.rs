@@ -4,13 +4,13 @@ use crate::common::{
     Fixture, PATIENCE, TWO_THREADS, from_environment, plan, segments, stop_in_order, wait_until,
 };
 use crate::flow::Flow;
-use crate::venue::VenuePlan;
+use crate::venue::VenueOptions;
 use lockstep_node::runtime::counters::CounterId;
 use std::time::Duration;
 
 /// Trades until the clients have sent so many more requests, and waits for all answers.
 fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
-    let goal = flow.sums().requests + requests;
+    let goal = flow.totals().requests + requests;
     flow.trade(Duration::from_secs(3600), 1_000_000, &mut |sums| {
         sums.requests < goal
     })
@@ -23,7 +23,7 @@ fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
 fn no_thread_of_serve_allocates_per_order() {
     // One segment is large enough for the whole test. Creating a segment allocates memory, so the test waits until the
     // next one is ready.
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         more: TWO_THREADS.to_owned(),
         segment_bytes: 16 << 20,
         log_buffer_bytes: 16 << 20,
@@ -66,7 +66,7 @@ fn no_thread_of_serve_allocates_per_order() {
 fn resident_memory_stays_over_a_long_run() {
     let operations = from_environment("LOCKSTEP_OPERATIONS", 60_000);
     // The log buffer and the segments are small, so the mapped pages of the log reach their maximum early.
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         policy: "local",
         more: TWO_THREADS.to_owned(),
         open_orders_max: 4096,
@@ -112,7 +112,7 @@ fn the_helper_that_makes_segments_has_the_journal_s_nice_value() {
     let own = nice_in(&std::fs::read_to_string("/proc/self/stat").expect("stat")).expect("nice");
     // A process may lower its own priority without any privilege.
     let lower = (own + 3).min(19);
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         more: format!(
             "[[thread]]\ncore = {core}\nnice = {lower}\nidle = \"park\"\nagents = [\"journal\"]\n\
              [[thread]]\nidle = \"park\"\n\

@@ -1,14 +1,14 @@
 //! Two sites, with real processes. The pages of docs/disaster.md about them are run as they are written.
 
 use crate::admin;
+use crate::cluster::Cluster;
 use crate::common::{
     PATIENCE, Page, assert_end, assert_succeeds, binary, plan, succeed, wait_until,
 };
 use crate::flow::Flow;
-use crate::group::Group;
 use crate::replace::{CLUSTER, NODES, cluster, status};
-use crate::venue::{VenueFolder, VenueProcess};
-use lockstep_tools::harness::child::WithDeadline;
+use crate::venue::{VenueDir, VenueProcess};
+use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::fs;
 use std::path::Path;
@@ -36,7 +36,7 @@ fn fail(command: &mut Command) -> String {
 }
 
 /// What `lockstep doctor` says of one thing. Of this host it may say anything.
-fn diagnosis(folder: &VenueFolder, name: &str) -> String {
+fn diagnosis(folder: &VenueDir, name: &str) -> String {
     let mut doctor = Command::new(binary());
     doctor.args(["doctor", "--json", "--config"]);
     let output = doctor.arg(folder.config()).output_in_time();
@@ -50,16 +50,16 @@ fn diagnosis(folder: &VenueFolder, name: &str) -> String {
 
 struct Sites {
     _temporary: TempDir,
-    group: Group,
+    group: Cluster,
     flow: Flow,
-    /// Its place in [`Group::nodes`].
+    /// Its place in [`Cluster::nodes`].
     leader: usize,
 }
 
 impl Sites {
     fn new() -> Self {
         let temporary = tempfile::tempdir().expect("temporary folder");
-        let group = Group::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+        let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
         let mut group = group.expect("three folders");
         (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
         let flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
@@ -73,7 +73,7 @@ impl Sites {
         sites
     }
 
-    fn folder(&self, at: usize) -> VenueFolder {
+    fn folder(&self, at: usize) -> VenueDir {
         self.group.nodes[at].folder.clone()
     }
 
@@ -89,11 +89,11 @@ impl Sites {
         let traded = self.flow.trade(load, RATE_PER_S, &mut |_| true);
         traded.expect("trading");
         self.flow.settle(PATIENCE).expect("answers");
-        self.flow.sums().acknowledgements
+        self.flow.totals().acknowledgements
     }
 
     /// Waits until the standbys lack nothing.
-    fn wait_alike(&self) {
+    fn await_converged(&self) {
         let leading = self.folder(self.leader);
         wait_until("the standbys", || {
             let members = status(&leading).members;
@@ -111,7 +111,7 @@ impl Sites {
             status(&leading).members.iter().any(|member| member.standby)
         });
         // An operator copies the files, and changes the configuration in an editor.
-        let at = self.group.create_further(4).expect("a new machine");
+        let at = self.group.create_additional(4).expect("a new machine");
         assert_eq!(at, STANDBY);
         let new = self.folder(at);
         fs::remove_dir_all(new.data()).expect("no journal yet");
@@ -120,7 +120,7 @@ impl Sites {
         succeed(&mut page.next("node 4", &new));
         self.group.start(at).expect("it listens");
         assert_succeeds(adding);
-        self.wait_alike();
+        self.await_converged();
         let said = succeed(&mut page.next("the leader", &leading));
         let ready = "If this site were lost now, and standby 4 went on alone: ";
         assert!(said.contains(ready), "{said}");
@@ -143,7 +143,7 @@ impl Sites {
         }
         self.trade();
         (0..NODES).for_each(|at| self.group.start(at).expect("it listens"));
-        self.wait_alike();
+        self.await_converged();
         succeed(&mut page.next("node 4", &self.folder(STANDBY)));
         page.close();
         self.flow.wait_down(PATIENCE).expect("the old leader's end");
@@ -156,7 +156,7 @@ impl Sites {
     /// The link between the sites breaks, and then site A burns down. Returns how many messages only its clients know.
     fn burn_site_a(&mut self) -> u64 {
         let before = self.trade();
-        self.wait_alike();
+        self.await_converged();
         let leading = self.folder(self.leader);
         let node = &self.group.nodes[STANDBY];
         let process = node.process.as_ref().expect("it runs");
@@ -176,7 +176,7 @@ impl Sites {
     /// Gives a node of site A another number in its own file, and node 4 as the only other member.
     fn renumber(&self, at: usize, number: usize) {
         let (this, other) = (self.folder(at), self.folder(STANDBY));
-        let read = |folder: &VenueFolder| fs::read_to_string(folder.config()).expect("a file");
+        let read = |folder: &VenueDir| fs::read_to_string(folder.config()).expect("a file");
         let line = |text: &str, node: usize| {
             let begin = format!("{{ node = {node},");
             let line = text.lines().find(|line| line.trim().starts_with(&begin));
@@ -246,7 +246,7 @@ fn the_pages_about_two_sites_work_as_they_are_written() {
 
     // Story: the old site heard that the group had gone on, and ended. Then the machine of the new site was restarted, and the old one was
     // started by its supervisor: it traded again, and those orders were lost.
-    let end = |folder: &VenueFolder| {
+    let end = |folder: &VenueDir| {
         let process = VenueProcess::spawn(binary(), folder, &[]).expect("a process");
         let ended = process.ended(PATIENCE).expect("an end");
         assert_end(&ended, 29, &["has gone on without node", "cluster rejoin"]);

@@ -3,7 +3,7 @@
 
 use crate::common::{Fixture, plan, stop_in_order};
 use crate::raw::{Raw, Witness, bid, cancel, packet, user_ref_of};
-use crate::venue::VenuePlan;
+use crate::venue::VenueOptions;
 use lockstep_node::runtime::counters::CounterId;
 
 /// Orders entered and cancelled in one burst.
@@ -17,7 +17,7 @@ const FLOODS_MAX: u32 = 10;
 #[test]
 fn a_client_that_never_reads_costs_only_itself_and_finds_its_stream_exact() {
     let network = "send_buffer_bytes = 16384".to_owned();
-    let (fixture, venue) = Fixture::serving(VenuePlan { network, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     let mut last = 0;
@@ -71,7 +71,7 @@ fn a_flood_is_held_back_by_the_window_and_every_order_is_answered() {
     // slowest, the gateway must slow down, too.
     let more = "batch_bytes_max = 65536\n[[thread]]\nidle = \"yield\"\nagents = [\"gateway\"]\n[[thread]]\nidle = \"park\"\n\
         agents = [\"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         network,
         more: more.to_owned(),
         log_buffer_bytes: 1 << 20,

@@ -1,15 +1,15 @@
 //! Two standbys that are both promoted, with real processes.
 
+use crate::cluster::Cluster;
 use crate::common::{PATIENCE, assert_end, assert_succeeds, binary, plan, succeed, wait_until};
-use crate::group::Group;
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::site::loss;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::path::Path;
 
-pub fn three_nodes(path: &Path) -> (Group, usize) {
-    let group = Group::create(binary(), path, NODES, &plan(), CLUSTER);
+pub fn three_nodes(path: &Path) -> (Cluster, usize) {
+    let group = Cluster::create(binary(), path, NODES, &plan(), CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let first = group.nodes[0].folder.clone();
@@ -21,7 +21,7 @@ pub fn three_nodes(path: &Path) -> (Group, usize) {
 }
 
 /// The node at `at` goes on alone.
-fn promote(group: &Group, at: usize) {
+fn promote(group: &Cluster, at: usize) {
     let folder = &group.nodes[at].folder;
     let arguments = [
         "promote",
@@ -38,7 +38,7 @@ fn promote(group: &Group, at: usize) {
     });
 }
 
-fn add_standby(group: &mut Group, leader: usize, number: usize) -> usize {
+fn add_standby(group: &mut Cluster, leader: usize, number: usize) -> usize {
     let leading = group.nodes[leader].folder.clone();
     let arguments = ["add", "--standby", &number.to_string()];
     let adding = cluster(&leading, &arguments).start();
@@ -47,7 +47,7 @@ fn add_standby(group: &mut Group, leader: usize, number: usize) -> usize {
         let members = status(&leading).members;
         members.iter().any(|member| member.node == number as u64)
     });
-    let at = group.create_further(number).expect("a new machine");
+    let at = group.create_additional(number).expect("a new machine");
     group.start(at).expect("it listens");
     assert_succeeds(adding);
     at
@@ -64,7 +64,7 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
     client.message(&bid(1));
     client.hear_of(b'A', 1);
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
     (0..NODES).for_each(|at| group.kill(at).expect("its end"));
 
     // The link between the standbys is cut: while one works, the other one is frozen.
@@ -112,12 +112,12 @@ fn the_orders_of_an_old_site_that_had_less_and_traded_on_are_listed() {
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
     client.message(&bid(1));
     client.hear_of(b'A', 1);
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
     let followers: Vec<_> = (0..NODES).filter(|at| *at != leader).collect();
     for at in &followers {
         group.kill(*at).expect("its end");
     }
-    let records = |group: &Group| {
+    let records = |group: &Cluster| {
         let view = status(&group.nodes[standby].folder);
         view.promotion.map_or(0, |promotion| promotion.sequence)
     };

@@ -5,7 +5,7 @@
 
 use crate::common::{Fixture, PATIENCE, from_environment, plan, stop_in_order};
 use crate::raw::login_packet;
-use crate::venue::{VenueFolder, VenuePlan, VenueProcess};
+use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_node::config::{HashCost, hash_password};
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_wire::soup::Password;
@@ -21,7 +21,7 @@ struct Member {
 }
 
 impl Member {
-    fn new(folder: &VenueFolder, session: u32) -> Self {
+    fn new(folder: &VenueDir, session: u32) -> Self {
         Self {
             login: login_packet(&folder.login(session, 0).expect("login")),
             attempt: None,
@@ -101,7 +101,7 @@ fn a_login_storm_ends_and_a_restart_needs_no_new_hashes() {
         30 * one_hash
     };
     let network = format!("peer_timeout = \"1h\"\nconnections_max = {}", count + 24);
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         sessions: count,
         hash_cost,
         network,

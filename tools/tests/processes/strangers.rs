@@ -2,7 +2,7 @@
 
 use crate::common::{Fixture, LAYOUT, PATIENCE, assert_end, plan, stop_in_order};
 use crate::raw::{Raw, Said, Witness, bid, login_packet};
-use crate::venue::{VenuePlan, VenueProcess};
+use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_node::runtime::counters::CounterId;
 use std::io::Write;
 use std::net::TcpStream;
@@ -29,7 +29,7 @@ fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
 /// had accepted.
 #[test]
 fn silent_connections_take_no_descriptor_that_the_venue_needs() {
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         sessions: 30,
         network: "connections_max = 150".to_owned(),
         ..plan()
@@ -58,7 +58,7 @@ fn silent_connections_take_no_descriptor_that_the_venue_needs() {
 
 #[test]
 fn a_limit_of_open_files_that_is_too_low_is_reported_at_the_start() {
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         sessions: 30,
         ..plan()
     };
@@ -82,7 +82,7 @@ fn a_limit_of_open_files_that_is_too_low_is_reported_at_the_start() {
 #[test]
 fn logins_of_strangers_keep_no_member_out() {
     let network = "connections_max = 20".to_owned();
-    let (fixture, venue) = Fixture::serving(VenuePlan { network, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     drop(Raw::logged_in(venue.address, &fixture.folder, 1, 0));
     let stranger = |number: u32| {
         let user = format!("ZZ{number:04}");
@@ -119,7 +119,7 @@ fn logins_of_strangers_keep_no_member_out() {
 #[test]
 fn a_stranger_at_the_same_address_locks_no_member_out() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 5\nfailure_period = \"1h\"\n");
-    let (fixture, venue) = Fixture::serving(VenuePlan { more, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
     let folder = &fixture.folder;
     drop(Raw::logged_in(venue.address, folder, 1, 0));
     let answer = |login: &lockstep_wire::soup::Login| {
@@ -152,7 +152,7 @@ fn a_stranger_at_the_same_address_locks_no_member_out() {
 fn members_and_strangers_behind_a_proxy_have_their_own_addresses() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 5\nfailure_period = \"1h\"\n");
     let network = "proxies = [\"127.0.0.0/8\"]".to_owned();
-    let plan = VenuePlan {
+    let plan = VenueOptions {
         more,
         network,
         ..plan()

@@ -4,7 +4,7 @@
 use crate::admin::good;
 use crate::common::{Fixture, LAYOUT, from_environment, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, Witness, bid, cancel, login_packet, packet, user_ref_of};
-use crate::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 use lockstep_node::runtime::counters::CounterId;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ fn hear_all(address: SocketAddr, login: &Login, last: u64) -> (Raw, Heard) {
     (client, heard)
 }
 
-fn login(folder: &VenueFolder, session: u32) -> Login {
+fn login(folder: &VenueDir, session: u32) -> Login {
     folder.login(session, 1).expect("login")
 }
 
@@ -78,7 +78,7 @@ fn a_late_client_takes_the_whole_day_while_others_trade() {
     let messages = from_environment("LOCKSTEP_OPERATIONS", 100_000);
     // The witness sends nothing while the day is traded, which takes long on a busy machine.
     let network = "peer_timeout = \"1h\"".to_owned();
-    let (fixture, venue) = Fixture::serving(VenuePlan { network, ..plan() });
+    let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     let folder = &fixture.folder;
     let mut witness = Witness::new(venue.address, folder);
     let mut live = Raw::logged_in(venue.address, folder, 1, 1);
@@ -155,7 +155,7 @@ fn a_late_client_takes_the_whole_day_while_others_trade() {
 
 #[test]
 fn after_the_close_a_login_that_names_the_day_gets_its_stream_and_its_end() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
         ..plan()
     });
@@ -213,7 +213,7 @@ fn after_the_close_a_login_that_names_the_day_gets_its_stream_and_its_end() {
 }
 
 /// Returns the name of the day from `show day`, in the format of a login.
-fn session_name(folder: &VenueFolder) -> [u8; 10] {
+fn session_name(folder: &VenueDir) -> [u8; 10] {
     let day = good(folder, &["show", "day"]);
     let name = day.split_whitespace();
     let mut name = name.filter(|word| word.len() == 8 && word.starts_with("20"));
@@ -237,7 +237,7 @@ fn ask(address: SocketAddr, login: &Login) -> Vec<Said> {
 /// venue refused the login to the earlier day. The client had no way to learn what had happened to its orders.
 #[test]
 fn what_a_client_missed_before_the_next_day_opened_can_still_be_fetched() {
-    let (fixture, venue) = Fixture::serving(VenuePlan {
+    let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n[streams]\nkeep_days = 2\n"),
         ..plan()
     });

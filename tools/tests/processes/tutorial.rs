@@ -1,7 +1,7 @@
 //! Runs every command of docs/tutorial.md, as a reader would type it.
 
 use crate::common::binary;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use std::fmt::Write;
 use std::net::TcpListener;
 use std::process::Command;

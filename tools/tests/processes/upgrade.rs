@@ -1,9 +1,9 @@
 //! Runs the procedure of docs/upgrade.md on a group, as an operator would type it.
 
+use crate::cluster::Cluster;
 use crate::common::{PATIENCE, binary, plan, run, wait_until};
 use crate::flow::Flow;
-use crate::group::Group;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::process::Command;
 use std::time::Duration;
@@ -15,7 +15,7 @@ const RATE_PER_S: u64 = 1_000;
 const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 
 /// What the programs of the nodes have, as node `at` knows it.
-fn members(group: &Group, at: usize) -> Vec<Value> {
+fn members(group: &Cluster, at: usize) -> Vec<Value> {
     let config = group.nodes[at].folder.config();
     let config = config.to_str().expect("UTF-8");
     let output = run(&["feature", "members", "--json", "--config", config]);
@@ -27,7 +27,7 @@ fn members(group: &Group, at: usize) -> Vec<Value> {
 #[test]
 fn the_procedure_works_as_written_under_load() {
     let temporary = tempfile::tempdir().expect("temporary folder");
-    let group = Group::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
+    let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let mut flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
@@ -64,5 +64,5 @@ fn the_procedure_works_as_written_under_load() {
     }
     flow.settle(PATIENCE).expect("answers");
     flow.log_out(PATIENCE).expect("the end of the day");
-    group.wait_alike(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("one state");
 }

@@ -2,10 +2,10 @@
 //! network driver.
 
 use crate::binary;
-use crate::venue::{VenueFolder, VenuePlan, VenueProcess, format};
-use lockstep_bench::random::Random;
+use crate::venue::{VenueDir, VenueOptions, VenueProcess, format};
 use lockstep_net::probe;
-use lockstep_tools::harness::child::WithDeadline;
+use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit::random::Random;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Command;
@@ -43,7 +43,7 @@ const FIRST_DATE: u32 = 20_200_101;
 
 /// A venue's folder, with a description of each run.
 pub struct Venues {
-    pub folder: VenueFolder,
+    pub folder: VenueDir,
     lives: Vec<String>,
     last_state: Option<(String, u64)>,
     has_io_uring: bool,
@@ -53,7 +53,7 @@ pub struct Venues {
 impl Venues {
     pub fn new(sessions: u32) -> Self {
         let temporary = tempfile::tempdir().expect("temporary folder");
-        let plan = VenuePlan {
+        let plan = VenueOptions {
             allow_volatile: true,
             sessions,
             open_orders_max: 1 << 15,
@@ -63,9 +63,9 @@ impl Venues {
             segment_bytes: 4 << 20,
             log_buffer_bytes: 4 << 20,
             more: format!("{}\n{DAY}", LAYOUTS[0].1),
-            ..VenuePlan::default()
+            ..VenueOptions::default()
         };
-        let folder = VenueFolder::create(temporary.path(), plan).expect("configuration");
+        let folder = VenueDir::create(temporary.path(), plan).expect("configuration");
         format(binary(), &folder).expect("format");
         Self {
             folder,

@@ -21,13 +21,13 @@
 mod life;
 mod slow;
 
+use audit::{compare_hashes, compare_traders, replay, replay_in_child};
 use flow::Flow;
 use life::{Life, Venues};
-use lockstep_bench::random::Random;
 use lockstep_client::{SessionEnd, Trader};
-use lockstep_tools::harness::child::WithDeadline;
-use lockstep_tools::harness::{flow, proof, venue};
-use proof::{compare_hashes, compare_traders, replay, replay_apart};
+use lockstep_testkit::child::WithDeadline;
+use lockstep_testkit::random::Random;
+use lockstep_testkit::{audit, flow, venue};
 use slow::SlowReaders;
 use std::path::Path;
 use std::process::Command;
@@ -125,7 +125,7 @@ impl Soak {
             self.connect(&life);
         }
         self.settle();
-        self.hear_again(&life);
+        self.reread_streams(&life);
         if day < DAYS {
             self.close_day(life, day);
         } else {
@@ -190,7 +190,7 @@ impl Soak {
                 .wait_down(PATIENCE)
                 .expect("connections end with the process");
             self.slow.wait_down(PATIENCE);
-            self.happened.in_doubt += self.flow.sums().unanswered;
+            self.happened.in_doubt += self.flow.totals().unanswered;
         } else {
             self.log_out();
             self.venues.stop(life);
@@ -211,17 +211,17 @@ impl Soak {
     }
 
     /// Each client receives the whole day again, from message 1.
-    fn hear_again(&mut self, life: &Life) {
-        let remembered = self.flow.sums().acknowledgements;
+    fn reread_streams(&mut self, life: &Life) {
+        let remembered = self.flow.totals().acknowledgements;
         let same = self
             .flow
-            .hear_again(life.address(), PATIENCE)
+            .reread_streams(life.address(), PATIENCE)
             .expect("the same day again");
         assert!(
             same >= remembered,
             "{same} of {remembered} messages were told again"
         );
-        let (slow_remembered, slow_same) = self.slow.hear_again(life.address(), PATIENCE);
+        let (slow_remembered, slow_same) = self.slow.reread_streams(life.address(), PATIENCE);
         assert!(slow_same >= slow_remembered);
         self.happened.messages += remembered + slow_remembered;
         self.happened.verified += same + slow_same;
@@ -269,7 +269,7 @@ impl Soak {
             .last_state()
             .expect("the last life stopped cleanly");
         compare_hashes(Some(ended), &replayed).expect("one state");
-        let apart = replay_apart(binary(), &folder.data()).expect("journal replay");
+        let apart = replay_in_child(binary(), &folder.data()).expect("journal replay");
         compare_hashes(Some(apart), &replayed).expect("one state");
         let verified = Command::new(binary())
             .args(["journal", "verify"])

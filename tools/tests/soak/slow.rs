@@ -3,12 +3,12 @@
 //! They enter and cancel bids far below the market, and the answers accumulate until the clients read them. These
 //! orders never trade, so they do not affect the records of the other clients.
 
-use crate::venue::VenueFolder;
-use lockstep_bench::random::Random;
+use crate::venue::VenueDir;
 use lockstep_client::request::symbol;
 use lockstep_client::{NewOrder, RequestError, SendError, Trader, TraderLimits, Traders};
 use lockstep_net::{AnyDriver, DriverKind, Limits};
 use lockstep_record::{Price, Side};
+use lockstep_testkit::random::Random;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
@@ -27,7 +27,7 @@ pub struct SlowReaders {
 
 impl SlowReaders {
     /// Creates clients for `count` sessions, beginning with session `first`.
-    pub fn new(folder: &VenueFolder, first: u32, count: u32) -> Self {
+    pub fn new(folder: &VenueDir, first: u32, count: u32) -> Self {
         let limits = Limits {
             connections_max: count * 4,
             ..Limits::default()
@@ -135,8 +135,8 @@ impl SlowReaders {
     }
 
     /// Receives the whole day again from message 1, and checks that every message is the same as the first time.
-    pub fn hear_again(&mut self, address: SocketAddr, at_most: Duration) -> (u64, u64) {
-        let (remembered, before) = self.sums();
+    pub fn reread_streams(&mut self, address: SocketAddr, at_most: Duration) -> (u64, u64) {
+        let (remembered, before) = self.totals();
         self.traders.cut();
         self.wait_down(at_most);
         self.traders.rewind();
@@ -152,7 +152,7 @@ impl SlowReaders {
         (remembered, heard(&self.traders))
     }
 
-    fn sums(&self) -> (u64, u64) {
+    fn totals(&self) -> (u64, u64) {
         self.traders
             .traders()
             .iter()

@@ -1,7 +1,7 @@
 //! An operator who looks after the standby of a group, for the demo and the bench.
 
-use super::group::Group;
-use super::venue::VenueError;
+use crate::cluster::Cluster;
+use crate::venue::VenueError;
 use lockstep_node::operator::admin::client::{AdminClient, ClientError};
 use lockstep_node::operator::admin::protocol::{
     AcceptedLoss, AddNode, ClusterView, Command, JoinView, PromoteNode, PromotionView, SwitchSite,
@@ -11,42 +11,42 @@ use lockstep_node::runtime::counters::CounterId;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(5);
 
 #[derive(Debug, Error)]
-pub enum SiteError {
+pub enum StandbyError {
     #[error(transparent)]
     Venue(#[from] VenueError),
     #[error(transparent)]
     Admin(#[from] ClientError),
-    #[error("{what} did not come within {} s", PATIENCE.as_secs())]
-    TooSlow { what: &'static str },
+    #[error("{what} did not come within {} s", TIMEOUT.as_secs())]
+    Timeout { what: &'static str },
 }
 
-pub fn operator(group: &Group, at: usize) -> Result<AdminClient, SiteError> {
+pub fn operator(group: &Cluster, at: usize) -> Result<AdminClient, StandbyError> {
     let socket = group.nodes[at].folder.admin_socket();
     Ok(AdminClient::connect(&socket)?)
 }
 
-/// Brings a new node into the group. Returns its place in [`Group::nodes`] when it has the whole log.
+/// Brings a new node into the group. Returns its place in [`Cluster::nodes`] when it has the whole log.
 pub fn add(
-    group: &mut Group,
+    group: &mut Cluster,
     leader: usize,
     number: usize,
     standby: bool,
-) -> Result<usize, SiteError> {
+) -> Result<usize, StandbyError> {
     step_until(group, leader, number, standby, "awaited")?;
-    let at = group.create_further(number)?;
+    let at = group.create_additional(number)?;
     group.start(at)?;
     step_until(group, leader, number, standby, "done")?;
     Ok(at)
 }
 
 /// Waits until clients can log in at a node.
-pub fn await_serving(group: &Group, at: usize) -> Result<(), SiteError> {
+pub fn await_serving(group: &Cluster, at: usize) -> Result<(), StandbyError> {
     let mut operator = operator(group, at)?;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let view: ClusterView = operator.ask(Command::ShowCluster, None)?;
         if view.serves {
@@ -54,18 +54,18 @@ pub fn await_serving(group: &Group, at: usize) -> Result<(), SiteError> {
         }
         std::thread::sleep(PAUSE);
     }
-    Err(SiteError::TooSlow { what: "a leader" })
+    Err(StandbyError::Timeout { what: "a leader" })
 }
 
 fn step_until(
-    group: &Group,
+    group: &Cluster,
     leader: usize,
     number: usize,
     standby: bool,
     state: &'static str,
-) -> Result<(), SiteError> {
+) -> Result<(), StandbyError> {
     let mut operator = operator(group, leader)?;
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let node = Some(number as u64);
         let asked = Command::AddNode(AddNode { node, standby });
@@ -75,19 +75,19 @@ fn step_until(
         }
         std::thread::sleep(PAUSE);
     }
-    Err(SiteError::TooSlow {
+    Err(StandbyError::Timeout {
         what: "a new node's place in the group",
     })
 }
 
 /// Waits until another node has applied what the leader has. Nobody may trade meanwhile.
-pub fn await_alike(group: &Group, leader: usize, other: usize) -> Result<(), SiteError> {
+pub fn await_caught_up(group: &Cluster, leader: usize, other: usize) -> Result<(), StandbyError> {
     let applied = |at: usize| group.nodes[at].counter(CounterId::AppliedIndex);
-    let until = Instant::now() + PATIENCE;
+    let until = Instant::now() + TIMEOUT;
     while applied(other) != applied(leader) {
         if Instant::now() >= until {
             let what = "the standby's last batch";
-            return Err(SiteError::TooSlow { what });
+            return Err(StandbyError::Timeout { what });
         }
         std::thread::sleep(PAUSE);
     }
@@ -95,8 +95,8 @@ pub fn await_alike(group: &Group, leader: usize, other: usize) -> Result<(), Sit
 }
 
 /// Moves the cluster to the site of standby `to`, as soon as it has the whole log.
-pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, SiteError> {
-    let until = Instant::now() + PATIENCE;
+pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, StandbyError> {
+    let until = Instant::now() + TIMEOUT;
     loop {
         match operator.ask(Command::SwitchSite(SwitchSite { to }), None) {
             Err(ClientError::Problem(problem))
@@ -110,7 +110,7 @@ pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, SiteErr
 }
 
 /// Demands that the node goes on alone. `None`: it has not noticed yet that the others are gone.
-pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, SiteError> {
+pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, StandbyError> {
     let asked = Command::PromoteNode(PromoteNode {
         cut_off: "their processes were killed".to_owned(),
         accept_loss: AcceptedLoss::Unknown,

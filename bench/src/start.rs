@@ -6,15 +6,11 @@
 
 pub mod restore;
 
-use crate::demo::{self, DemoError};
-use crate::output::{complain, print_report};
+use crate::measure::median;
+use crate::measure::setting::Setting;
 use clap::Args;
-use lockstep_bench::cli::Verdict;
-use lockstep_bench::measure::median;
-use lockstep_bench::measure::setting::Setting;
 use lockstep_node::runtime::counters::{CounterId, read_counter};
-use lockstep_node::runtime::fatal::Fatal;
-use lockstep_tools::harness::venue::{VenueError, VenueFolder, VenuePlan, VenueProcess};
+use lockstep_testkit::venue::{VenueDir, VenueError, VenueOptions, VenueProcess};
 use serde::Serialize;
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -27,7 +23,7 @@ const RATIO_MAX: f64 = 1.2;
 /// Records in the log for each live order: the number of orders only approaches its target.
 const RECORDS_PER_ORDER: u64 = 4;
 
-#[derive(Args)]
+#[derive(Clone, Debug, Args)]
 pub struct StartArguments {
     /// The program of the previous release; without it, this program writes both snapshots, which shows only how much the
     /// machine differs from itself
@@ -39,7 +35,7 @@ pub struct StartArguments {
     /// Number of starts from each snapshot
     #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
-    /// A folder for both venues; it must not exist [default: demo-TIME in the build's target folder, or here]
+    /// A folder for both venues; it must not exist [default: bench-TIME in the build's target folder, or here]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Keep the folder
@@ -47,15 +43,13 @@ pub struct StartArguments {
     keep: bool,
     /// Print one JSON object instead of the table
     #[arg(long)]
-    json: bool,
+    pub json: bool,
 }
 
 #[derive(Debug, Error)]
-enum StartError {
+pub enum StartError {
     #[error(transparent)]
     Venue(#[from] VenueError),
-    #[error(transparent)]
-    NewFolder(#[from] DemoError),
     #[error("{}: {error}", path.display())]
     File {
         path: PathBuf,
@@ -85,7 +79,7 @@ fn of_file(path: &Path) -> impl Fn(std::io::Error) -> StartError + use<> {
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
+pub struct Report {
     bench: &'static str,
     setting: Setting,
     live_orders: u64,
@@ -97,20 +91,14 @@ struct Report {
     /// Of the medians.
     ratio: f64,
     /// Whether `ratio` is at most 1.2.
-    is_good: bool,
+    pub is_good: bool,
 }
 
-pub fn run(arguments: &StartArguments) -> Result<(), Fatal> {
-    print_report("start", measure(arguments), arguments.json, |report| {
-        Verdict::of_target(report.is_good)
-    })
-}
-
-fn measure(arguments: &StartArguments) -> Result<Report, StartError> {
+pub fn run(arguments: &StartArguments) -> Result<Report, StartError> {
     let this = std::env::current_exe().map_err(of_file(Path::new("this program")))?;
     let previous = arguments.previous.clone().unwrap_or_else(|| this.clone());
-    let path = demo::folder(arguments.dir.as_deref(), &this)?;
-    complain(format_args!("everything is in {}", path.display()));
+    let path = lockstep_testkit::venue::create_run_dir(arguments.dir.as_deref(), "bench")?;
+    eprintln!("everything is in {}", path.display());
     let [of_previous, same] = ["previous", "same"].map(|name| path.join(name));
     let log = of_previous.join("data");
     let of_log = log.display().to_string();
@@ -202,13 +190,13 @@ fn copy(from: &Path, to: &Path) -> Result<(), StartError> {
 }
 
 /// A configuration that defines nothing: the log has all definitions. The day of the log stays open.
-fn venue(path: &Path) -> Result<VenueFolder, StartError> {
-    let folder = VenueFolder::create(path, VenuePlan::default())?;
+fn venue(path: &Path) -> Result<VenueDir, StartError> {
+    let folder = VenueDir::create(path, VenueOptions::default())?;
     let text = format!(
         "[data]\ndirectory = \"data\"\n\n[network]\nlisten = \"127.0.0.1:0\"\n\n\
          [acknowledge]\npolicy = \"local\"\nallow_volatile = true\n\n\
          [day]\nopening = \"operator\"\nafter_outage = \"trade\"\n\n{}\n",
-        demo::LAYOUT
+        lockstep_testkit::venue::ONE_THREAD
     );
     let config = folder.config();
     std::fs::write(&config, text).map_err(of_file(&config))?;
@@ -216,7 +204,7 @@ fn venue(path: &Path) -> Result<VenueFolder, StartError> {
 }
 
 /// Starts and stops a venue. Returns how long the start took in ms, the number of live orders, and what the process has said.
-fn serve_once(program: &Path, folder: &VenueFolder) -> Result<(u64, u64, Vec<String>), StartError> {
+fn serve_once(program: &Path, folder: &VenueDir) -> Result<(u64, u64, Vec<String>), StartError> {
     let begun = Instant::now();
     // The log's orders are of a past day.
     let mut process = VenueProcess::spawn(program, folder, &["--accept-clock"])?;
@@ -227,7 +215,7 @@ fn serve_once(program: &Path, folder: &VenueFolder) -> Result<(u64, u64, Vec<Str
 }
 
 /// A start from the snapshot. Returns how long it took in ms, and the number of live orders.
-fn start(program: &Path, folder: &VenueFolder) -> Result<(u64, u64), StartError> {
+fn start(program: &Path, folder: &VenueDir) -> Result<(u64, u64), StartError> {
     let (ms, orders, said) = serve_once(program, folder)?;
     let mut lines = said.iter();
     if !lines.any(|line| line.contains("from the snapshot after batch")) {

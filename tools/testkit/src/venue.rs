@@ -2,7 +2,7 @@
 //!
 //! The child is always ended when the guard is dropped, by its own id. No other process ever gets a signal.
 
-use super::child::WithDeadline;
+use crate::child::WithDeadline;
 use lockstep_node::config::{HashCost, hash_password};
 use lockstep_node::runtime::signals;
 use lockstep_wire::soup::{CredentialError, Login, Password};
@@ -14,8 +14,12 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 use thiserror::Error;
+
+/// A thread layout with all agents on one parked thread, for a venue that shares the host's cores with its clients.
+pub const ONE_THREAD: &str = "[[thread]]\nidle = \"park\"\n\
+    agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
 
 /// Longest time for a start, including recovery.
 pub const START_MAX: Duration = Duration::from_secs(60);
@@ -42,10 +46,10 @@ pub enum VenueError {
     Ended { status: ExitStatus, log: String },
     #[error("`lockstep format` failed with {status}:\n{log}")]
     Format { status: ExitStatus, log: String },
-    #[error("the venue did not {what} within {} s; its log ends:\n{log}", at_most.as_secs())]
-    TooSlow {
+    #[error("the venue did not {what} within {} s; its log ends:\n{log}", timeout.as_secs())]
+    Timeout {
         what: &'static str,
-        at_most: Duration,
+        timeout: Duration,
         log: String,
     },
     #[error("the venue's process: {0}")]
@@ -54,7 +58,7 @@ pub enum VenueError {
 
 /// The values for the configuration.
 #[derive(Clone, Debug)]
-pub struct VenuePlan {
+pub struct VenueOptions {
     /// `durable` or `local`.
     pub policy: &'static str,
     pub sessions: u32,
@@ -80,7 +84,7 @@ pub struct VenuePlan {
     pub hash_cost: HashCost,
 }
 
-impl Default for VenuePlan {
+impl Default for VenueOptions {
     fn default() -> Self {
         Self {
             policy: "durable",
@@ -104,16 +108,16 @@ impl Default for VenuePlan {
 
 /// A folder with a configuration. Dropping this value does not remove the folder.
 #[derive(Clone, Debug)]
-pub struct VenueFolder {
+pub struct VenueDir {
     pub path: PathBuf,
     pub password: String,
     password_hash: String,
-    pub plan: VenuePlan,
+    pub plan: VenueOptions,
 }
 
-impl VenueFolder {
+impl VenueDir {
     /// Chooses a password and writes the configuration into the existing folder `path`.
-    pub fn create(path: &Path, plan: VenuePlan) -> Result<Self, VenueError> {
+    pub fn create(path: &Path, plan: VenueOptions) -> Result<Self, VenueError> {
         let password = random_password().map_err(file_error("/dev/urandom".as_ref(), "read"))?;
         let checked = Password::new(&password).map_err(|e| VenueError::Password(e.to_string()))?;
         let password_hash =
@@ -227,6 +231,27 @@ impl VenueFolder {
     }
 }
 
+/// Creates the directory for one run: `dir`, which must not exist, or else `NAME-TIME` in the build's target directory.
+/// An installed binary uses `lockstep-NAME-TIME` in the current directory.
+pub fn create_run_dir(dir: Option<&Path>, name: &str) -> Result<PathBuf, VenueError> {
+    let create = |path: &Path| {
+        fs::create_dir(path).map_err(file_error(path, "cannot create the new directory"))
+    };
+    if let Some(dir) = dir {
+        return create(dir).map(|()| dir.to_owned());
+    }
+    let ms = SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .unwrap_or_default()
+        .as_millis();
+    let binary = std::env::current_exe()?;
+    let path = match binary.ancestors().find(|dir| dir.ends_with("target")) {
+        Some(target) => target.join(format!("{name}-{ms}")),
+        None => std::env::current_dir()?.join(format!("lockstep-{name}-{ms}")),
+    };
+    create(&path).map(|()| path)
+}
+
 fn file_error(path: &Path, what: &'static str) -> impl Fn(io::Error) -> VenueError + use<> {
     let path = path.to_owned();
     move |error| VenueError::File {
@@ -307,25 +332,21 @@ impl Drop for VenueProcess {
 
 impl VenueProcess {
     /// Runs `binary serve` and waits until it listens.
-    pub fn start(binary: &Path, folder: &VenueFolder) -> Result<Self, VenueError> {
+    pub fn start(binary: &Path, folder: &VenueDir) -> Result<Self, VenueError> {
         let mut process = Self::spawn(binary, folder, &[])?;
         process.wait_listening()?;
         Ok(process)
     }
 
     /// Runs `binary serve` without waiting.
-    pub fn spawn(
-        binary: &Path,
-        folder: &VenueFolder,
-        arguments: &[&str],
-    ) -> Result<Self, VenueError> {
+    pub fn spawn(binary: &Path, folder: &VenueDir, arguments: &[&str]) -> Result<Self, VenueError> {
         Self::spawn_command(Command::new(binary), folder, arguments)
     }
 
     /// As [`Self::spawn`]. `command` is the binary, or a wrapper that executes it, such as `setpriv … lockstep`.
     pub fn spawn_command(
         mut command: Command,
-        folder: &VenueFolder,
+        folder: &VenueDir,
         arguments: &[&str],
     ) -> Result<Self, VenueError> {
         let log = folder.log();
@@ -371,7 +392,7 @@ impl VenueProcess {
                 });
             }
             if Instant::now() >= until {
-                return Err(self.too_slow("listen", START_MAX));
+                return Err(self.timed_out("listen", START_MAX));
             }
             std::thread::sleep(Duration::from_millis(2));
         }
@@ -413,22 +434,22 @@ impl VenueProcess {
     }
 
     /// Waits until the child ends by itself.
-    pub fn ended(mut self, at_most: Duration) -> Result<Ended, VenueError> {
-        self.wait_end(at_most)
+    pub fn ended(mut self, timeout: Duration) -> Result<Ended, VenueError> {
+        self.wait_end(timeout)
     }
 
     pub fn is_running(&mut self) -> Result<bool, VenueError> {
         Ok(self.child.try_wait()?.is_none())
     }
 
-    fn wait_end(&mut self, at_most: Duration) -> Result<Ended, VenueError> {
-        let until = Instant::now() + at_most;
+    fn wait_end(&mut self, timeout: Duration) -> Result<Ended, VenueError> {
+        let until = Instant::now() + timeout;
         let status = loop {
             if let Some(status) = self.child.try_wait()? {
                 break status;
             }
             if Instant::now() >= until {
-                return Err(self.too_slow("end", at_most));
+                return Err(self.timed_out("end", timeout));
             }
             std::thread::sleep(Duration::from_millis(2));
         };
@@ -443,10 +464,10 @@ impl VenueProcess {
         })
     }
 
-    fn too_slow(&self, what: &'static str, at_most: Duration) -> VenueError {
-        VenueError::TooSlow {
+    fn timed_out(&self, what: &'static str, timeout: Duration) -> VenueError {
+        VenueError::Timeout {
             what,
-            at_most,
+            timeout,
             log: self.log_tail(),
         }
     }
@@ -477,7 +498,7 @@ pub fn listening(line: &str) -> Option<(SocketAddr, String)> {
 }
 
 /// Creates the journal that a folder's configuration names, with the program's command `format`.
-pub fn format(binary: &Path, folder: &VenueFolder) -> Result<(), VenueError> {
+pub fn format(binary: &Path, folder: &VenueDir) -> Result<(), VenueError> {
     let output = Command::new(binary)
         .args(["format", "--config"])
         .arg(folder.config())

@@ -4,14 +4,10 @@
 //! timed: restore, verify, start.
 
 use super::{StartError, call, of_file, venue};
-use crate::demo;
-use crate::output::{complain, print_report};
+use crate::measure::setting::Setting;
 use clap::Args;
-use lockstep_bench::cli::Verdict;
-use lockstep_bench::measure::setting::Setting;
 use lockstep_node::runtime::counters::{CounterId, read_counter};
-use lockstep_node::runtime::fatal::Fatal;
-use lockstep_tools::harness::venue::{VenueFolder, VenueProcess};
+use lockstep_testkit::venue::{VenueDir, VenueProcess};
 use serde::Serialize;
 use std::fmt;
 use std::fs;
@@ -21,7 +17,7 @@ use std::time::{Duration, Instant};
 const LIVE_COPY: &str = "\n[archive]\ndirectory = \"copy\"\nlive = true\n";
 const PAUSE: Duration = Duration::from_millis(20);
 
-#[derive(Args)]
+#[derive(Clone, Debug, Args)]
 pub struct RestoreArguments {
     /// Records in the log
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
@@ -29,7 +25,7 @@ pub struct RestoreArguments {
     /// Approximate number of live orders
     #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     live_orders: u32,
-    /// A folder for the venue and its copy; it must not exist [default: demo-TIME in the build's target folder, or here]
+    /// A folder for the venue and its copy; it must not exist [default: bench-TIME in the build's target folder, or here]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Keep the folder
@@ -37,11 +33,11 @@ pub struct RestoreArguments {
     keep: bool,
     /// Print one JSON object instead of the table
     #[arg(long)]
-    json: bool,
+    pub json: bool,
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
+pub struct Report {
     bench: &'static str,
     setting: Setting,
     records: u64,
@@ -54,16 +50,10 @@ struct Report {
     records_per_s: u64,
 }
 
-pub fn run(arguments: &RestoreArguments) -> Result<(), Fatal> {
-    print_report("restore", measure(arguments), arguments.json, |_| {
-        Verdict::Good
-    })
-}
-
-fn measure(arguments: &RestoreArguments) -> Result<Report, StartError> {
+pub fn run(arguments: &RestoreArguments) -> Result<Report, StartError> {
     let this = std::env::current_exe().map_err(of_file(Path::new("this program")))?;
-    let path = demo::folder(arguments.dir.as_deref(), &this)?;
-    complain(format_args!("everything is in {}", path.display()));
+    let path = lockstep_testkit::venue::create_run_dir(arguments.dir.as_deref(), "bench")?;
+    eprintln!("everything is in {}", path.display());
     let (data, copy) = (path.join("data"), path.join("copy"));
     let [of_data, of_copy] = [&data, &copy].map(|folder| folder.display().to_string());
     let (records, orders) = (
@@ -113,7 +103,7 @@ fn measure(arguments: &RestoreArguments) -> Result<Report, StartError> {
     })
 }
 
-fn start(program: &Path, folder: &VenueFolder) -> Result<VenueProcess, StartError> {
+fn start(program: &Path, folder: &VenueDir) -> Result<VenueProcess, StartError> {
     // The log's orders are of a past day.
     let mut process = VenueProcess::spawn(program, folder, &["--accept-clock"])?;
     process.wait_listening()?;
@@ -121,7 +111,7 @@ fn start(program: &Path, folder: &VenueFolder) -> Result<VenueProcess, StartErro
 }
 
 /// Runs the venue until its copy has everything. Returns its last record.
-fn copy_all(program: &Path, folder: &VenueFolder) -> Result<u64, StartError> {
+fn copy_all(program: &Path, folder: &VenueDir) -> Result<u64, StartError> {
     let mut process = start(program, folder)?;
     let counter = |id| read_counter(&folder.counters(), id).unwrap_or(0);
     let applied = counter(CounterId::AppliedSequence);

@@ -29,7 +29,7 @@ pub(super) struct BelievedBook {
     /// Slots of live orders, newest last, with holes where orders have ended.
     live: Vec<u32>,
     /// Position of an order in `live`, by slot.
-    places: Vec<u32>,
+    indices: Vec<u32>,
     live_count: usize,
 }
 
@@ -41,7 +41,7 @@ impl BelievedBook {
             orders: vec![None; orders_max as usize],
             free: (0..orders_max).rev().collect(),
             live: Vec::with_capacity(2 * orders_max as usize),
-            places: vec![0; orders_max as usize],
+            indices: vec![0; orders_max as usize],
             live_count: 0,
         }
     }
@@ -135,7 +135,7 @@ impl BelievedBook {
             .entry(price)
             .or_default()
             .push_back(slot);
-        self.places[slot as usize] = self.live.len() as u32;
+        self.indices[slot as usize] = self.live.len() as u32;
         self.live.push(slot);
         self.live_count += 1;
         Some(slot)
@@ -165,7 +165,7 @@ impl BelievedBook {
                 levels.remove(&order.price);
             }
         }
-        self.live[self.places[slot as usize] as usize] = HOLE;
+        self.live[self.indices[slot as usize] as usize] = HOLE;
         self.live_count -= 1;
         while self.live.last() == Some(&HOLE) {
             self.live.pop();
@@ -179,7 +179,7 @@ impl BelievedBook {
     fn close_holes(&mut self) {
         self.live.retain(|slot| *slot != HOLE);
         for (place, slot) in (0..).zip(&self.live) {
-            self.places[*slot as usize] = place;
+            self.indices[*slot as usize] = place;
         }
     }
 

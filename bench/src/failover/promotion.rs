@@ -2,7 +2,7 @@
 //! so on.
 
 use super::{CALM_MS, FailoverError, PATIENCE, Run};
-use lockstep_tools::harness::site;
+use lockstep_testkit::standby;
 use std::time::{Duration, Instant};
 
 /// Long enough for the answers that are on their way.
@@ -13,7 +13,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 impl Run {
     /// Gives the leader a standby, kills the leader, and promotes the standby. Returns its place. The time begins with the command.
     pub(super) fn lose_site(&mut self, leader: usize, number: u32) -> Result<usize, FailoverError> {
-        let standby = site::add(&mut self.group, leader, leader + 2, true)?;
+        let standby = standby::add(&mut self.group, leader, leader + 2, true)?;
         let nodes = [leader, standby].map(|at| self.group.nodes[at].clients);
         self.clients.set_nodes(nodes.to_vec());
         self.clients.begin();
@@ -21,15 +21,15 @@ impl Run {
         self.clients.trade(Duration::from_millis(calm))?;
         // Without `--accept-loss`, a standby that lags is not promoted.
         std::thread::sleep(SETTLE);
-        site::await_alike(&self.group, leader, standby)?;
-        let mut operator = site::operator(&self.group, standby)?;
+        standby::await_caught_up(&self.group, leader, standby)?;
+        let mut operator = standby::operator(&self.group, standby)?;
         self.group.kill(leader)?;
         let until = Instant::now() + PATIENCE;
         let begun_ns = loop {
             // The clients try to come back all the time.
             self.clients.trade(PAUSE)?;
             let begun_ns = self.clients.now_ns();
-            if site::promote(&mut operator)?.is_some() {
+            if standby::promote(&mut operator)?.is_some() {
                 break begun_ns;
             }
             if Instant::now() > until {

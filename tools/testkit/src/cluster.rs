@@ -1,11 +1,11 @@
 //! Runs a group of venues on this machine, for the demo and for tests: one process for each node, in folders side by side.
 
-use super::venue::{self, Ended, VenueError, VenueFolder, VenuePlan, VenueProcess};
-use lockstep_bench::group::free_addresses;
+use crate::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
 use lockstep_node::runtime::counters::{CounterId, read_counter};
 use std::fs;
-use std::io::Read;
-use std::net::SocketAddr;
+use std::hash::{BuildHasher, RandomState};
+use std::io::{self, Read};
+use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
@@ -18,14 +18,14 @@ const KEY_BYTES: usize = 32;
 
 /// One node: its folder, where clients connect, and its process.
 #[derive(Debug)]
-pub struct GroupNode {
-    pub folder: VenueFolder,
+pub struct ClusterNode {
+    pub folder: VenueDir,
     pub clients: SocketAddr,
     /// `None`: it is down.
     pub process: Option<VenueProcess>,
 }
 
-impl GroupNode {
+impl ClusterNode {
     /// A counter of the node, running or not; 0 if it has none yet.
     pub fn counter(&self, id: CounterId) -> u64 {
         read_counter(&self.folder.counters(), id).unwrap_or(0)
@@ -42,26 +42,26 @@ struct Member {
 
 /// The nodes of a group, numbered from 1 in their order here.
 #[derive(Debug)]
-pub struct Group {
+pub struct Cluster {
     binary: PathBuf,
     /// The nodes' folders are in it.
     path: PathBuf,
     /// For all nodes, apart from addresses.
-    plan: VenuePlan,
+    plan: VenueOptions,
     /// Further lines of the section `cluster`.
     cluster: String,
     members: Vec<Member>,
-    pub nodes: Vec<GroupNode>,
+    pub nodes: Vec<ClusterNode>,
 }
 
-impl Group {
+impl Cluster {
     /// Makes the nodes' folders in the existing folder `path`, with a key and a journal each. `plan` counts for all, apart
     /// from addresses. `cluster`: further lines of that section.
     pub fn create(
         binary: &Path,
         path: &Path,
         nodes: usize,
-        plan: &VenuePlan,
+        plan: &VenueOptions,
         cluster: &str,
     ) -> Result<Self, VenueError> {
         let mut bytes = [0; KEY_BYTES];
@@ -90,7 +90,7 @@ impl Group {
 
     /// Makes a new machine for node `node`, in whose configuration it has the place of the node at `lost`. Returns its
     /// place in [`Self::nodes`].
-    pub fn create_substitute(&mut self, lost: usize, node: usize) -> Result<usize, VenueError> {
+    pub fn create_replacement(&mut self, lost: usize, node: usize) -> Result<usize, VenueError> {
         let addresses = free_addresses(2)?;
         self.members[lost] = Member {
             node,
@@ -102,7 +102,7 @@ impl Group {
     }
 
     /// Makes a new machine for a further node. Returns its place in [`Self::nodes`].
-    pub fn create_further(&mut self, node: usize) -> Result<usize, VenueError> {
+    pub fn create_additional(&mut self, node: usize) -> Result<usize, VenueError> {
         let addresses = free_addresses(2)?;
         let member = Member {
             node,
@@ -132,7 +132,7 @@ impl Group {
             format!("{{ node = {node}, address = \"{link}\", clients = \"{clients}\" }}")
         };
         let members: Vec<_> = self.members.iter().map(member).collect();
-        let plan = VenuePlan {
+        let plan = VenueOptions {
             listen: this.clients.to_string(),
             more: format!(
                 "{}\n\n[cluster]\nnode = {}\nkey_file = \"../cluster.key\"\nmembers = [\n  {},\n]\n{}",
@@ -147,7 +147,7 @@ impl Group {
         fs::create_dir(&folder)?;
         // All nodes have the same passwords.
         let folder = match self.nodes.first() {
-            None => VenueFolder::create(&folder, plan)?,
+            None => VenueDir::create(&folder, plan)?,
             Some(first) => {
                 let mut alike = first.folder.at(folder);
                 alike.plan = plan;
@@ -156,7 +156,7 @@ impl Group {
         };
         folder.write_config()?;
         venue::format(&self.binary, &folder)?;
-        self.nodes.push(GroupNode {
+        self.nodes.push(ClusterNode {
             folder,
             clients: this.clients,
             process: None,
@@ -200,10 +200,10 @@ impl Group {
     }
 
     /// Waits until all nodes that run have applied the same number of batches. Call it when no client sends any more.
-    pub fn wait_alike(&self, at_most: Duration) -> Result<(), VenueError> {
+    pub fn await_converged(&self, timeout: Duration) -> Result<(), VenueError> {
         let running = || self.nodes.iter().filter(|node| node.process.is_some());
-        let applied = |node: &GroupNode| node.counter(CounterId::AppliedIndex);
-        let until = Instant::now() + at_most;
+        let applied = |node: &ClusterNode| node.counter(CounterId::AppliedIndex);
+        let until = Instant::now() + timeout;
         let mut before = Vec::new();
         loop {
             let now: Vec<u64> = running().map(applied).collect();
@@ -212,9 +212,9 @@ impl Group {
             }
             if Instant::now() >= until {
                 let log = running().filter_map(|node| node.process.as_ref());
-                return Err(VenueError::TooSlow {
+                return Err(VenueError::Timeout {
                     what: "come to one state",
-                    at_most,
+                    timeout,
                     log: format!(
                         "{now:?}\n{}",
                         log.map(VenueProcess::log_tail).collect::<String>()
@@ -225,4 +225,14 @@ impl Group {
             std::thread::sleep(Duration::from_millis(20));
         }
     }
+}
+
+/// Ports that the system finds free now, all different. They are on a random loopback address: on 127.0.0.1 any other process, or an
+/// outgoing connection, could take one before its node listens, or while the node is down.
+pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
+    let [a, b, c, ..] = RandomState::new().hash_one(()).to_le_bytes();
+    let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));
+    let listeners = (0..count).map(|_| TcpListener::bind((host, 0)));
+    let listeners: Vec<_> = listeners.collect::<io::Result<_>>()?;
+    listeners.iter().map(TcpListener::local_addr).collect()
 }

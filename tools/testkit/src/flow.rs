@@ -1,13 +1,13 @@
 //! Trades the flow model over several sessions of a venue, with exact records of every trade.
 //!
-//! The model (`lockstep_bench::flow`) says what happens next, but the venue's answers say which orders are open. They
+//! The model ([`crate::model`]) says what happens next, but the venue's answers say which orders are open. They
 //! can differ after a crash, a lost connection or an order of another session. Then the answers count: an order that is
 //! gone is not cancelled, and a session with too many orders cancels some. Every request must go through the traders,
 //! which remember it.
 
-use lockstep_bench::flow::model::{Flow as Model, FlowAction, FlowEvent};
-use lockstep_bench::flow::options::{FlowOptions, SymbolOptions};
-use lockstep_bench::random::Random;
+use crate::model::options::{FlowOptions, SymbolOptions};
+use crate::model::{Flow as Model, FlowAction, FlowEvent};
+use crate::random::Random;
 use lockstep_client::request::symbol;
 use lockstep_client::{
     Cause, Change, NewOrder, Order, OrderId, Phase, RequestError, SendError, Trader, TraderError,
@@ -19,7 +19,7 @@ use std::collections::HashMap;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-use super::venue::{VenueFolder, VenuePlan};
+use crate::venue::{VenueDir, VenueOptions};
 
 /// Highest number of unanswered requests of one session.
 const WINDOW: usize = 64;
@@ -46,16 +46,16 @@ pub enum FlowError {
     Net(#[from] NetError),
     #[error("login: {0}")]
     Login(#[from] lockstep_wire::soup::CredentialError),
-    #[error("{what} after {} s: {state}", at_most.as_secs())]
-    TooSlow {
+    #[error("{what} after {} s: {state}", timeout.as_secs())]
+    Timeout {
         what: &'static str,
-        at_most: Duration,
+        timeout: Duration,
         state: String,
     },
     #[error("match {number}: {what}")]
     Trade { number: u64, what: &'static str },
     #[error(transparent)]
-    Model(#[from] lockstep_bench::flow::options::FlowError),
+    Model(#[from] crate::model::options::FlowError),
     #[error("interrupted")]
     Interrupted,
 }
@@ -73,29 +73,29 @@ struct Trade {
 #[derive(Debug, Default)]
 struct OpenOrders {
     user_refs: Vec<u32>,
-    places: HashMap<u32, usize>,
+    indices: HashMap<u32, usize>,
 }
 
 impl OpenOrders {
     fn insert(&mut self, user_ref: u32) {
-        self.places.insert(user_ref, self.user_refs.len());
+        self.indices.insert(user_ref, self.user_refs.len());
         self.user_refs.push(user_ref);
     }
 
     fn remove(&mut self, user_ref: u32) {
-        let Some(place) = self.places.remove(&user_ref) else {
+        let Some(place) = self.indices.remove(&user_ref) else {
             return;
         };
         self.user_refs.swap_remove(place);
         if let Some(moved) = self.user_refs.get(place) {
-            self.places.insert(*moved, place);
+            self.indices.insert(*moved, place);
         }
     }
 }
 
 /// The answer to a new order: accepted or rejected.
 #[derive(Clone, Copy, Debug)]
-pub struct Answer {
+pub struct Response {
     pub sent: Instant,
     pub took: Duration,
     pub is_rejected: bool,
@@ -106,13 +106,13 @@ pub struct Answer {
 struct Timer {
     /// By trader and number of the order.
     sent: HashMap<(usize, u32), Instant>,
-    answers: Vec<Answer>,
+    answers: Vec<Response>,
 }
 
 impl Timer {
     fn answered(&mut self, trader: usize, id: OrderId, is_rejected: bool) {
         if let Some(sent) = self.sent.remove(&(trader, id.user_ref)) {
-            self.answers.push(Answer {
+            self.answers.push(Response {
                 sent,
                 took: sent.elapsed(),
                 is_rejected,
@@ -134,7 +134,7 @@ struct Market {
     open: Vec<OpenOrders>,
     trades: HashMap<u64, Trade>,
     /// First trade whose sides contradict each other.
-    misfit: Option<(u64, &'static str)>,
+    mismatch: Option<(u64, &'static str)>,
     requests: u64,
     /// `None`: nobody wants to know.
     timer: Option<Timer>,
@@ -142,7 +142,7 @@ struct Market {
 
 /// Totals over all sessions.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Sums {
+pub struct Totals {
     pub requests: u64,
     /// Number of accepted and replaced orders.
     pub orders: u64,
@@ -166,12 +166,12 @@ pub struct Flow {
 
 impl Flow {
     /// Creates a trader for every session of the folder. None is connected yet.
-    pub fn new(folder: &VenueFolder, seed: u64) -> Result<Self, FlowError> {
+    pub fn new(folder: &VenueDir, seed: u64) -> Result<Self, FlowError> {
         Self::of_first(folder, folder.plan.sessions, seed)
     }
 
     /// Creates traders for the first `sessions` sessions.
-    pub fn of_first(folder: &VenueFolder, sessions: u32, seed: u64) -> Result<Self, FlowError> {
+    pub fn of_first(folder: &VenueDir, sessions: u32, seed: u64) -> Result<Self, FlowError> {
         let limits = Limits {
             connections_max: sessions * 4,
             ..Limits::default()
@@ -195,7 +195,7 @@ impl Flow {
     }
 
     /// The answers to new orders since the last call, in their order. Before the first call nothing is measured.
-    pub fn take_answers(&mut self) -> Vec<Answer> {
+    pub fn take_responses(&mut self) -> Vec<Response> {
         std::mem::take(&mut self.market.timer.get_or_insert_default().answers)
     }
 
@@ -203,10 +203,10 @@ impl Flow {
         &self.traders
     }
 
-    pub fn sums(&self) -> Sums {
-        let mut sums = Sums {
+    pub fn totals(&self) -> Totals {
+        let mut sums = Totals {
             requests: self.market.requests,
-            ..Sums::default()
+            ..Totals::default()
         };
         for trader in self.traders.traders() {
             let tally = trader.orders().tally();
@@ -224,12 +224,12 @@ impl Flow {
     pub fn connect(
         &mut self,
         address: std::net::SocketAddr,
-        at_most: Duration,
+        timeout: Duration,
     ) -> Result<(), FlowError> {
         self.traders.connect(address)?;
         self.wait(
             "not all sessions were logged in and caught up",
-            at_most,
+            timeout,
             |traders| traders.are_ready(),
         )
     }
@@ -240,7 +240,7 @@ impl Flow {
         &mut self,
         duration: Duration,
         per_s: u64,
-        each: &mut dyn FnMut(&Sums) -> bool,
+        each: &mut dyn FnMut(&Totals) -> bool,
     ) -> Result<(), FlowError> {
         let begun = Instant::now();
         let mut look = begun;
@@ -252,7 +252,7 @@ impl Flow {
             let work = self.market.send(&mut self.traders, due_ns)? + self.poll()?;
             if look.elapsed() >= Duration::from_millis(5) {
                 look = Instant::now();
-                if !each(&self.sums()) {
+                if !each(&self.totals()) {
                     return Ok(());
                 }
             }
@@ -264,21 +264,21 @@ impl Flow {
     }
 
     /// After the venue was killed, receives what still arrives until every connection is gone.
-    pub fn wait_down(&mut self, at_most: Duration) -> Result<(), FlowError> {
+    pub fn wait_down(&mut self, timeout: Duration) -> Result<(), FlowError> {
         self.wait(
             "connections to a dead venue live on",
-            at_most,
+            timeout,
             Traders::are_down,
         )
     }
 
     /// Waits until every request is answered.
-    pub fn settle(&mut self, at_most: Duration) -> Result<(), FlowError> {
-        let until = Instant::now() + at_most;
+    pub fn settle(&mut self, timeout: Duration) -> Result<(), FlowError> {
+        let until = Instant::now() + timeout;
         for trader in 0..self.traders.traders().len() {
             self.settle_one(trader, until)?;
         }
-        self.wait("requests are unanswered", at_most, |traders| {
+        self.wait("requests are unanswered", timeout, |traders| {
             traders.unanswered_count() == 0
         })
     }
@@ -299,22 +299,22 @@ impl Flow {
 
     /// Connects again from message 1 on and reads the whole day. Returns how many messages were the same as before. If
     /// one differs, is missing or comes twice, this is an error.
-    pub fn hear_again(
+    pub fn reread_streams(
         &mut self,
         address: std::net::SocketAddr,
-        at_most: Duration,
+        timeout: Duration,
     ) -> Result<u64, FlowError> {
-        let before = self.sums();
+        let before = self.totals();
         self.traders.cut();
-        self.wait_down(at_most)?;
+        self.wait_down(timeout)?;
         self.traders.rewind();
-        self.connect(address, at_most)?;
-        self.wait("the day was not told again", at_most, |traders| {
+        self.connect(address, timeout)?;
+        self.wait("the day was not told again", timeout, |traders| {
             let heard: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
             heard - before.verified >= before.acknowledgements
         })?;
-        self.settle(at_most)?;
-        Ok(self.sums().verified - before.verified)
+        self.settle(timeout)?;
+        Ok(self.totals().verified - before.verified)
     }
 
     /// Connects all sessions to the node of a group that leads. Clients do not know which one it is: they ask one after the
@@ -322,9 +322,9 @@ impl Flow {
     pub fn find_leader(
         &mut self,
         addresses: &[std::net::SocketAddr],
-        at_most: Duration,
+        timeout: Duration,
     ) -> Result<std::net::SocketAddr, FlowError> {
-        let until = Instant::now() + at_most;
+        let until = Instant::now() + timeout;
         for address in addresses.iter().cycle() {
             self.traders.connect(*address)?;
             // Ready, or refused and without a connection.
@@ -333,9 +333,9 @@ impl Flow {
                     return Err(FlowError::Interrupted);
                 }
                 if Instant::now() >= until {
-                    return Err(FlowError::TooSlow {
+                    return Err(FlowError::Timeout {
                         what: "no node of the group leads",
-                        at_most,
+                        timeout,
                         state: self.state(),
                     });
                 }
@@ -362,17 +362,17 @@ impl Flow {
     }
 
     /// Waits until every session is logged in and has received everything that it missed.
-    pub fn wait_ready(&mut self, at_most: Duration) -> Result<(), FlowError> {
+    pub fn wait_ready(&mut self, timeout: Duration) -> Result<(), FlowError> {
         let what = "not all sessions came back";
-        self.wait(what, at_most, |traders| traders.are_ready())
+        self.wait(what, timeout, |traders| traders.are_ready())
     }
 
     /// Breaks one trader's connection, like a network failure; `connect` restores it. Waits until the connection is
     /// gone, because until then the trader counts as ready and would not be connected again.
-    pub fn cut(&mut self, trader: usize, at_most: Duration) -> Result<(), FlowError> {
+    pub fn cut(&mut self, trader: usize, timeout: Duration) -> Result<(), FlowError> {
         self.traders.cut_one(trader);
         let what = "a connection lives on that was cut";
-        self.wait(what, at_most, |traders| traders.is_down(trader))
+        self.wait(what, timeout, |traders| traders.is_down(trader))
     }
 
     /// Begins a new trading day: streams and numbers start again, match numbers continue. Returns how many orders the
@@ -386,15 +386,15 @@ impl Flow {
     }
 
     /// Logs out, and waits until the venue has closed the connections.
-    pub fn log_out(&mut self, at_most: Duration) -> Result<(), FlowError> {
+    pub fn log_out(&mut self, timeout: Duration) -> Result<(), FlowError> {
         self.traders.log_out();
-        self.wait_down(at_most)
+        self.wait_down(timeout)
     }
 
     /// Checks that every reported match has one buyer and one seller with the same shares and price. Returns the number
     /// of matches. Call it only when every request is answered.
     pub fn check_trades(&self) -> Result<u64, FlowError> {
-        if let Some((number, what)) = self.market.misfit {
+        if let Some((number, what)) = self.market.mismatch {
             return Err(FlowError::Trade { number, what });
         }
         for (&number, trade) in &self.market.trades {
@@ -416,18 +416,18 @@ impl Flow {
     fn wait(
         &mut self,
         what: &'static str,
-        at_most: Duration,
+        timeout: Duration,
         done: impl Fn(&Traders<AnyDriver>) -> bool,
     ) -> Result<(), FlowError> {
-        let until = Instant::now() + at_most;
+        let until = Instant::now() + timeout;
         while !done(&self.traders) {
             if (self.stop)() {
                 return Err(FlowError::Interrupted);
             }
             if Instant::now() >= until {
-                return Err(FlowError::TooSlow {
+                return Err(FlowError::Timeout {
                     what,
-                    at_most,
+                    timeout,
                     state: self.state(),
                 });
             }
@@ -458,7 +458,7 @@ impl Flow {
 }
 
 impl Market {
-    fn new(plan: &VenuePlan, sessions: u32, seed: u64) -> Result<Self, FlowError> {
+    fn new(plan: &VenueOptions, sessions: u32, seed: u64) -> Result<Self, FlowError> {
         let symbols: Vec<_> = plan
             .symbols
             .iter()
@@ -479,7 +479,7 @@ impl Market {
             random: Random::part(seed, 1),
             open: (0..sessions).map(|_| OpenOrders::default()).collect(),
             trades: HashMap::new(),
-            misfit: None,
+            mismatch: None,
             requests: 0,
             timer: None,
         })
@@ -555,7 +555,7 @@ impl Market {
                 let new_total = match state(traders, trader, user_ref) {
                     State::Gone => return Ok(0),
                     State::Open(order) if new_total > 0 => order.executed + order.open.div_ceil(2),
-                    State::Open(_) | State::OnTheWay => 0,
+                    State::Open(_) | State::InFlight => 0,
                 };
                 traders.cancel(trader, user_ref, new_total)?;
             }
@@ -651,13 +651,13 @@ impl Market {
         } else {
             return;
         };
-        self.misfit.get_or_insert((number, what));
+        self.mismatch.get_or_insert((number, what));
     }
 }
 
 /// The state of an order according to the venue's answers.
 enum State {
-    OnTheWay,
+    InFlight,
     Open(Order),
     Gone,
 }
@@ -667,7 +667,7 @@ fn state(traders: &Traders<AnyDriver>, trader: usize, user_ref: u32) -> State {
     let orders = traders.traders()[trader].orders();
     match orders.get(OrderId::new(user_ref)) {
         _ if user_ref == 0 => State::Gone,
-        None => State::OnTheWay,
+        None => State::InFlight,
         Some(order) if order.open > 0 => State::Open(*order),
         Some(_) => State::Gone,
     }

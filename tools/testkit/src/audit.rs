@@ -3,8 +3,8 @@
 //! The replay uses the same state machine as the node, but nothing else of it: it reads the segments from the first
 //! batch. Every comparison reports how much it compared.
 
-use super::child::WithDeadline;
-use super::flow::Flow;
+use crate::child::WithDeadline;
+use crate::flow::Flow;
 use lockstep_client::Trader;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::read_meta;
@@ -22,7 +22,7 @@ use thiserror::Error;
 
 /// A difference that a proof has found.
 #[derive(Debug, Error)]
-pub enum ProofError {
+pub enum AuditError {
     #[error("the journal cannot be replayed: {0}")]
     Replay(String),
     #[error("the venue stopped cleanly, but did not print its state hash")]
@@ -66,21 +66,21 @@ impl Replayed {
     }
 }
 
-struct Unheard;
+struct NullSink;
 
-impl EventSink for Unheard {
+impl EventSink for NullSink {
     fn deliver(&mut self, _: &Delivery, _: Event<'_>) {}
     fn control(&mut self, _: &Control) {}
 }
 
 /// Replays the journal folder of a stopped venue with a new state machine.
-pub fn replay(journal: &Path) -> Result<Replayed, ProofError> {
+pub fn replay(journal: &Path) -> Result<Replayed, AuditError> {
     replay_until(journal, u64::MAX)
 }
 
 /// The same up to and including the batch with this index.
-pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, ProofError> {
-    let failed = |error: &dyn std::fmt::Display| ProofError::Replay(error.to_string());
+pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, AuditError> {
+    let failed = |error: &dyn std::fmt::Display| AuditError::Replay(error.to_string());
     let storage = DirectStorage::open(journal).map_err(|e| failed(&e))?;
     let meta = read_meta(&storage).map_err(|e| failed(&e))?;
     let left_out = LeftOut::read(&storage).map_err(|e| failed(&e))?;
@@ -91,7 +91,7 @@ pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, ProofError> 
         && batch.header.index <= index
     {
         replayer
-            .apply(&batch, &mut Unheard)
+            .apply(&batch, &mut NullSink)
             .map_err(|e| failed(&e))?;
     }
     let Replayer {
@@ -110,8 +110,8 @@ pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, ProofError> 
 }
 
 /// The state hash and the sequence that `binary journal replay` prints for a data directory.
-pub fn replay_apart(binary: &Path, data: &Path) -> Result<(String, u64), ProofError> {
-    let failed = |what: String| ProofError::Replay(what);
+pub fn replay_in_child(binary: &Path, data: &Path) -> Result<(String, u64), AuditError> {
+    let failed = |what: String| AuditError::Replay(what);
     let output = Command::new(binary)
         .args(["journal", "replay", "--json"])
         .arg(data)
@@ -129,13 +129,13 @@ pub fn replay_apart(binary: &Path, data: &Path) -> Result<(String, u64), ProofEr
 }
 
 /// Checks that the node and the replay reached the same state.
-pub fn compare_hashes(venue: Option<(String, u64)>, replayed: &Replayed) -> Result<(), ProofError> {
-    let (hash, sequence) = venue.ok_or(ProofError::NoHash)?;
+pub fn compare_hashes(venue: Option<(String, u64)>, replayed: &Replayed) -> Result<(), AuditError> {
+    let (hash, sequence) = venue.ok_or(AuditError::NoHash)?;
     let (replay, replay_sequence) = (replayed.hash(), replayed.sequence());
     if (&hash, sequence) == (&replay, replay_sequence) {
         return Ok(());
     }
-    Err(ProofError::Hash {
+    Err(AuditError::Hash {
         venue: hash,
         venue_sequence: sequence,
         replay,
@@ -157,7 +157,7 @@ type Open = BTreeMap<(u32, u64), (Side, Price, u32)>;
 
 /// Checks that the state has exactly what the clients were told: every open order with its terms, and every session's
 /// next number. Call it only when every request is answered.
-pub fn compare_sessions(flow: &Flow, machine: &StateMachine) -> Result<Compared, ProofError> {
+pub fn compare_sessions(flow: &Flow, machine: &StateMachine) -> Result<Compared, AuditError> {
     compare_traders(1, flow.traders().traders(), machine)
 }
 
@@ -166,10 +166,10 @@ pub fn compare_traders(
     first: u32,
     traders: &[Trader],
     machine: &StateMachine,
-) -> Result<Compared, ProofError> {
+) -> Result<Compared, AuditError> {
     let mut compared = Compared::default();
     for (session, trader) in (first..).zip(traders) {
-        let wrong = |what: String| Err(ProofError::Session { session, what });
+        let wrong = |what: String| Err(AuditError::Session { session, what });
         let Some(view) = machine.session(SessionId(session)) else {
             return wrong("is not in the state".to_owned());
         };

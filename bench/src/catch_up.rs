@@ -4,25 +4,21 @@
 //! In each round the standby is stopped, and the leader gets new records. Then clients send a light load twice: once alone, and once
 //! while the standby catches up. An echo server under the same load shows whether the host was quiet in this round.
 
-use crate::demo::{self, DemoError};
-use crate::output::{complain, print_report};
+use crate::echo::EchoOptions;
+use crate::load::floor::{FloorError, run_floor};
+use crate::load::run::{LoadError, LoadOptions, Pace, run as run_load};
+use crate::load::schedule::Profile;
+use crate::load::stream::{Market, Mix};
+use crate::measure::median;
+use crate::measure::setting::Setting;
+use crate::measure::thread::{Idle, PinError, pin};
 use clap::Args;
-use lockstep_bench::cli::Verdict;
-use lockstep_bench::echo::EchoOptions;
-use lockstep_bench::load::floor::{FloorError, run_floor};
-use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run as run_load};
-use lockstep_bench::load::schedule::Profile;
-use lockstep_bench::load::stream::{Market, Mix};
-use lockstep_bench::measure::median;
-use lockstep_bench::measure::setting::Setting;
-use lockstep_bench::measure::thread::{Idle, PinError, pin};
 use lockstep_journal::storage::Volatility;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_node::runtime::counters::CounterId;
-use lockstep_node::runtime::fatal::Fatal;
-use lockstep_tools::harness::group::{Group, LAYOUT};
-use lockstep_tools::harness::site::{self, SiteError};
-use lockstep_tools::harness::venue::{VenueError, VenuePlan, VenueProcess};
+use lockstep_testkit::cluster::{Cluster, LAYOUT};
+use lockstep_testkit::standby::{self, StandbyError};
+use lockstep_testkit::venue::{VenueError, VenueOptions, VenueProcess};
 use lockstep_wire::soup::{CredentialError, Login};
 use serde::Serialize;
 use std::fmt;
@@ -51,7 +47,7 @@ const P99_RATIO_MAX: f64 = 1.5;
 /// In a quiet round the p99 of the echo server is at most so many times that of the best round.
 const QUIET_RATIO_MAX: f64 = 1.5;
 
-#[derive(Args)]
+#[derive(Clone, Debug, Args)]
 pub struct CatchUpArguments {
     /// Records that the standby lacks in each round; a round needs about 300 bytes of disk for each
     #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
@@ -67,7 +63,7 @@ pub struct CatchUpArguments {
     /// One core for the leader and its clients, and one for the standby [default: the kernel chooses]
     #[arg(long, num_args = 2, value_names = ["LEADER", "STANDBY"])]
     cores: Vec<u32>,
-    /// A folder for the nodes; it must not exist [default: demo-TIME in the build's target folder, or here]
+    /// A folder for the nodes; it must not exist [default: bench-TIME in the build's target folder, or here]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     /// Keep the folder
@@ -75,23 +71,21 @@ pub struct CatchUpArguments {
     keep: bool,
     /// Print one JSON object instead of the table
     #[arg(long)]
-    json: bool,
+    pub json: bool,
 }
 
 #[derive(Debug, Error)]
-enum CatchUpError {
+pub enum CatchUpError {
     #[error(transparent)]
     Venue(#[from] VenueError),
     #[error(transparent)]
-    Site(#[from] SiteError),
+    Site(#[from] StandbyError),
     #[error(transparent)]
     Load(#[from] LoadError),
     #[error(transparent)]
     Echo(#[from] FloorError),
     #[error(transparent)]
     Login(#[from] CredentialError),
-    #[error(transparent)]
-    NewFolder(#[from] DemoError),
     #[error(transparent)]
     Pin(#[from] PinError),
     #[error("{}: {error}", path.display())]
@@ -128,7 +122,7 @@ struct Round {
 }
 
 #[derive(Debug, Serialize)]
-struct Report {
+pub struct Report {
     bench: &'static str,
     setting: Setting,
     rate: u64,
@@ -137,23 +131,17 @@ struct Report {
     records_per_s: u64,
     leader_percent: f64,
     p99_ratio: Option<f64>,
-    is_good: bool,
+    pub is_good: bool,
 }
 
-pub fn run(arguments: &CatchUpArguments) -> Result<(), Fatal> {
-    print_report("catch-up", measure(arguments), arguments.json, |report| {
-        Verdict::of_target(report.is_good)
-    })
-}
-
-fn measure(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
+pub fn run(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
     let binary = std::env::current_exe().map_err(of_file(Path::new("this program")))?;
-    let path = demo::folder(arguments.dir.as_deref(), &binary)?;
-    complain(format_args!("everything is in {}", path.display()));
-    let plan = VenuePlan {
+    let path = lockstep_testkit::venue::create_run_dir(arguments.dir.as_deref(), "bench")?;
+    eprintln!("everything is in {}", path.display());
+    let plan = VenueOptions {
         policy: "replicated",
         sessions: SESSIONS,
-        symbols: vec![demo::latency::SYMBOL.to_owned()],
+        symbols: vec!["DEMO".to_owned()],
         more: LAYOUT.to_owned(),
         allow_volatile: Volatility::of(&path).map_err(of_file(&path))? != Volatility::Durable,
         open_orders_max: 100_000,
@@ -161,17 +149,17 @@ fn measure(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
         segment_bytes: 64 << 20,
         log_buffer_bytes: 64 << 20,
         default_log_buffer: true,
-        ..VenuePlan::default()
+        ..VenueOptions::default()
     };
     let mut run = Run {
         binary: &binary,
-        group: Group::create(&binary, &path, 1, &plan, "")?,
+        group: Cluster::create(&binary, &path, 1, &plan, "")?,
         arguments,
     };
     run.pin(LEADER)?;
     run.group.start(LEADER)?;
-    site::await_serving(&run.group, LEADER)?;
-    site::add(&mut run.group, LEADER, STANDBY + 1, true)?;
+    standby::await_serving(&run.group, LEADER)?;
+    standby::add(&mut run.group, LEADER, STANDBY + 1, true)?;
     run.group.stop(STANDBY)?;
     run.pin(STANDBY)?;
     if let Some(core) = arguments.cores.get(STANDBY) {
@@ -181,7 +169,7 @@ fn measure(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
     let mut rounds = Vec::new();
     for number in 1..=arguments.rounds {
         rounds.push(run.round()?);
-        complain(format_args!("round {number} of {}", arguments.rounds));
+        eprintln!("round {number} of {}", arguments.rounds);
     }
     run.group.stop(STANDBY)?;
     run.group.stop(LEADER)?;
@@ -193,7 +181,7 @@ fn measure(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
 
 struct Run<'a> {
     binary: &'a Path,
-    group: Group,
+    group: Cluster,
     arguments: &'a CatchUpArguments,
 }
 
@@ -209,7 +197,7 @@ impl Run<'_> {
     fn pin(&mut self, at: usize) -> Result<(), CatchUpError> {
         let folder = &mut self.group.nodes[at].folder;
         if let Some(core) = self.arguments.cores.get(at) {
-            let one_thread = format!("{}\ncore = {core}", demo::LAYOUT);
+            let one_thread = format!("{}\ncore = {core}", lockstep_testkit::venue::ONE_THREAD);
             folder.plan.more = folder.plan.more.replace(LAYOUT, &one_thread);
             folder.write_config()?;
         }
@@ -340,7 +328,7 @@ impl Run<'_> {
             logins,
             idle_logins: Vec::new(),
             markets: vec![Market {
-                symbol: *b"DEMO    ", // demo::latency::SYMBOL
+                symbol: *b"DEMO    ",
                 price: 1_000_000,
                 tick: 100,
                 quantity: 100,

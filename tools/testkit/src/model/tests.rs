@@ -1,6 +1,5 @@
-use super::super::options::{Behaviour, SymbolOptions};
+use super::options::{Behaviour, SymbolOptions};
 use super::*;
-use crate::measure::hash::ResultHash;
 use std::collections::BTreeSet;
 
 fn options(seed: u64, symbols: usize) -> FlowOptions {
@@ -17,19 +16,17 @@ fn options(seed: u64, symbols: usize) -> FlowOptions {
     }
 }
 
-fn hash(seed: u64, events: usize) -> ResultHash {
+fn events(seed: u64) -> Vec<String> {
     let mut flow = Flow::new(&options(seed, 3)).expect("legal");
-    let mut hash = ResultHash::default();
-    for _ in 0..events {
-        hash.bytes(format!("{:?}", flow.next_event()).as_bytes());
-    }
-    hash
+    (0..20_000)
+        .map(|_| format!("{:?}", flow.next_event()))
+        .collect()
 }
 
 #[test]
 fn the_seed_decides_everything() {
-    assert_eq!(hash(1, 20_000), hash(1, 20_000));
-    assert_ne!(hash(1, 20_000), hash(2, 20_000));
+    assert!(events(1) == events(1));
+    assert!(events(1) != events(2));
 }
 
 /// Follows a flow with separate books, and checks all its rules.

@@ -5,21 +5,17 @@
 
 mod promotion;
 
-use crate::demo::{self, DemoError};
-use crate::output::{complain, print_report};
+use crate::measure::latency::{Latency, Summary};
+use crate::measure::setting::Setting;
 use clap::{Args, ValueEnum};
-use lockstep_bench::cli::Verdict;
-use lockstep_bench::measure::latency::{Latency, Summary};
-use lockstep_bench::measure::setting::Setting;
 use lockstep_journal::storage::Volatility;
 use lockstep_node::operator::admin::client::{AdminClient, ClientError};
 use lockstep_node::operator::admin::protocol::{Command, TransferLeadership, TransferView};
 use lockstep_node::runtime::counters::CounterId;
-use lockstep_node::runtime::fatal::Fatal;
-use lockstep_tools::harness::group::{Group, LAYOUT};
-use lockstep_tools::harness::returning::{ReturnError, ReturningClients};
-use lockstep_tools::harness::site::SiteError;
-use lockstep_tools::harness::venue::{VenueError, VenuePlan};
+use lockstep_testkit::cluster::{Cluster, LAYOUT};
+use lockstep_testkit::reconnect::{ReconnectError, ReconnectingClients};
+use lockstep_testkit::standby::StandbyError;
+use lockstep_testkit::venue::{VenueError, VenueOptions};
 use serde::Serialize;
 use std::fmt;
 use std::io::IsTerminal;
@@ -33,7 +29,7 @@ const PATIENCE: Duration = Duration::from_secs(60);
 /// the events do not always hit the same phase of heartbeats and writes.
 const CALM_MS: u64 = 250;
 
-#[derive(Args)]
+#[derive(Clone, Debug, Args)]
 pub struct FailoverArguments {
     /// What happens to the leader
     #[arg(long, value_enum, default_value_t = Event::Kill)]
@@ -47,11 +43,11 @@ pub struct FailoverArguments {
     /// `durable` or `replicated`
     #[arg(long, default_value = "durable", value_parser = ["durable", "replicated"])]
     policy: String,
-    /// A folder for the nodes; it must not exist [default: demo-TIME in the build's target folder, or here]
+    /// A folder for the nodes; it must not exist [default: bench-TIME in the build's target folder, or here]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
     #[arg(long)]
-    json: bool,
+    pub json: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum, Serialize)]
@@ -88,11 +84,11 @@ fn is_crowd(event: Event, sessions: u32) -> bool {
 }
 
 #[derive(Debug, Error)]
-enum FailoverError {
+pub enum FailoverError {
     #[error(transparent)]
     Venue(#[from] VenueError),
     #[error(transparent)]
-    Clients(#[from] ReturnError),
+    Clients(#[from] ReconnectError),
     #[error("handing over leadership failed: {0}")]
     Admin(#[from] ClientError),
     #[error("{}: {error}", path.display())]
@@ -101,16 +97,14 @@ enum FailoverError {
         error: std::io::Error,
     },
     #[error(transparent)]
-    NewFolder(#[from] DemoError),
-    #[error(transparent)]
-    Site(#[from] SiteError),
+    Site(#[from] StandbyError),
     #[error("node {node} did not catch up within {} s", PATIENCE.as_secs())]
     Behind { node: usize },
 }
 
 /// All times in ns, from the event on.
 #[derive(Debug, Serialize)]
-struct Report {
+pub struct Report {
     setting: Setting,
     event: Event,
     sessions: u32,
@@ -126,25 +120,19 @@ struct Report {
     /// Password hashes that the next leader calculated, because it had no proof.
     passwords_hashed: u64,
     /// Whether both figures are as good as issue 18 demands.
-    is_good: bool,
+    pub is_good: bool,
 }
 
-pub fn run(arguments: &FailoverArguments) -> Result<(), Fatal> {
-    print_report("failover", measure(arguments), arguments.json, |report| {
-        Verdict::of_target(report.is_good)
-    })
-}
-
-fn measure(arguments: &FailoverArguments) -> Result<Report, FailoverError> {
+pub fn run(arguments: &FailoverArguments) -> Result<Report, FailoverError> {
     let of_folder = |path: &Path| {
         let path = path.to_owned();
         move |error| FailoverError::Folder { path, error }
     };
     let here = Path::new(".");
     let binary = std::env::current_exe().map_err(of_folder(here))?;
-    let path = demo::folder(arguments.dir.as_deref(), &binary)?;
-    complain(format_args!("everything is in {}", path.display()));
-    let plan = VenuePlan {
+    let path = lockstep_testkit::venue::create_run_dir(arguments.dir.as_deref(), "bench")?;
+    eprintln!("everything is in {}", path.display());
+    let plan = VenueOptions {
         policy: match arguments.policy.as_str() {
             "replicated" => "replicated",
             _ => "durable",
@@ -157,15 +145,15 @@ fn measure(arguments: &FailoverArguments) -> Result<Report, FailoverError> {
         segment_bytes: 16 << 20,
         log_buffer_bytes: 8 << 20,
         default_log_buffer: true,
-        ..VenuePlan::default()
+        ..VenueOptions::default()
     };
     let nodes = match arguments.event {
         Event::Promote => 1,
         _ => NODES,
     };
-    let mut group = Group::create(&binary, &path, nodes, &plan, "")?;
+    let mut group = Cluster::create(&binary, &path, nodes, &plan, "")?;
     (0..nodes).try_for_each(|at| group.start(at))?;
-    let clients = ReturningClients::new(&group.nodes[0].folder, group.addresses())?;
+    let clients = ReconnectingClients::new(&group.nodes[0].folder, group.addresses())?;
     let mut run = Run {
         group,
         clients,
@@ -186,7 +174,7 @@ fn measure(arguments: &FailoverArguments) -> Result<Report, FailoverError> {
         run.clients.trade(Duration::from_millis(calm))?;
         leader = run.change_leader(run.clients.leader().unwrap_or(leader))?;
         if std::io::stderr().is_terminal() {
-            complain(format_args!("{} of {}", number + 1, arguments.times));
+            eprintln!("{} of {}", number + 1, arguments.times);
         }
     }
     // A clean stop removes the log buffers. The leader comes last, so that no other one begins a term.
@@ -198,8 +186,8 @@ fn measure(arguments: &FailoverArguments) -> Result<Report, FailoverError> {
 }
 
 struct Run {
-    group: Group,
-    clients: ReturningClients,
+    group: Cluster,
+    clients: ReconnectingClients,
     event: Event,
     lost: Latency,
     first: Latency,
@@ -262,7 +250,7 @@ impl Run {
 
     /// Trades until the node has what the leader has now.
     fn await_return(&mut self, node: usize, leader: usize) -> Result<(), FailoverError> {
-        let applied = |group: &Group, at: usize| group.nodes[at].counter(CounterId::AppliedIndex);
+        let applied = |group: &Cluster, at: usize| group.nodes[at].counter(CounterId::AppliedIndex);
         let (goal, until) = (applied(&self.group, leader), Instant::now() + PATIENCE);
         while applied(&self.group, node) < goal {
             if Instant::now() >= until {

@@ -1,12 +1,18 @@
-//! The generator of the flow: decides what happens next in each symbol, and updates its view of the market.
+//! A synthetic order flow: several symbols, bursts, a drifting price, cancels, replaces and sweeps.
+//!
+//! All arithmetic is on integers, so a seed gives the same flow on every machine. The model assumes that its events are
+//! applied in order. Across sessions some overtake others, and a few cancels then name orders that are gone, as in a
+//! real market. `lockstep bench flow` compares its statistics with recorded market data.
 
-use super::book::{BelievedBook, BelievedOrder};
-use super::options::{
+mod book;
+pub mod options;
+
+use crate::random::Random;
+use book::{BelievedBook, BelievedOrder};
+use lockstep_record::Side;
+use options::{
     BEHIND_TICKS_MAX, Behaviour, FlowError, FlowOptions, QUANTITY_MAX, SymbolOptions, check,
 };
-use crate::market::levels::is_better;
-use crate::random::Random;
-use lockstep_record::Side;
 
 /// Highest number of ticks that the reference price moves at once.
 const WALK_TICKS_MAX: u64 = 20;
@@ -546,6 +552,13 @@ pub fn quantile_mean(quantiles: &[u64]) -> u64 {
     u64::try_from(sum / (2 * segments)).unwrap_or(u64::MAX)
 }
 
+/// Returns whether `a` is a better price than `b` on that side.
+pub const fn is_better(side: Side, a: u64, b: u64) -> bool {
+    match side {
+        Side::Buy => a > b,
+        Side::Sell => a < b,
+    }
+}
+
 #[cfg(test)]
-#[path = "model_tests.rs"]
 mod tests;

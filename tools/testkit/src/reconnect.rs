@@ -1,10 +1,10 @@
 //! Clients of a group which come back by themselves, for measuring how long they wait when the leader changes.
 //!
 //! Each session sends one order after another. If its connection ends, it tries the nodes in turn until one accepts its
-//! login, and pauses only after it has tried all. If an order has no answer for [`PATIENCE_NS`], or a login for
-//! [`LOGIN_PATIENCE_NS`], it leaves this node, and avoids it until it trades again.
+//! login, and pauses only after it has tried all. If an order has no answer for [`TIMEOUT_NS`], or a login for
+//! [`LOGIN_TIMEOUT_NS`], it leaves this node, and avoids it until it trades again.
 
-use super::venue::VenueFolder;
+use crate::venue::VenueDir;
 use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, encode_enter, symbol};
 use lockstep_client::{Client, Clock, Listener, SessionEnd};
 use lockstep_net::{AnyDriver, DriverKind, Limits, NetError};
@@ -16,9 +16,9 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 
 /// Time without an answer to an order after which a client leaves a node.
-pub const PATIENCE_NS: u64 = 50_000_000;
+pub const TIMEOUT_NS: u64 = 50_000_000;
 /// The same for a login. It may wait until a leader is elected.
-pub const LOGIN_PATIENCE_NS: u64 = 250_000_000;
+pub const LOGIN_TIMEOUT_NS: u64 = 250_000_000;
 /// With more sessions, each is more patient.
 const SESSIONS_FEW: u64 = 100;
 /// A node that did not answer is avoided at most for this time.
@@ -27,23 +27,23 @@ const AVOID_NS: u64 = 1_000_000_000;
 const WAIT_MAX: Duration = Duration::from_micros(500);
 
 #[derive(Debug, Error)]
-pub enum ReturnError {
+pub enum ReconnectError {
     #[error(transparent)]
     Net(#[from] NetError),
     #[error("login: {0}")]
     Login(#[from] CredentialError),
-    #[error("{what}: {missing} of {all} sessions still do not trade after {} s", at_most.as_secs())]
-    TooSlow {
+    #[error("{what}: {missing} of {all} sessions still do not trade after {} s", timeout.as_secs())]
+    Timeout {
         what: &'static str,
         missing: usize,
         all: usize,
-        at_most: Duration,
+        timeout: Duration,
     },
 }
 
 /// One session.
 #[derive(Clone, Debug)]
-struct One {
+struct Session {
     /// The node to which it is connected, or connects next.
     at: usize,
     is_in: bool,
@@ -62,8 +62,8 @@ struct One {
 
 #[derive(Debug)]
 struct Sessions {
-    all: Vec<One>,
-    /// When a connection first ended since [`ReturningClients::begin`].
+    all: Vec<Session>,
+    /// When a connection first ended since [`ReconnectingClients::begin`].
     lost_ns: Option<u64>,
     /// When any session got an acknowledgement last, and the time between that of the old leader and the first one of the next.
     acknowledged_ns: u64,
@@ -77,16 +77,16 @@ struct Sessions {
 
 /// See the module.
 #[allow(missing_debug_implementations)]
-pub struct ReturningClients {
+pub struct ReconnectingClients {
     client: Client<AnyDriver>,
     sessions: Sessions,
     nodes: Vec<SocketAddr>,
     symbol: [u8; 8],
 }
 
-impl ReturningClients {
+impl ReconnectingClients {
     /// One client for each session of `folder`. `nodes`: where clients connect.
-    pub fn new(folder: &VenueFolder, nodes: Vec<SocketAddr>) -> Result<Self, ReturnError> {
+    pub fn new(folder: &VenueDir, nodes: Vec<SocketAddr>) -> Result<Self, ReconnectError> {
         let count = folder.plan.sessions;
         let limits = Limits {
             connections_max: 2 * count,
@@ -99,7 +99,7 @@ impl ReturningClients {
         for session in 1..=count {
             client.add(folder.login(session, 1)?);
         }
-        let one = |session: u32| One {
+        let one = |session: u32| Session {
             at: session as usize % nodes.len(),
             is_in: false,
             user_ref: 0,
@@ -168,7 +168,7 @@ impl ReturningClients {
     pub fn leader(&self) -> Option<usize> {
         let all = &self.sessions.all;
         let first = all.first()?;
-        let is_there = |one: &One| one.at == first.at && one.answered_ns.is_some();
+        let is_there = |one: &Session| one.at == first.at && one.answered_ns.is_some();
         all.iter().all(is_there).then_some(first.at)
     }
 
@@ -178,7 +178,7 @@ impl ReturningClients {
     }
 
     /// Trades for a while.
-    pub fn trade(&mut self, time: Duration) -> Result<(), ReturnError> {
+    pub fn trade(&mut self, time: Duration) -> Result<(), ReconnectError> {
         let until = Instant::now() + time;
         while Instant::now() < until {
             self.turn()?;
@@ -191,21 +191,22 @@ impl ReturningClients {
         &mut self,
         what: &'static str,
         except: Option<usize>,
-        at_most: Duration,
-    ) -> Result<usize, ReturnError> {
-        let until = Instant::now() + at_most;
+        timeout: Duration,
+    ) -> Result<usize, ReconnectError> {
+        let until = Instant::now() + timeout;
         loop {
             if let Some(leader) = self.leader().filter(|leader| Some(*leader) != except) {
                 return Ok(leader);
             }
             if Instant::now() >= until {
-                let is_missing = |one: &&One| one.answered_ns.is_none() || Some(one.at) == except;
+                let is_missing =
+                    |one: &&Session| one.answered_ns.is_none() || Some(one.at) == except;
                 let all = &self.sessions.all;
-                return Err(ReturnError::TooSlow {
+                return Err(ReconnectError::Timeout {
                     what,
                     missing: all.iter().filter(is_missing).count(),
                     all: all.len(),
-                    at_most,
+                    timeout,
                 });
             }
             self.turn()?;
@@ -213,7 +214,7 @@ impl ReturningClients {
     }
 
     /// One duty cycle.
-    fn turn(&mut self) -> Result<(), ReturnError> {
+    fn turn(&mut self) -> Result<(), ReconnectError> {
         let now_ns = self.client.now_ns();
         self.sessions.now_ns = now_ns;
         for session in 0..self.sessions.all.len() {
@@ -226,14 +227,14 @@ impl ReturningClients {
         Ok(())
     }
 
-    fn act(&mut self, session: usize, now_ns: u64) -> Result<(), ReturnError> {
+    fn act(&mut self, session: usize, now_ns: u64) -> Result<(), ReconnectError> {
         // Many sessions have to wait for each other.
         let all = (self.sessions.all.len() as u64).max(SESSIONS_FEW);
         let one = &mut self.sessions.all[session];
         if let Some(asked_ns) = one.asked_ns {
             let patience_ns = match one.is_in {
-                true => PATIENCE_NS,
-                false => LOGIN_PATIENCE_NS,
+                true => TIMEOUT_NS,
+                false => LOGIN_TIMEOUT_NS,
             };
             if now_ns.saturating_sub(asked_ns) > patience_ns * all / SESSIONS_FEW {
                 one.avoids_ns[one.at] = now_ns + AVOID_NS;
@@ -265,7 +266,7 @@ impl ReturningClients {
     }
 }
 
-impl One {
+impl Session {
     /// Chooses the next node, not one that did not answer lately if there is another.
     fn go_on(&mut self, now_ns: u64) {
         let nodes = self.avoids_ns.len();

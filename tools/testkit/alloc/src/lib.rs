@@ -1,0 +1,45 @@
+//! A global allocator that counts allocations, for tests which assert that a path does not allocate.
+//!
+//! Calling one of the functions below links this crate and thereby installs the allocator. It is separate from
+//! `lockstep-testkit` so that the tests of low-level crates do not have to build the whole node.
+#![allow(unsafe_code)]
+
+use std::alloc::{GlobalAlloc, Layout, System};
+use std::cell::Cell;
+use std::sync::atomic::{AtomicU64, Ordering};
+
+static PROCESS: AtomicU64 = AtomicU64::new(0);
+
+thread_local! {
+    static THREAD: Cell<u64> = const { Cell::new(0) };
+}
+
+/// Allocations and reallocations by all threads so far, including those of the test harness.
+pub fn process_allocations() -> u64 {
+    PROCESS.load(Ordering::Relaxed)
+}
+
+/// Allocations and reallocations by the calling thread so far.
+pub fn thread_allocations() -> u64 {
+    THREAD.get()
+}
+
+struct CountingAllocator;
+
+#[global_allocator]
+static ALLOCATOR: CountingAllocator = CountingAllocator;
+
+// SAFETY: every call is forwarded to `System`. The default `realloc` and `alloc_zeroed` call `alloc`.
+unsafe impl GlobalAlloc for CountingAllocator {
+    unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
+        PROCESS.fetch_add(1, Ordering::Relaxed);
+        THREAD.set(THREAD.get() + 1);
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::alloc`.
+        unsafe { System.alloc(layout) }
+    }
+
+    unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        // SAFETY: the caller upholds the contract of `GlobalAlloc::dealloc`, and `System` allocated the block.
+        unsafe { System.dealloc(pointer, layout) }
+    }
+}

@@ -13,7 +13,7 @@ use crate::measure::setting::Setting;
 use crate::measure::thread::place;
 use clap::Args;
 use lockstep_core::{ApplyError, Feature, REGISTRY};
-use lockstep_node::runtime::fatal::Fatal;
+use lockstep_runtime::fatal::Fatal;
 use serde::Serialize;
 use std::fmt;
 use std::io;

@@ -15,7 +15,7 @@ use crate::measure::thread::{Idle, PinError, pin};
 use clap::Args;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::{DriverKind, Limits};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::cluster::{Cluster, LAYOUT};
 use lockstep_testkit::standby::{self, StandbyError};
 use lockstep_testkit::venue::{VenueError, VenueOptions, VenueProcess};

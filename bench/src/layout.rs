@@ -16,7 +16,7 @@ use crate::measure::ticks::Ticks;
 use crate::micro::ring::{Place, RingBenchError, hand_off_ps};
 use clap::Args;
 use lockstep_core::ApplyError;
-use lockstep_node::runtime::fatal::Fatal;
+use lockstep_runtime::fatal::Fatal;
 use serde::Serialize;
 use std::fmt;
 use std::io;

@@ -16,7 +16,7 @@ use crate::measure::thread::{PinError, pin};
 use crate::measure::ticks::Ticks;
 use clap::Args;
 use lockstep_core::ApplyError;
-use lockstep_node::runtime::fatal::Fatal;
+use lockstep_runtime::fatal::Fatal;
 pub use report::{ArmReport, QuantileRow, SnapshotsReport};
 pub use stalls::Stalls;
 use std::io;

@@ -9,7 +9,7 @@ pub mod restore;
 use crate::measure::median;
 use crate::measure::setting::Setting;
 use clap::Args;
-use lockstep_node::runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::venue::{VenueDir, VenueError, VenueOptions, VenueProcess};
 use serde::Serialize;
 use std::fmt;

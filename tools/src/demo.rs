@@ -11,11 +11,11 @@ mod site;
 mod upgrade;
 
 use clap::Args;
+use lockstep_api::admin::client::ClientError;
 use lockstep_bench::measure::latency::us;
 use lockstep_journal::storage::Volatility;
-use lockstep_node::operator::admin::client::ClientError;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::signals;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::signals;
 use lockstep_testkit::audit::{self, AuditError};
 use lockstep_testkit::flow::{Flow, FlowError, Totals};
 use lockstep_testkit::standby::StandbyError;

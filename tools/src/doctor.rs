@@ -20,10 +20,10 @@ use clap::Args;
 use finding::{Finding, Status};
 use group::GroupPlan;
 use host::Host;
-use lockstep_node::config::{BypassChoice, Config, DiskConfig, Idle, JournalConfig};
-use lockstep_node::node::descriptors::Need;
-use lockstep_node::operator::disk_space::Levels;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_api::config::{BypassChoice, Config, DiskConfig, Idle, JournalConfig};
+use lockstep_control::disk_space::Levels;
+use lockstep_node::descriptors::Need;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::path::PathBuf;
 
 #[derive(Args)]

@@ -1,9 +1,9 @@
 //! `lockstep init`: writes a complete first configuration with new passwords.
 
 use clap::Args;
+use lockstep_api::config::{HashCost, hash_password};
 use lockstep_journal::random_id;
-use lockstep_node::config::{HashCost, hash_password};
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::soup::Password;
 use std::fmt::Write as _;
 use std::fs::OpenOptions;
@@ -108,7 +108,7 @@ fn configuration() -> Result<(String, Vec<(String, String)>), Fatal> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_node::config::Config;
+    use lockstep_api::config::Config;
 
     const MINIMAL: &str = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"";
 

@@ -38,8 +38,8 @@ pub use folder::ArchiveArguments;
 
 use clap::Subcommand;
 use lockstep_core::StateMachine;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
 use lockstep_record::event::NullSink;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use output::Failure;
 use std::io::Write;
 use std::path::Path;

@@ -17,7 +17,7 @@ mod table;
 
 use clap::{Parser, Subcommand};
 use lockstep_bench::cli::BenchError;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
 
 #[derive(Parser)]
@@ -88,7 +88,7 @@ fn main() -> std::process::ExitCode {
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(fatal) => {
-            lockstep_node::runtime::event_log::last_words(&format!("lockstep: {fatal}"));
+            lockstep_runtime::event_log::last_words(&format!("lockstep: {fatal}"));
             std::process::ExitCode::from(fatal.code as u8)
         }
     }

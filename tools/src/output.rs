@@ -5,7 +5,7 @@
 //! them in the binary (`main.rs`).
 
 use lockstep_bench::cli::Verdict;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Display;
 use std::io::{self, Write};
 

@@ -1,16 +1,16 @@
 //! `lockstep serve` and `lockstep format`.
 
 use clap::Args;
+use lockstep_api::config;
+use lockstep_api::config::Config;
 use lockstep_journal::storage::DirectStorage;
-use lockstep_node::config::Config;
-use lockstep_node::node::{Node, NodeOptions};
-use lockstep_node::pipeline::poison::{Poison, mark, write_poison};
-use lockstep_node::pipeline::status::hash_text;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::escaped;
-use lockstep_node::runtime::platform::ThisMachine;
-use lockstep_node::runtime::{event_log, quick_close, signals};
-use lockstep_node::{config, node};
+use lockstep_node::{Node, NodeOptions};
+use lockstep_pipeline::poison::{Poison, mark, write_poison};
+use lockstep_pipeline::status::hash_text;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
+use lockstep_runtime::platform::ThisMachine;
+use lockstep_runtime::{event_log, quick_close, signals};
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::ffi::OsStr;
 use std::io::Write;
@@ -104,7 +104,7 @@ fn abort_on_panic() {
 
 pub fn format(arguments: &FormatArguments) -> Result<(), Fatal> {
     let config = Config::load(&arguments.config)?;
-    let folder = node::format_journal(&config, arguments.like.as_deref())?;
+    let folder = lockstep_node::format_journal(&config, arguments.like.as_deref())?;
     say(&format!("made the journal {}", folder.display()));
     Ok(())
 }
@@ -126,7 +126,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         say(&effective);
         return Ok(());
     }
-    node::refuse_second_start(&config)?;
+    lockstep_node::refuse_second_start(&config)?;
     // From here on only the log's thread writes to standard output and standard error.
     event_log::start(&config.log)?;
     let _ = JOURNAL.set(config::journal_folder(&config));
@@ -149,7 +149,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         ));
     }
     if arguments.format && !config::journal_folder(&config).exists() {
-        node::format_journal(&config, None)?;
+        lockstep_node::format_journal(&config, None)?;
     }
     let options = NodeOptions {
         allocation_count: Some(crate::allocation::count),

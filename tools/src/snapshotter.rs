@@ -3,10 +3,10 @@
 use clap::Args;
 use lockstep_journal::folder::META_NAME;
 use lockstep_journal::storage::DirectStorage;
-use lockstep_node::pipeline::journal::storage_fatal;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::signals;
-use lockstep_node::storage::snapshot::{FollowOptions, follow};
+use lockstep_pipeline::journal::storage_fatal;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::signals;
+use lockstep_storage::snapshot::{FollowOptions, follow};
 use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;

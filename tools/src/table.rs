@@ -1,7 +1,7 @@
 //! Text tables for all commands: no borders, two spaces between columns, no trailing blanks.
 
 use comfy_table::{CellAlignment, presets};
-use lockstep_node::runtime::notation::escaped;
+use lockstep_runtime::notation::escaped;
 use std::fmt::{self, Display};
 
 /// A table under construction. `Display` prints one line per row, each with a line end.

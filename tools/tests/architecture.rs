@@ -1,7 +1,7 @@
 //! Checks the rules of docs/ARCHITECTURE.md that neither the compiler nor clippy can express: dependencies between
 //! crates and modules, features, where unsafe code may be, and that the binary is static.
 //!
-//! Bans of functions and types are in `engine/core/clippy.toml` and `engine/node/clippy.toml`.
+//! Bans of functions and types are in `engine/core/clippy.toml` and `engine/clippy.toml`.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,133 +13,38 @@ fn root() -> PathBuf {
         .to_path_buf()
 }
 
-/// A crate's directory, its name, and the crates of this workspace that it may depend on.
-type Room = (&'static str, &'static str, &'static [&'static str]);
+/// A crate's directory, its name, and the crates of this workspace that it may depend on (without the prefix `lockstep-`).
+type Crate = (&'static str, &'static str, &'static str);
 
-const ROOMS: &[Room] = &[
-    ("engine/prefetch", "lockstep-prefetch", &[]),
-    ("journal/random", "lockstep-random", &[]),
-    ("journal/record", "lockstep-record", &[]),
-    (
-        "engine/core",
-        "lockstep-core",
-        &["lockstep-prefetch", "lockstep-random", "lockstep-record"],
-    ),
-    (
-        "engine/core/future",
-        "lockstep-core-future",
-        &[
-            "lockstep-prefetch",
-            "lockstep-random",
-            "lockstep-record",
-            "lockstep-core",
-        ],
-    ),
-    (
-        "engine/group",
-        "lockstep-group",
-        &[
-            "lockstep-random",
-            "lockstep-record",
-            "lockstep-testkit-alloc",
-        ],
-    ),
-    (
-        "journal/log",
-        "lockstep-journal",
-        &["lockstep-random", "lockstep-testkit-alloc"],
-    ),
-    ("net/wire", "lockstep-wire", &["lockstep-record"]),
-    (
-        "net/io",
-        "lockstep-net",
-        &["lockstep-random", "lockstep-wire", "lockstep-testkit-alloc"],
-    ),
-    (
-        "net/client",
-        "lockstep-client",
-        &["lockstep-record", "lockstep-wire", "lockstep-net"],
-    ),
-    (
-        "engine/feed",
-        "lockstep-feed",
-        &["lockstep-record", "lockstep-core", "lockstep-wire"],
-    ),
-    (
-        "engine/node",
-        "lockstep-node",
-        &[
-            "lockstep-random",
-            "lockstep-record",
-            "lockstep-core",
-            "lockstep-group",
-            "lockstep-journal",
-            "lockstep-wire",
-            "lockstep-net",
-        ],
-    ),
-    (
-        "engine/sim",
-        "lockstep-sim",
-        &[
-            "lockstep-random",
-            "lockstep-record",
-            "lockstep-core",
-            "lockstep-journal",
-            "lockstep-wire",
-            "lockstep-net",
-            "lockstep-client",
-            "lockstep-node",
-        ],
-    ),
-    ("tools/testkit/alloc", "lockstep-testkit-alloc", &[]),
-    (
-        "tools/testkit",
-        "lockstep-testkit",
-        &[
-            "lockstep-random",
-            "lockstep-record",
-            "lockstep-core",
-            "lockstep-journal",
-            "lockstep-wire",
-            "lockstep-net",
-            "lockstep-client",
-            "lockstep-node",
-        ],
-    ),
-    (
-        "bench",
-        "lockstep-bench",
-        &[
-            "lockstep-random",
-            "lockstep-record",
-            "lockstep-core",
-            "lockstep-journal",
-            "lockstep-wire",
-            "lockstep-net",
-            "lockstep-client",
-            "lockstep-node",
-            "lockstep-testkit",
-        ],
-    ),
-    (
-        "tools",
-        "lockstep",
-        &[
-            "lockstep-record",
-            "lockstep-core",
-            "lockstep-feed",
-            "lockstep-journal",
-            "lockstep-wire",
-            "lockstep-net",
-            "lockstep-client",
-            "lockstep-node",
-            "lockstep-sim",
-            "lockstep-testkit",
-            "lockstep-bench",
-        ],
-    ),
-    ("tools/xtask", "xtask", &[]),
+/// From the bottom up. `*` allows every crate in an earlier row.
+#[rustfmt::skip]
+const CRATES: &[Crate] = &[
+    ("tools/testkit/alloc", "lockstep-testkit-alloc", ""),
+    ("engine/prefetch",    "lockstep-prefetch",    ""),
+    ("journal/random",     "lockstep-random",      ""),
+    ("journal/record",     "lockstep-record",      ""),
+    ("engine/core",        "lockstep-core",        "prefetch random record"),
+    ("engine/raft",        "lockstep-raft",        "random record testkit-alloc"),
+    ("journal/log",        "lockstep-journal",     "random testkit-alloc"),
+    ("net/wire",           "lockstep-wire",        "record"),
+    ("net/io",             "lockstep-net",         "random wire testkit-alloc"),
+    ("net/client",         "lockstep-client",      "record wire net"),
+    ("engine/feed",        "lockstep-feed",        "record core wire"),
+    ("engine/runtime",     "lockstep-runtime",     "random record core journal net"),
+    ("engine/api",         "lockstep-api",         "record core raft journal wire runtime"),
+    ("engine/pipeline",    "lockstep-pipeline",    "record core journal wire net runtime api"),
+    ("engine/storage",     "lockstep-storage",     "random record core journal wire runtime api pipeline"),
+    ("engine/cluster",     "lockstep-cluster",     "record core raft journal net runtime api pipeline storage"),
+    ("engine/order-entry", "lockstep-order-entry", "record journal wire net runtime api pipeline storage"),
+    ("engine/control",     "lockstep-control",     "record core raft journal wire net runtime api pipeline storage cluster order-entry"),
+    ("engine/node",        "lockstep-node",        "*"),
+    ("engine/sim",         "lockstep-sim",         "*"),
+    ("tools/testkit",      "lockstep-testkit",     "*"),
+    ("bench",              "lockstep-bench",       "*"),
+    ("tools",              "lockstep",             "*"),
+    ("tools/xtask",        "xtask",                ""),
+    // Last, so that nothing may depend on it.
+    ("engine/core/future", "lockstep-core-future", "prefetch random record core"),
 ];
 
 fn manifest(folder: &str) -> toml::Table {
@@ -149,13 +54,13 @@ fn manifest(folder: &str) -> toml::Table {
         .unwrap_or_else(|e| panic!("{}: {e}", path.display()))
 }
 
-/// Returns the row of [`ROOMS`] for each workspace member.
-fn members() -> Vec<&'static Room> {
+/// Returns the row of [`CRATES`] for each workspace member.
+fn members() -> Vec<&'static Crate> {
     let workspace = manifest(".");
     let members = workspace["workspace"]["members"].as_array().unwrap();
     let row = |member: &toml::Value| {
-        let row = ROOMS.iter().find(|row| member.as_str() == Some(row.0));
-        row.unwrap_or_else(|| panic!("workspace member {member} has no row in ROOMS"))
+        let row = CRATES.iter().find(|row| member.as_str() == Some(row.0));
+        row.unwrap_or_else(|| panic!("workspace member {member} has no row in CRATES"))
     };
     members.iter().map(row).collect()
 }
@@ -168,7 +73,8 @@ fn dependencies(manifest: &toml::Table, kind: &str) -> Vec<String> {
 }
 
 #[test]
-fn every_arrow_is_allowed() {
+fn crate_dependencies_follow_the_architecture() {
+    let row = |name: &str| CRATES.iter().position(|row| row.1 == name);
     let mut arrows = 0;
     for (folder, name, allowed) in members() {
         let manifest = manifest(folder);
@@ -179,11 +85,10 @@ fn every_arrow_is_allowed() {
         );
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
-                if ROOMS.iter().any(|(_, n, _)| *n == dependency) {
-                    assert!(
-                        allowed.contains(&dependency.as_str()),
-                        "{name} -> {dependency}"
-                    );
+                if let Some(to) = row(&dependency) {
+                    let short = dependency.trim_start_matches("lockstep-");
+                    let is_listed = *allowed == "*" || allowed.split(' ').any(|it| it == short);
+                    assert!(is_listed && Some(to) < row(name), "{name} -> {dependency}");
                     arrows += 1;
                 }
             }
@@ -197,20 +102,12 @@ fn every_arrow_is_allowed() {
 
 /// The source folder of each crate which has wings, and its wings from top to bottom. A wing may import only wings
 /// below it.
-const WINGS: &[(&str, &[&str])] = &[
-    (
-        "engine/core/src",
-        &[
-            "image", "view", "apply", "rules", "state", "book", "table", "error",
-        ],
-    ),
-    (
-        "engine/node/src",
-        &[
-            "node", "operator", "gateway", "storage", "pipeline", "config", "runtime",
-        ],
-    ),
-];
+const WINGS: &[(&str, &[&str])] = &[(
+    "engine/core/src",
+    &[
+        "image", "view", "apply", "rules", "state", "book", "table", "error",
+    ],
+)];
 
 /// Returns the first segment of each path that starts at the crate's root, in a module `depth` levels below it.
 fn imported_wings(code: &str, depth: usize) -> Vec<String> {
@@ -260,7 +157,7 @@ fn every_dependency_has_its_reason() {
         let manifest = manifest(folder);
         for kind in ["dependencies", "dev-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
-                let ours = ROOMS.iter().any(|(_, n, _)| *n == dependency);
+                let ours = CRATES.iter().any(|(_, n, _)| *n == dependency);
                 assert!(
                     ours || reasons.contains(&format!("| `{dependency}` |")),
                     "{folder}: {dependency} has no line in docs/dependencies.md"

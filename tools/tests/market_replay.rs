@@ -7,9 +7,9 @@ use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
-use lockstep_node::runtime::signals;
-use lockstep_node::storage::replay::Replayer;
 use lockstep_record::event::NullSink;
+use lockstep_runtime::signals;
+use lockstep_storage::replay::Replayer;
 use lockstep_testkit::child::{Running, WithDeadline};
 use lockstep_testkit::test_data;
 use std::path::Path;
@@ -25,7 +25,7 @@ struct Venue {
 }
 
 fn hashed(password: &str) -> String {
-    use lockstep_node::config::{HashCost, hash_password};
+    use lockstep_api::config::{HashCost, hash_password};
     let password = lockstep_wire::soup::Password::new(password).unwrap();
     hash_password(&password, HashCost::CHEAP).unwrap()
 }

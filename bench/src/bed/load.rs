@@ -6,10 +6,10 @@
 use super::Bed;
 use crate::engine::stream::Stream;
 use crate::measure::clock::Clock;
+use lockstep_api::config::definition::record;
 use lockstep_core::{Feature, StateMachine};
-use lockstep_node::config::definition::record;
-use lockstep_node::runtime::fatal::Fatal;
 use lockstep_record::command::RevertFeature;
+use lockstep_runtime::fatal::Fatal;
 use std::collections::VecDeque;
 
 /// Stands for the due time of an operator's record, which is not measured.

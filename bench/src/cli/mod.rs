@@ -26,7 +26,7 @@ use crate::market::run::ReplayError;
 use crate::measure::thread::PinError;
 use clap::Subcommand;
 use lockstep_core::ApplyError;
-use lockstep_node::runtime::signals;
+use lockstep_runtime::signals;
 use market::replay_market;
 use serde::Serialize;
 use std::fmt::Display;
@@ -187,7 +187,7 @@ pub fn run(command: &BenchCommand) -> Result<Verdict, BenchError> {
 /// Like `run`, with any output.
 pub fn run_to(command: &BenchCommand, out: &mut dyn Write) -> Result<Verdict, BenchError> {
     // As `serve` does. If it fails, the page faults are visible in the figures.
-    let _ = lockstep_node::runtime::residence::populate_program();
+    let _ = lockstep_runtime::residence::populate_program();
     match command {
         BenchCommand::Order(args) => order(args, out),
         BenchCommand::Echo(args) => echo(args, out),

@@ -2,28 +2,27 @@
 
 use super::GroupBenchError;
 use crate::bed::{BedError, Ends};
+use lockstep_api::config::{Config, JOURNAL_FOLDER};
+use lockstep_cluster::{ClusterTime, LinkCounters, OperatorRequests, reports};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::folder::{FormatOptions, format};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
-use lockstep_node::config::{Config, JOURNAL_FOLDER};
-use lockstep_node::gateway::Network;
-use lockstep_node::node::member::{self, LogEnds, WithOthers};
-use lockstep_node::node::path::{LogShare, OrderPath};
-use lockstep_node::node::pipeline::Parts;
-use lockstep_node::pipeline::engine::EngineAgent;
-use lockstep_node::pipeline::group::{
-    ClusterTime, LinkCounters, OperatorRequests, SharedLogins, reports,
-};
-use lockstep_node::pipeline::segments::SegmentHelper;
-use lockstep_node::runtime::agent::{Agent, Now};
-use lockstep_node::runtime::clock::SteadyClock;
-use lockstep_node::runtime::counters::Counters;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::helper::{Helper, Turn};
-use lockstep_node::runtime::platform::SharedPlatform;
-use lockstep_node::storage::recovery::Finish;
+use lockstep_node::member::{self, LogEnds, WithOthers};
+use lockstep_node::path::{LogShare, OrderPath};
+use lockstep_node::pipeline::Parts;
+use lockstep_order_entry::Network;
+use lockstep_pipeline::engine::EngineAgent;
+use lockstep_pipeline::logins::SharedLogins;
+use lockstep_pipeline::segments::SegmentHelper;
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::clock::SteadyClock;
+use lockstep_runtime::counters::Counters;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_storage::recovery::Finish;
 use std::fmt::Write;
 use std::net::SocketAddr;
 use std::path::Path;

@@ -4,7 +4,7 @@
 //! separate thread for it shared the core of the load and determined its p99 (100 interruptions a second, 20 to 130 µs
 //! each).
 
-use lockstep_node::runtime::counters::{CounterId, CounterPlace, CounterValue, CountersView};
+use lockstep_runtime::counters::{CounterId, CounterPlace, CounterValue, CountersView};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -216,7 +216,7 @@ impl fmt::Display for ServerReport {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_node::runtime::counters::Counters;
+    use lockstep_runtime::counters::Counters;
 
     #[test]
     fn counters_that_rose_are_reported_and_levels_are_left_out() {

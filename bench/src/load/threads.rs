@@ -8,7 +8,7 @@
 //! thread yields while a write is in flight (policy `durable`). Allocations come from the venue's counters, which
 //! change once a second, so some may be from the last second before the run.
 
-use lockstep_node::runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::{CounterId, read_counter};
 use serde::Serialize;
 use std::fmt;
 use std::fs;

@@ -9,7 +9,7 @@ use crate::measure::setting::Setting;
 use crate::measure::thread::{PinError, pin};
 use clap::Args;
 use crossbeam_utils::CachePadded;
-use lockstep_node::runtime::ring::{self, Consumer, Producer};
+use lockstep_runtime::ring::{self, Consumer, Producer};
 use std::hint::{black_box, spin_loop};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -6,7 +6,7 @@
 use super::{StartError, call, of_file, venue};
 use crate::measure::setting::Setting;
 use clap::Args;
-use lockstep_node::runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::venue::{VenueDir, VenueProcess};
 use serde::Serialize;
 use std::fmt;

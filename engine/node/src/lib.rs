@@ -1,14 +1,397 @@
-//! The node: agents and the rings between them, sequencer, consensus, recovery, configuration.
-//!
-//! Rules are in `lockstep-core` and in plain state machines here, such as the sequencer and the gateway. Sockets,
-//! files, threads and clocks are in thin layers around them, so that tests and the simulator can replace these.
-//! `clippy.toml` bans direct use of the host; each exception states its reason.
+//! Runs a node as a process: recovers, builds the [`Pipeline`], starts its threads, and stops them cleanly.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
-pub mod config;
-pub mod gateway;
-pub mod node;
-pub mod operator;
+pub mod by_hand;
+pub mod descriptors;
+pub mod filling;
+pub mod host;
+pub mod member;
+pub mod path;
 pub mod pipeline;
-pub mod runtime;
-pub mod storage;
+pub mod stage;
+
+use crate::host::run_thread;
+use crate::pipeline::{HelperParts, MakeAgent, Parts, Pipeline};
+use lockstep_api::config::{
+    AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_folder,
+};
+use lockstep_control::admin::AdminServer;
+use lockstep_journal::folder::{self, FormatOptions, JournalMeta};
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
+use lockstep_net::BypassRequests;
+use lockstep_order_entry::{Network, Sockets};
+use lockstep_pipeline::journal;
+use lockstep_pipeline::status::{FinalState, Status};
+use lockstep_runtime::agent::Stop;
+use lockstep_runtime::capabilities::{self, Retain};
+use lockstep_runtime::clock::system_time_ns;
+use lockstep_runtime::counters::Counters;
+use lockstep_runtime::event_log;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::helper::Helper;
+use lockstep_runtime::helper::start_helper;
+use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
+use lockstep_runtime::notation::escaped;
+use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
+use lockstep_runtime::sleeper::Sleeper;
+use lockstep_runtime::{affinity, residence, signals};
+use lockstep_storage::keeper::KeeperParts;
+use lockstep_storage::recovery::Finish;
+use lockstep_storage::snapshot::SnapshotRequest;
+use std::net::SocketAddr;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+
+/// What a node needs in addition to its configuration.
+#[derive(Clone, Copy, Debug)]
+pub struct NodeOptions {
+    /// Reads the number of heap allocations of the process, if the binary counts them.
+    pub allocation_count: Option<AllocationCount>,
+    /// If true, the operator confirms that the clock is right, however far it is from the log's last batch.
+    pub accept_clock: bool,
+    /// Receives lines for the operator about start and recovery.
+    pub report: fn(&str),
+}
+
+/// A running node.
+#[derive(Debug)]
+pub struct Node {
+    stop: Arc<Stop>,
+    /// Sleeper of the thread that owns the node.
+    sleeper: Sleeper,
+    agents: Vec<JoinHandle<()>>,
+    others: Vec<JoinHandle<()>>,
+    /// Set when the agents have ended, so that no more segments are made.
+    agents_done: Arc<AtomicBool>,
+    has_told_address: bool,
+    status: Arc<Status>,
+    snapshot_request: Arc<SnapshotRequest>,
+    finish: Finish,
+}
+
+/// Creates the journal folder. Refuses a folder that is not empty. `like`: `journal.meta` of a node with the same log.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, Fatal> {
+    let path = journal_folder(config);
+    let storage = DirectStorage::create(&path)
+        .map_err(|e| Fatal::new(journal::storage_code(&e), e.to_string()))?;
+    let mut options = FormatOptions::new_cluster(system_time_ns())
+        .map_err(|e| Fatal::new(ExitCode::Io, format!("random ids: {e}")))?;
+    if let Some(key) = member::read_key(config)? {
+        (options.cluster_id, options.lineage) = member::ids(&key);
+    }
+    options.segment_data_length = config.journal.segment_bytes;
+    if let Some(like) = like {
+        let bytes = std::fs::read(like).map_err(|e| {
+            let error = StorageError::from_io("read", like, &e);
+            Fatal::new(journal::storage_code(&error), error.to_string())
+        })?;
+        let meta = JournalMeta::decode(&bytes).map_err(|e| {
+            let what = format!("{}: {e}; it is no `journal.meta`", like.display());
+            Fatal::new(ExitCode::JournalMissing, what)
+        })?;
+        (options.cluster_id, options.lineage) = (meta.cluster_id, meta.lineage);
+        options.segment_data_length = meta.segment_data_length;
+    }
+    folder::format(&storage, &options).map_err(|e| journal::folder_fatal(&e))?;
+    Ok(path)
+}
+
+/// How long a start waits for the lock of a process that is dead.
+const DEAD_HOLDER_TIME_MAX: Duration = Duration::from_secs(10);
+/// Between two looks whether the lock is free.
+const LOCK_PAUSE: Duration = Duration::from_millis(2);
+
+/// Refuses a start while another process holds the journal. Called before anything of the venue is touched, including
+/// its log file, so that the running venue is not affected.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
+    let folder = journal_folder(config);
+    if !folder.join(folder::LOCK_NAME).is_file() {
+        return Ok(());
+    }
+    let until = Instant::now() + DEAD_HOLDER_TIME_MAX;
+    let process = loop {
+        // Recovery reports other problems of the folder, with better messages.
+        let lock = DirectStorage::open(&folder).and_then(|storage| storage.lock(folder::LOCK_NAME));
+        let Err(StorageError::Locked { process, .. }) = lock else {
+            return Ok(());
+        };
+        // What a killed venue has left, such as the process of `quick_close`, holds the lock for a moment longer.
+        if !process.is_some_and(is_dead) {
+            break process;
+        }
+        if Instant::now() >= until {
+            break None;
+        }
+        std::thread::sleep(LOCK_PAUSE);
+    };
+    let command = process.and_then(command_line).unwrap_or_default();
+    let process = process.map_or("another process".to_owned(), |id| format!("process {id}"));
+    let is_tool = command
+        .split(' ')
+        .nth(1)
+        .is_some_and(|word| word == "journal");
+    let what = match is_tool {
+        true => format!("{} is in use by {process}", folder.display()),
+        false => format!("this venue is already running as {process}"),
+    };
+    let command = match command.as_str() {
+        "" => command,
+        _ => format!(" ({})", escaped(&command)),
+    };
+    let what = format!("{what}{command}; nothing was changed");
+    Err(Fatal::new(ExitCode::JournalLocked, what))
+}
+
+/// Whether the process that a lock names has ended. This process does not hold that lock: if it is named, an earlier one had its
+/// number.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+fn is_dead(process: u32) -> bool {
+    let stat = std::fs::read_to_string(format!("/proc/{process}/stat"));
+    // The state comes after the program's name, which is in brackets and may have brackets in it.
+    let state = stat
+        .as_deref()
+        .ok()
+        .and_then(|stat| stat.rsplit(") ").next());
+    let is_gone = state.is_none_or(|state| state.starts_with(['Z', 'X']));
+    is_gone || process == std::process::id()
+}
+
+/// Program and arguments of a process, if this process may see them.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+fn command_line(process: u32) -> Option<String> {
+    let bytes = std::fs::read(format!("/proc/{process}/cmdline")).ok()?;
+    let words = bytes.split(|byte| *byte == 0).map(String::from_utf8_lossy);
+    Some(words.collect::<Vec<_>>().join(" ").trim_end().to_owned())
+}
+
+impl Node {
+    /// Recovers and starts every thread. Returns when they run. Clients are served when [`Node::listening`] says so.
+    /// The calling thread loses the capabilities of kernel bypass.
+    #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+    pub fn start(config: &Config, options: &NodeOptions) -> Result<Self, Fatal> {
+        let (platform, report) = (ThisMachine::shared(), options.report);
+        let descriptors = descriptors::prepare(config, report)?;
+        let network = Sockets::new(&config.network);
+        // This forks, so it comes before the large allocations, the journal's lock and the listeners.
+        if let Some(bypass) = network.bypass()
+            && let Err(error) =
+                bypass.start_reset_watcher(descriptors.connections_max + SPARE_CONNECTIONS)
+        {
+            tracing::warn!(
+                %error,
+                "no reset watcher: if this process is killed, bypassed clients notice it only at their next request or heartbeat"
+            );
+        }
+        let mut parts = Parts {
+            platform: Arc::clone(&platform),
+            network,
+            connections_max: descriptors.connections_max,
+            report,
+            accept_clock: options.accept_clock,
+            uses_one_thread: false,
+            cluster_key: member::read_key(config)?,
+        };
+        let data = DirectStorage::at(&config.data.directory);
+        if let Some(key) = &parts.cluster_key {
+            filling::fill(config, &data, key, &platform, report)?;
+        }
+        filling::refuse_part(&data)?;
+        let mut recovered = parts.recover(config, &data)?;
+        recovered.streams.keep_open(descriptors.open_writers_max);
+        let are_helpers_apart = keep_helpers_off_pinned_cores(config);
+        if let Err(error) = residence::populate_program() {
+            tracing::warn!(%error, "the program's code is read as it is first used");
+        }
+        if config.memory.lock {
+            residence::lock()
+                .map_err(|e| Fatal::new(ExitCode::Setup, format!("memory.lock: {e}")))?;
+        }
+        let counters = Counters::create(&counters_file(config)).map_err(|e| {
+            let error = StorageError::from_io("create", &counters_file(config), &e);
+            journal::storage_fatal(&error)
+        })?;
+        parts.network.count(&counters);
+        let sleeper = Sleeper::new().map_err(setup_fatal("descriptor of a sleeping thread"))?;
+        let helper_parts = HelperParts {
+            admin: bind_admin(config, report)?,
+            keeper: KeeperParts::open(config)?,
+            segments_nice: segments_nice(config, are_helpers_apart),
+        };
+        let bypass = parts.network.bypass();
+        let pipeline = Pipeline::new(config, recovered, parts, helper_parts, &counters)?;
+        let wakers = vec![sleeper.waker(), pipeline.operator_waker];
+        signals::wake(wakers.clone());
+        pipeline.stop.wake_on_request(wakers);
+        let allocations = options.allocation_count;
+        let house = Housekeeping::new(&counters, allocations, signals::page_bytes())
+            .map_err(|e| thread_fatal("housekeeping", &e))?;
+        let agents_done = Arc::<AtomicBool>::default();
+        let mut others = Vec::new();
+        for helper in pipeline.helpers.into_iter().chain([Box::new(house) as _]) {
+            let name = helper.name();
+            let started = start_helper(helper, &platform, &agents_done);
+            others.push(started.map_err(|e| thread_fatal(name, &e))?);
+        }
+        let agents = pipeline.agents.into_iter().map(|(name, make)| match name {
+            AgentName::Gateway => (name, restricting_capabilities(make, bypass.clone())),
+            _ => (name, make),
+        });
+        let agents = start_threads(config, agents.collect(), &pipeline.stop, &platform)?;
+        capabilities::restrict(Retain::Nothing);
+        Ok(Self {
+            stop: pipeline.stop,
+            sleeper,
+            agents,
+            others,
+            agents_done,
+            has_told_address: false,
+            status: pipeline.status,
+            snapshot_request: pipeline.snapshot_request,
+            finish: pipeline.finish,
+        })
+    }
+
+    /// Asks the agent `snapshot` for a snapshot. Without that agent there is no answer.
+    pub fn snapshot_request(&self) -> &Arc<SnapshotRequest> {
+        &self.snapshot_request
+    }
+
+    /// Address and driver, returned once, when the gateway has begun to listen.
+    pub fn listening(&mut self) -> Option<(SocketAddr, &'static str)> {
+        let listening = self.status.listening().filter(|_| !self.has_told_address);
+        self.has_told_address |= listening.is_some();
+        listening
+    }
+
+    /// Sleeps until a signal arrives, the node stops, or `timeout` has passed.
+    pub fn wait(&mut self, timeout: Duration) {
+        self.sleeper.sleep(timeout);
+    }
+
+    /// Returns whether a thread has ended the node by itself.
+    pub fn has_stopped(&self) -> bool {
+        self.stop.is_requested()
+    }
+
+    /// Stops the node cleanly and waits for the end. Returns the final state, or the first fatal error of any thread.
+    pub fn stop(self) -> Result<Option<FinalState>, Fatal> {
+        self.stop.request();
+        join(self.agents, &self.stop);
+        self.agents_done.store(true, Ordering::Release);
+        join(self.others, &self.stop);
+        match self.stop.take_fatal() {
+            Some(fatal) => Err(fatal),
+            None => {
+                self.finish.after_clean_stop()?;
+                Ok(self.status.final_state())
+            }
+        }
+    }
+}
+
+/// Wakes each thread, which otherwise sleeps until it has work, and waits for its end.
+fn join(threads: Vec<JoinHandle<()>>, stop: &Stop) {
+    threads.iter().for_each(|thread| thread.thread().unpark());
+    for thread in threads {
+        if thread.join().is_err() {
+            let what = "a thread panicked; this is a bug, report it";
+            stop.fail(Fatal::new(ExitCode::Setup, what));
+        }
+    }
+}
+
+/// Restricts this thread and all helper threads, which inherit it, to cores without agents. Must run before any helper
+/// thread starts. Returns whether such a core exists.
+fn keep_helpers_off_pinned_cores(config: &Config) -> bool {
+    let pinned: Vec<u32> = config.threads.iter().filter_map(|t| t.core).collect();
+    if pinned.is_empty() {
+        return false;
+    }
+    event_log::keep_off(&pinned);
+    match affinity::keep_off(&pinned) {
+        Ok(true) => return true,
+        Ok(false) => tracing::warn!(
+            ?pinned,
+            "no core is left for helper threads: they interrupt the agents on theirs"
+        ),
+        Err(error) => tracing::warn!(%error, "helper threads may run on the agents' cores"),
+    }
+    false
+}
+
+/// Nice value for the helper that creates segments: that of the journal, which stalls without segments. If helpers
+/// share cores with agents, it has no special value, because it would compete with them.
+fn segments_nice(config: &Config, are_helpers_apart: bool) -> Option<i32> {
+    let has_journal = |thread: &&ThreadConfig| thread.agents.contains(&AgentName::Journal);
+    let journal = config.threads.iter().find(has_journal)?;
+    journal.nice.filter(|_| are_helpers_apart)
+}
+
+fn thread_fatal(name: &str, error: &std::io::Error) -> Fatal {
+    Fatal::new(ExitCode::Setup, format!("thread {name}: {error}"))
+}
+
+fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
+    move |e| Fatal::new(ExitCode::Setup, format!("{what}: {e}"))
+}
+
+/// Drops capabilities as soon as the gateway has its driver. The gateway is the first agent of its thread, so the
+/// io_uring workers of the other agents do not inherit them.
+fn restricting_capabilities(gateway: MakeAgent, bypass: Option<BypassRequests>) -> MakeAgent {
+    Box::new(move || {
+        let gateway = gateway()?;
+        let attached = bypass.as_ref().and_then(BypassRequests::report);
+        capabilities::restrict(attached.map_or(Retain::Nothing, |_| Retain::Fallback));
+        Ok(gateway)
+    })
+}
+
+/// Starts one thread for each `[[thread]]`, each with its agents in the order of the data flow.
+#[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
+fn start_threads(
+    config: &Config,
+    mut plans: Vec<(AgentName, MakeAgent)>,
+    stop: &Arc<Stop>,
+    platform: &SharedPlatform,
+) -> Result<Vec<JoinHandle<()>>, Fatal> {
+    stop.expect(plans.len());
+    let mut threads = Vec::new();
+    for (i, thread) in config.threads.iter().enumerate() {
+        let mut mine = Vec::new();
+        for name in AgentName::ALL.into_iter().chain([AgentName::Snapshot]) {
+            if thread.agents.contains(&name)
+                && let Some(at) = plans.iter().position(|(n, _)| *n == name)
+            {
+                mine.push(plans.swap_remove(at));
+            }
+        }
+        let (thread, stop) = (thread.clone(), Arc::clone(stop));
+        let platform = Arc::clone(platform);
+        let name = format!("agents-{i}");
+        let handle = std::thread::Builder::new()
+            .name(name.clone())
+            .spawn(move || run_thread(&thread, mine, &stop, &platform))
+            .map_err(|e| thread_fatal(&name, &e))?;
+        threads.push(handle);
+    }
+    Ok(threads)
+}
+
+/// Opens the admin socket, if it is enabled. A venue can run without it.
+fn bind_admin(config: &Config, report: fn(&str)) -> Result<Option<AdminServer>, Fatal> {
+    match AdminServer::bind(config)? {
+        Ok(server) => {
+            report(&format!("admin socket {}", server.path().display()));
+            Ok(Some(server))
+        }
+        Err(why) => {
+            report(&why);
+            Ok(None)
+        }
+    }
+}

@@ -1,6 +1,6 @@
 //! Compares docs/admin-protocol.md with the types: both must have the same commands and fields.
 
-use lockstep_node::operator::admin::protocol::Request;
+use lockstep_api::admin::protocol::Request;
 
 /// No command, and no member of any.
 const UNKNOWN: &str = "no_such_name";

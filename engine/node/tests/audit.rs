@@ -2,13 +2,13 @@
 
 use super::group::Group;
 use super::site::{STANDBY, Venue};
+use lockstep_api::admin::protocol::{Command, Outcome};
+use lockstep_api::config::{AgentName, JOURNAL_FOLDER};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::{AgentName, JOURNAL_FOLDER};
-use lockstep_node::operator::admin::protocol::{Command, Outcome};
-use lockstep_node::runtime::counters::CounterId;
 use lockstep_record::{Kind, PartTag, Record};
+use lockstep_runtime::counters::CounterId;
 use std::sync::mpsc::Receiver;
 use std::time::Duration;
 

@@ -1,21 +1,21 @@
 //! Whole nodes on one thread: the code that `serve` runs, with storage and network in memory, and clocks that the test
 //! controls.
 
+use lockstep_api::admin::protocol::{Command, Outcome};
+use lockstep_api::config::{Config, HashCost, JOURNAL_FOLDER, hash_password};
 use lockstep_core::StateMachine;
 use lockstep_journal::folder::{self, FormatOptions};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{ClusterId, JournalId, Lineage};
 use lockstep_net::{MemoryNetwork, MemoryStream};
-use lockstep_node::config::{Config, HashCost, JOURNAL_FOLDER, hash_password};
-use lockstep_node::gateway::MemoryHost;
-use lockstep_node::node::by_hand::NodeByHand;
-use lockstep_node::node::pipeline::{HelperParts, Parts, Pipeline};
-use lockstep_node::operator::admin::protocol::{Command, Outcome};
-use lockstep_node::pipeline::status::FinalState;
-use lockstep_node::runtime::counters::Counters;
-use lockstep_node::runtime::platform::MachineByHand;
+use lockstep_node::by_hand::NodeByHand;
+use lockstep_node::pipeline::{HelperParts, Parts, Pipeline};
+use lockstep_order_entry::MemoryHost;
+use lockstep_pipeline::status::FinalState;
 use lockstep_record::Price;
+use lockstep_runtime::counters::Counters;
+use lockstep_runtime::platform::MachineByHand;
 use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use lockstep_wire::soup::{

@@ -3,9 +3,9 @@
 use super::by_hand::TEN_O_CLOCK_NS;
 use super::group::Group;
 use super::site::{STANDBY, Venue};
-use lockstep_node::config::AcknowledgePolicy;
-use lockstep_node::operator::admin::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
-use lockstep_node::runtime::platform::Platform;
+use lockstep_api::admin::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
+use lockstep_api::config::AcknowledgePolicy;
+use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
 const S: i64 = 1_000_000_000;

@@ -2,7 +2,7 @@
 
 use super::by_hand::{CLIENTS, Client};
 use super::group::Group;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     Command, MemberView, Outcome, ProblemCode, TransferLeadership, TransferView,
 };
 use std::time::Duration;

@@ -1,9 +1,9 @@
 //! Compares docs/configuration.md with the types: both must have the same keys and defaults.
 
+use lockstep_api::config::Config;
+use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::inspect::Allocation;
-use lockstep_node::config::Config;
-use lockstep_node::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_node::runtime::notation;
+use lockstep_runtime::notation;
 use std::collections::BTreeMap;
 
 const MINIMAL: &str = r#"

@@ -3,12 +3,12 @@
 use super::group::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, Command, CutOffView, Outcome, PromoteNode, RemoveNode, ReplaceNode,
     TransferLeadership,
 };
-use lockstep_node::pipeline::status::Status;
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_pipeline::status::Status;
+use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
 use std::time::Duration;
 

@@ -4,10 +4,10 @@ use super::by_hand::Client;
 use super::group::{Group, Node};
 use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
 use super::site::{STANDBY, Venue};
+use lockstep_api::admin::protocol::{MemberView, Outcome};
+use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
-use lockstep_node::operator::admin::protocol::{MemberView, Outcome};
 use std::time::Duration;
 
 /// Longer than any election, and than the time until peers have stored an acknowledgement.

@@ -3,17 +3,15 @@
 use super::by_hand::formatted;
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
+use lockstep_api::admin::protocol::{AcceptLoss, AcceptedLoss, Command, Outcome, ProblemCode};
+use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER, ThreadConfig};
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder;
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER, ThreadConfig};
-use lockstep_node::operator::admin::protocol::{
-    AcceptLoss, AcceptedLoss, Command, Outcome, ProblemCode,
-};
-use lockstep_node::runtime::counters::CounterId;
-use lockstep_node::runtime::fatal::ExitCode;
-use lockstep_node::storage::snapshot::Shadow;
+use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::fatal::ExitCode;
+use lockstep_storage::snapshot::Shadow;
 use std::time::Duration;
 
 const MS: usize = 1;

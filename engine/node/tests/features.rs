@@ -1,13 +1,13 @@
 //! Operators change the features of a node: what each of them is told, and what they learn of live orders beforehand.
 
 use crate::by_hand::{Client, Place, STEP, TEN_O_CLOCK_NS, config_text, formatted};
+use lockstep_api::admin::protocol::{Command, Outcome, Request};
+use lockstep_api::config::Config;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_net::MemoryNetwork;
-use lockstep_node::config::Config;
-use lockstep_node::gateway::MemoryHost;
-use lockstep_node::node::by_hand::NodeByHand;
-use lockstep_node::operator::admin::protocol::{Command, Outcome, Request};
-use lockstep_node::runtime::platform::MachineByHand;
+use lockstep_node::by_hand::NodeByHand;
+use lockstep_order_entry::MemoryHost;
+use lockstep_runtime::platform::MachineByHand;
 use serde_json::Value;
 use std::net::Ipv4Addr;
 use std::sync::Arc;

@@ -1,19 +1,19 @@
 //! A group of whole nodes on one thread, for tests.
 
 use super::by_hand::{Client, Place, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted};
+use lockstep_api::admin::protocol::{ClusterView, Command, Outcome, Request};
+use lockstep_api::config::{AgentName, Config, JOURNAL_FOLDER};
 use lockstep_core::StateMachine;
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::config::{AgentName, Config, JOURNAL_FOLDER};
-use lockstep_node::gateway::MemoryHost;
-use lockstep_node::node::by_hand::NodeByHand;
-use lockstep_node::operator::admin::protocol::{ClusterView, Command, Outcome, Request};
-use lockstep_node::pipeline::poison::{Poison, mark, write_poison};
-use lockstep_node::pipeline::status::{FinalState, Status};
-use lockstep_node::runtime::counters::{CounterId, read_counter};
-use lockstep_node::runtime::fatal::Fatal;
-use lockstep_node::runtime::platform::{MachineByHand, Platform};
+use lockstep_node::by_hand::NodeByHand;
+use lockstep_order_entry::MemoryHost;
+use lockstep_pipeline::poison::{Poison, mark, write_poison};
+use lockstep_pipeline::status::{FinalState, Status};
+use lockstep_runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::platform::{MachineByHand, Platform};
 use serde_json::Value;
 use std::any::Any;
 use std::net::{Ipv4Addr, SocketAddr};

@@ -3,8 +3,8 @@
 
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
-use lockstep_node::config::{AcknowledgePolicy, AgentName};
-use lockstep_node::operator::admin::protocol::Outcome;
+use lockstep_api::admin::protocol::Outcome;
+use lockstep_api::config::{AcknowledgePolicy, AgentName};
 use std::time::Duration;
 
 /// Longer than any election.

@@ -5,12 +5,12 @@ use super::policy::change_to;
 use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
 use super::site::{STANDBY, Venue};
+use lockstep_api::admin::protocol::{Command, RemoveNode, ReplaceNode};
+use lockstep_api::config::{AgentName, JOURNAL_FOLDER};
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::{AgentName, JOURNAL_FOLDER};
-use lockstep_node::operator::admin::protocol::{Command, RemoveNode, ReplaceNode};
-use lockstep_node::pipeline::poison::{Poison, write_poison};
-use lockstep_node::runtime::counters::CounterId;
-use lockstep_node::runtime::platform::Platform;
+use lockstep_pipeline::poison::{Poison, write_poison};
+use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::platform::Platform;
 use std::net::IpAddr;
 use std::time::Duration;
 

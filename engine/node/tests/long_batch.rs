@@ -2,8 +2,8 @@
 
 use super::by_hand::Client;
 use super::group::Group;
-use lockstep_node::node::stage::run_cycle;
-use lockstep_node::runtime::platform::Platform;
+use lockstep_node::stage::run_cycle;
+use lockstep_runtime::platform::Platform;
 use std::sync::Arc;
 use std::time::Duration;
 

@@ -2,12 +2,12 @@
 
 use super::by_hand::Client;
 use super::group::Group;
+use lockstep_api::admin::protocol::{Command, Outcome, SkipPoison};
+use lockstep_api::config::{AgentName, JOURNAL_FOLDER};
 use lockstep_journal::folder::SKIPPED_NAME;
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::{AgentName, JOURNAL_FOLDER};
-use lockstep_node::operator::admin::protocol::{Command, Outcome, SkipPoison};
-use lockstep_node::pipeline::poison::{Poison, write_poison};
-use lockstep_node::runtime::platform::Platform;
+use lockstep_pipeline::poison::{Poison, write_poison};
+use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);

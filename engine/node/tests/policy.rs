@@ -1,7 +1,7 @@
 //! `cluster policy`: a group changes what it acknowledges by, while clients trade.
 
 use super::group::Group;
-use lockstep_node::config::{AcknowledgePolicy, AgentName};
+use lockstep_api::config::{AcknowledgePolicy, AgentName};
 use std::time::Duration;
 
 /// Longer than any election.

@@ -1,8 +1,8 @@
 //! Nodes of a group get more than their buffers hold.
 
 use super::group::Group;
-use lockstep_node::config::{AgentName, Config};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_api::config::{AgentName, Config};
+use lockstep_runtime::counters::CounterId;
 
 const SHORT_RING: u64 = 1 << 20;
 

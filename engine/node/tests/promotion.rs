@@ -3,13 +3,11 @@
 use super::cut_off::{cut_off, host, leads, serves, until_done};
 use super::group::Group;
 use super::site::{STANDBY, Venue};
+use lockstep_api::admin::protocol::{AcceptedLoss, AddNode, Command, Outcome, PromoteNode};
+use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::JOURNAL_FOLDER;
-use lockstep_node::operator::admin::protocol::{
-    AcceptedLoss, AddNode, Command, Outcome, PromoteNode,
-};
-use lockstep_node::runtime::platform::Platform;
+use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
 /// Longer than any election.

@@ -1,12 +1,12 @@
 //! A killed process whose connections something else still holds.
 
 use crate::by_hand::config_text;
+use lockstep_api::config::{Config, journal_folder};
 use lockstep_journal::folder::LOCK_NAME;
 use lockstep_journal::storage::{DirectStorage, Storage};
-use lockstep_node::config::{Config, journal_folder};
-use lockstep_node::node::refuse_second_start;
-use lockstep_node::runtime::fatal::ExitCode;
-use lockstep_node::runtime::quick_close;
+use lockstep_node::refuse_second_start;
+use lockstep_runtime::fatal::ExitCode;
+use lockstep_runtime::quick_close;
 use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::os::fd::OwnedFd;

@@ -5,16 +5,16 @@ use super::failures::stop_with_snapshot;
 use super::group::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
-use lockstep_journal::ClusterId;
-use lockstep_journal::folder::{HARD_STATE_NAME, read_meta, remake};
-use lockstep_journal::storage::{MemoryStorage, Storage};
-use lockstep_node::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AcceptLoss, AcceptedLoss, AddNode, Command, GroupPolicy, Outcome, Problem, ProblemCode,
     PromoteNode, PromotionView, RemoveNode, SwitchSite, SwitchView,
 };
-use lockstep_node::runtime::counters::CounterId;
-use lockstep_node::storage::drill::Drill;
+use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
+use lockstep_journal::ClusterId;
+use lockstep_journal::folder::{HARD_STATE_NAME, read_meta, remake};
+use lockstep_journal::storage::{MemoryStorage, Storage};
+use lockstep_runtime::counters::CounterId;
+use lockstep_storage::drill::Drill;
 use std::time::Duration;
 
 /// Longer than any election.

@@ -3,14 +3,12 @@
 use super::by_hand::{Client, formatted};
 use super::failures::stop_with_snapshot;
 use super::group::Group;
+use lockstep_api::admin::protocol::{AddNode, Command, JoinView, Outcome, RemoveNode, ReplaceNode};
+use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::storage::{MemoryStorage, Storage};
-use lockstep_node::config::JOURNAL_FOLDER;
-use lockstep_node::node::member;
-use lockstep_node::operator::admin::protocol::{
-    AddNode, Command, JoinView, Outcome, RemoveNode, ReplaceNode,
-};
-use lockstep_node::runtime::fatal::ExitCode;
+use lockstep_node::member;
+use lockstep_runtime::fatal::ExitCode;
 use std::time::Duration;
 
 /// Longer than any election.

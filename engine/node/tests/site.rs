@@ -4,10 +4,10 @@ use super::by_hand::Client;
 use super::group::Group;
 use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, Command, Outcome, PromoteNode, PromotionView, RemoveNode, TransferView,
 };
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
 use std::time::Duration;
 

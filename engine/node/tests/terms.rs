@@ -2,9 +2,9 @@
 
 use super::by_hand::{Client, TEN_O_CLOCK_NS};
 use super::group::Group;
+use lockstep_api::config::AfterOutage;
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::AfterOutage;
-use lockstep_node::runtime::platform::Platform;
+use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
 const HOUR: Duration = Duration::from_secs(3_600);

@@ -5,14 +5,14 @@ use super::cut_off::until_done;
 use super::group::Group;
 use super::recovery::{self, ACCEPT_ANY_LOSS, add_standby, restored, switch_to};
 use super::site::{STANDBY, Venue};
-use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
-use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
-use lockstep_node::config::{AcknowledgePolicy, AgentName, ClusterConfig, JOURNAL_FOLDER};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AcceptedLoss, Command, MemberView, OpenDayOf, Outcome, PromoteNode, SwitchSite,
 };
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_api::config::{AcknowledgePolicy, AgentName, ClusterConfig, JOURNAL_FOLDER};
+use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
+use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
 use lockstep_record::SessionName;
+use lockstep_runtime::counters::CounterId;
 use lockstep_wire::ouch::Outbound;
 use std::collections::BTreeSet;
 use std::time::Duration;

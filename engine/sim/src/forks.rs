@@ -2,11 +2,11 @@
 
 use crate::auditor::{Auditor, Told};
 use crate::rule::{Broken, Rule};
+use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::recovery::{Decides, RecoveryError, RecoveryOptions, cut_at, recover};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BootId, LogTail};
-use lockstep_node::config::JOURNAL_FOLDER;
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 

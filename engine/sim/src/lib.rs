@@ -1,6 +1,6 @@
 //! The simulator: whole nodes, their clients and an operator on one thread, under faults that follow from a seed.
 //!
-//! It runs the same code as production: `lockstep_node::node::by_hand` runs the node step by step, and the simulator
+//! It runs the same code as production: `lockstep_node::by_hand` runs the node step by step, and the simulator
 //! supplies time, disk, network and random numbers. The same seed gives the same run. `docs/simulator.md` says how to
 //! read a failure and how to add a fault, a check or a scenario.
 //!

@@ -5,6 +5,7 @@ use crate::random::Random;
 use crate::release::Installed;
 use crate::scenario::Trouble;
 use crate::venue;
+use lockstep_api::config::{AgentName, Config, JOURNAL_FOLDER};
 use lockstep_journal::folder::{
     self, FormatOptions, GroupMembers, HardState, HardStateLoad, read_meta,
 };
@@ -13,16 +14,15 @@ use lockstep_journal::storage::{
 };
 use lockstep_journal::{ClusterId, JournalId, Lineage};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::config::{AgentName, Config, JOURNAL_FOLDER};
-use lockstep_node::gateway::MemoryHost;
-use lockstep_node::node::by_hand::NodeByHand;
-use lockstep_node::node::member::REJOINED_NAME;
-use lockstep_node::node::pipeline::{HelperParts, Parts, Pipeline};
-use lockstep_node::pipeline::poison::{Poison, mark, write_poison};
-use lockstep_node::runtime::counters::Counters;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::platform::{MachineByHand, Platform};
+use lockstep_node::by_hand::NodeByHand;
+use lockstep_node::member::REJOINED_NAME;
+use lockstep_node::pipeline::{HelperParts, Parts, Pipeline};
+use lockstep_order_entry::MemoryHost;
+use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_record::Term;
+use lockstep_runtime::counters::Counters;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::platform::{MachineByHand, Platform};
 use std::any::Any;
 use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -534,8 +534,8 @@ fn new_wait(before_ns: u64, after_ns: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_node::config::AcknowledgePolicy;
-    use lockstep_node::pipeline::poison::skip_record;
+    use lockstep_api::config::AcknowledgePolicy;
+    use lockstep_pipeline::poison::skip_record;
     use lockstep_record::{Record, Sequence};
 
     /// Story: every panic during a record counted as an injected poison record. In the poison scenarios the operator then

@@ -4,12 +4,12 @@ use crate::diary::Diary;
 use crate::random::Random;
 use crate::scenario::Trouble;
 use crate::venue;
-use lockstep_node::config::{AllocationConfig, CollarActionConfig, Config};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     Auction, Command, Entry, MassCancel, Outcome, Scope, SetEntry, SetGrace, SetLimits,
     SetPosition, SetState, SetThrottle, StartAuction, State,
 };
-use lockstep_node::operator::run::Commands;
+use lockstep_api::config::{AllocationConfig, CollarActionConfig, Config};
+use lockstep_control::run::Commands;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
 /// Commands whose result is not known yet, in order.

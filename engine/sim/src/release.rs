@@ -7,13 +7,13 @@ use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
 use crate::venue;
 use crate::world::World;
-use lockstep_core::{Feature, REGISTRY};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     Command, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue, RevertFeature,
     SetProtocolLevel, TransferLeadership,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::feature_value;
+use lockstep_core::{Feature, REGISTRY};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::feature_value;
 
 /// The number of the last feature of today's program.
 pub const TODAY: u32 = REGISTRY.len() as u32;

@@ -3,7 +3,7 @@
 use crate::diary::Diary;
 use crate::rule::Broken;
 use crate::run::{Run, Summary, simulate_venue};
-use lockstep_node::config::AcknowledgePolicy;
+use lockstep_api::config::AcknowledgePolicy;
 use std::time::Duration;
 
 /// A kind of trouble. Each has its own random numbers, so leaving one out changes the others little.

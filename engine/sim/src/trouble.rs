@@ -6,10 +6,10 @@ use crate::release;
 use crate::rule::{Broken, Rule};
 use crate::scenario::{Scenario, Trouble};
 use crate::world::World;
+use lockstep_api::admin::protocol::{Command, OpenDayOf, Reload, TransferLeadership};
+use lockstep_api::config::{JOURNAL_FOLDER, STREAM_FOLDER};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, MemoryStorage};
 use lockstep_net::Link;
-use lockstep_node::config::{JOURNAL_FOLDER, STREAM_FOLDER};
-use lockstep_node::operator::admin::protocol::{Command, OpenDayOf, Reload, TransferLeadership};
 use std::time::Duration;
 
 const DISK_PATIENCE_NS: u64 = 300_000_000;

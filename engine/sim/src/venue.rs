@@ -1,7 +1,7 @@
 //! The simulated venue. It is small, so that starts are fast and most orders meet others.
 
+use lockstep_api::config::{AcknowledgePolicy, ClusterConfig, ClusterMember, Config};
 use lockstep_journal::seal::SealKey;
-use lockstep_node::config::{AcknowledgePolicy, ClusterConfig, ClusterMember, Config};
 use std::net::SocketAddr;
 
 /// 2026-12-17, 10:00 UTC.

@@ -23,10 +23,10 @@ use crate::rule::{Broken, Rule};
 use crate::scenario::{Scenario, Trouble};
 use crate::{trouble, venue};
 pub use calm::SERVES_WITHIN;
+use lockstep_api::config::{AcknowledgePolicy, AfterOutage};
 use lockstep_net::MemoryNetwork;
-use lockstep_node::config::{AcknowledgePolicy, AfterOutage};
-use lockstep_node::node::by_hand::NodeByHand;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_node::by_hand::NodeByHand;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -312,7 +312,7 @@ impl World {
         let lies = self.machines[at].lies();
         match self.machines[at].start() {
             Ok(recovery) => {
-                let hash = lockstep_node::pipeline::status::hash_text(&recovery.state_hash);
+                let hash = lockstep_pipeline::status::hash_text(&recovery.state_hash);
                 self.diary.note(format_args!(
                     "node {at} starts after batch {}, state {hash}",
                     recovery.index

@@ -4,15 +4,15 @@
 /// state machine applies or refuses its records.
 pub mod admin_request {
     use crate::bytes::Aligned;
+    use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
+    use lockstep_api::admin::protocol::{Command, Request};
+    use lockstep_api::config::definition::signed;
+    use lockstep_control::admin::translate;
     use lockstep_core::StateMachine;
-    use lockstep_node::config::definition::signed;
-    use lockstep_node::operator::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
-    use lockstep_node::operator::admin::protocol::{Command, Request};
-    use lockstep_node::operator::admin::translate;
-    use lockstep_node::runtime::task::at_once;
     use lockstep_record::batch::BatchKind;
     use lockstep_record::event::NullSink;
     use lockstep_record::{BatchInfo, LogIndex, Record, Sequence, Term, Timestamp};
+    use lockstep_runtime::task::at_once;
 
     fn apply(machine: &mut StateMachine, records: &[Vec<u8>]) {
         let batch = BatchInfo {

@@ -3,12 +3,12 @@
 /// A node that is broken, or somebody who pretends to be one, sends any bytes. What is taken for a greeting, a message or a
 /// notice encodes to the same bytes, and frames are found however the input is cut into pieces.
 pub mod member_link {
-    use lockstep_group::Message;
-    use lockstep_group::message::MESSAGE_LENGTH;
+    use lockstep_cluster::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
+    use lockstep_cluster::greeting::{HELLO_LENGTH, Hello};
+    use lockstep_cluster::notice::Notice;
     use lockstep_journal::Checksum;
-    use lockstep_node::pipeline::group::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
-    use lockstep_node::pipeline::group::greeting::{HELLO_LENGTH, Hello};
-    use lockstep_node::pipeline::group::notice::Notice;
+    use lockstep_raft::Message;
+    use lockstep_raft::message::MESSAGE_LENGTH;
 
     const FRAME_LENGTH_MAX: u32 = 2048;
 

@@ -2,7 +2,7 @@
 
 /// Any text is refused with a message, or gives a configuration whose printed form gives the same configuration.
 pub mod config {
-    use lockstep_node::config::Config;
+    use lockstep_api::config::Config;
 
     pub fn run(data: &[u8]) {
         let Ok(text) = std::str::from_utf8(data) else {
@@ -36,7 +36,7 @@ pub mod config {
 
 /// A frame of the egress ring has the same meaning after it was decoded and encoded again.
 pub mod egress {
-    use lockstep_node::pipeline::egress::{
+    use lockstep_pipeline::egress::{
         CONTROL_LENGTH, MESSAGE_HEADER, read_control, read_message, write_control,
         write_message_header,
     };

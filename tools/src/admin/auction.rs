@@ -2,10 +2,10 @@
 
 use super::values;
 use clap::{Args, Subcommand, ValueEnum};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     Auction, Command, NextState, ScheduleTimes, SetReferencePrice, SetSchedule, StartAuction,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Subcommand)]
 pub enum AuctionCommand {

@@ -3,8 +3,8 @@
 use super::connection::NodeConnection;
 use super::table::{columns, heading};
 use clap::{Args, ValueEnum};
-use lockstep_node::operator::admin::protocol::{CarriersView, Command, SetBypass};
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_api::admin::protocol::{CarriersView, Command, SetBypass};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Args)]
 pub struct BypassArguments {

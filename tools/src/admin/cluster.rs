@@ -5,16 +5,16 @@ use super::site::Promotion;
 use super::{Reach, confirm, print, put, read, rejoin, site, table};
 use crate::journal::{self, loss::LossArguments};
 use clap::{Args, Subcommand, ValueEnum};
-use lockstep_journal::storage::DirectStorage;
-use lockstep_node::config::{self, Config};
-use lockstep_node::operator::admin::own_uid;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AcceptLoss, AcceptedLoss, AddNode, ClusterView, Command, GroupPolicy, JoinView, PolicyView,
     RemoveNode, ReplaceNode, SetPolicy, SkipPoison, TransferLeadership, TransferView,
 };
-use lockstep_node::pipeline::journal::storage_code;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::storage::recovery::skip_while_stopped;
+use lockstep_api::config::{self, Config};
+use lockstep_control::admin::own_uid;
+use lockstep_journal::storage::DirectStorage;
+use lockstep_pipeline::journal::storage_code;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_storage::recovery::skip_while_stopped;
 use std::time::{Duration, Instant};
 
 #[derive(Args)]

@@ -2,12 +2,12 @@
 
 use super::connection::NodeConnection;
 use clap::{Args, Subcommand};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     BookView, Command, LEVELS_MAX, ORDERS_MAX, OrderView, OrdersView, Reload, SetState, ShowBook,
     ShowFirm, ShowInstrument, ShowOrders, ShowPositions, ShowSession, ShowStatistics, ShowTrade,
     State,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 pub const HALTED: State = State::Halted;
 pub const TRADING: State = State::Trading;

@@ -3,12 +3,12 @@
 //! `--yes` confirms in advance and skips the lookup, which is the quickest way in an emergency.
 
 use super::connection::{NodeConnection, not_found};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     BookView, ClusterView, Command, Entry, FeatureView, FirmDetail, LEVELS_MAX, MassCancel, Scope,
     SessionDetail, SessionView, ShowBook, ShowFirm, ShowSession, ShowTrade, StatusView, TradeView,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::escaped;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
 use std::io::{BufRead, IsTerminal, Write};
 
 /// Asks before a command that cannot be undone. Returns an error if it must not be sent.

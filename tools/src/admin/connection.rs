@@ -4,11 +4,11 @@
 //! lookup, so that a command in an emergency depends on as little as possible.
 
 use super::{PATIENCE, RELOAD_PATIENCE, Reach, client_fatal, read, socket};
-use lockstep_node::operator::admin::client::{AdminClient, ClientError};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::client::{AdminClient, ClientError};
+use lockstep_api::admin::protocol::{
     Command, FirmDetail, ProblemCode, SessionDetail, ShowFirm, ShowSession,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 use std::time::Duration;

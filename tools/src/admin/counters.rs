@@ -2,8 +2,8 @@
 
 use crate::output::print;
 use clap::Args;
-use lockstep_node::runtime::counters::read_counters;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::counters::read_counters;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::path::PathBuf;
 
 #[derive(Args)]

@@ -3,11 +3,11 @@
 use super::connection::NodeConnection;
 use super::values;
 use clap::{Args, Subcommand, ValueEnum};
-use lockstep_node::config::{AllocationConfig, CollarActionConfig, SelfTradeModeConfig};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     Command, DefineFirm, DefineInstrument, DefineSession, TickBand,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_api::config::{AllocationConfig, CollarActionConfig, SelfTradeModeConfig};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Subcommand)]
 pub enum Define {

@@ -9,16 +9,16 @@ use crate::journal::{self, ArchiveArguments};
 use crate::output::complain;
 use change::{change, confirm, revert, show_orders};
 use clap::{Args, Subcommand};
-use lockstep_core::StateMachine;
-use lockstep_node::operator::admin;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     ClusterView, Command, FeatureChecked, FeatureEvent, FeatureGuard, FeatureMember,
     FeatureOperators, FeatureTime, FeatureValue, FeatureView, FinaliseFeature, MemberView,
     RevertFeature, SetFeatureOperators, StatusView,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::escaped;
+use lockstep_control::admin;
+use lockstep_core::StateMachine;
 use lockstep_record::event::RejectReason;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
 use std::path::PathBuf;
 
 #[derive(Args)]

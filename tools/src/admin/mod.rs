@@ -30,11 +30,11 @@ use clap::{Args, Subcommand};
 use command::{Show, StateName};
 use connection::NodeConnection;
 use define::Define;
-use lockstep_node::operator::admin::client::ClientError;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::client::ClientError;
+use lockstep_api::admin::protocol::{
     CloseDayIn, Command, Commanded, LEVELS_MAX, OpenDayOf, Problem, ProblemCode,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;

@@ -1,7 +1,7 @@
 //! `lockstep admin hash-password`.
 
-use lockstep_node::config::{HashCost, hash_password};
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_api::config::{HashCost, hash_password};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_wire::soup::Password;
 use std::io::{BufRead, IsTerminal};
 

@@ -5,13 +5,12 @@
 
 use super::Reach;
 use crate::output::print;
+use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
+use lockstep_cluster::superseded;
 use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::storage::DirectStorage;
-use lockstep_node::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
-use lockstep_node::node;
-use lockstep_node::node::member::REJOINED_NAME;
-use lockstep_node::pipeline::group::superseded;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_node::member::REJOINED_NAME;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fs::{self, File};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -23,7 +22,7 @@ const ASIDE_MAX: u32 = 1000;
 pub fn rejoin(reach: &Reach) -> Result<(), Fatal> {
     let path = reach.config.clone();
     let config = Config::load(&path.unwrap_or_else(|| PathBuf::from("venue.toml")))?;
-    node::refuse_second_start(&config)?;
+    lockstep_node::refuse_second_start(&config)?;
     print(&prepare(&config, reach.yes, &mut || Ok(()))?)
 }
 
@@ -72,7 +71,7 @@ fn prepare(
         return Err(failed(&journal, "there is no journal to set aside"));
     }
     before_step()?;
-    node::format_journal(config, Some(&like))?;
+    lockstep_node::format_journal(config, Some(&like))?;
     Ok(next_steps(&aside(last), buffer(last), config))
 }
 
@@ -182,7 +181,7 @@ mod tests {
         config.data.directory = folder.path().join("data");
         config.data.log_buffer = Some(folder.path().join("buffer"));
         config.cluster.node = 3;
-        let journal = node::format_journal(&config, None).unwrap();
+        let journal = lockstep_node::format_journal(&config, None).unwrap();
         let storage = DirectStorage::open(&journal).unwrap();
         let meta = read_meta(&storage).unwrap();
         let mut file = HardStateFile::open(&storage, &meta).unwrap();

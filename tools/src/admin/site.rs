@@ -6,11 +6,11 @@ use super::table::site::{may_trade, time_step};
 use super::{Reach, print, read};
 use crate::admin::confirm::is_terminal;
 use crate::journal::time::Utc;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AcceptedLoss, ClusterView, Command, GroupPolicy, PromoteNode, PromotionView, SwitchSite,
     SwitchView,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::time::{Duration, Instant};
 
 /// Between two looks whether the node serves clients.

@@ -4,9 +4,9 @@
 //! being edited.
 
 use super::Reach;
-use lockstep_node::config::{AdminConfig, Config};
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::escaped;
+use lockstep_api::config::{AdminConfig, Config};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
 use std::path::{Path, PathBuf};
 use toml::de::{DeTable, DeValue};
 

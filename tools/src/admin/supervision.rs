@@ -3,12 +3,12 @@
 use super::connection::NodeConnection;
 use super::values;
 use clap::{Args, Subcommand};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     BreakTrade, CancelOrder, Command, DisconnectSession, Entry, MassCancel, ResetProtection,
     RetireInstrument, Scope, SetEntry, SetGrace, SetLimits, SetPosition, SetProtection,
     SetProtocolLevel, SetThrottle,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 /// Selects one session, one firm, or the venue.
 #[derive(Args)]

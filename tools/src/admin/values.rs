@@ -1,6 +1,6 @@
 //! Turns prices, percentages, durations and times of day on the command line into the integers of the protocol.
 
-use lockstep_node::runtime::notation;
+use lockstep_runtime::notation;
 
 fn narrow<T: TryFrom<u64>>(value: u64, text: &str) -> Result<T, String> {
     T::try_from(value).map_err(|_| format!("{text} is too large"))
@@ -45,7 +45,7 @@ pub fn date(text: &str) -> Result<u32, String> {
     };
     let is_number = digits.len() == 8 && digits.bytes().all(|b| b.is_ascii_digit());
     let number = digits.parse().ok().filter(|_| is_number);
-    let known = number.filter(|date| lockstep_node::operator::day::date_of(*date).is_some());
+    let known = number.filter(|date| lockstep_api::day::date_of(*date).is_some());
     known.ok_or_else(wrong)
 }
 

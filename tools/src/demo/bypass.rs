@@ -6,12 +6,12 @@
 
 use super::latency::{self, Cores, LatencyError};
 use super::{DemoError, LogBufferPlace, PATIENCE, SEED, SESSIONS, say};
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{CarriersView, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::median;
 use lockstep_net::{PacketLoss, VirtualWire};
-use lockstep_node::operator::admin::client::AdminClient;
-use lockstep_node::operator::admin::protocol::{CarriersView, Command, SetBypass};
-use lockstep_node::runtime::signals;
+use lockstep_runtime::signals;
 use lockstep_testkit::flow::Flow;
 use lockstep_testkit::venue::{self, VenueDir, VenueOptions, VenueProcess};
 use std::path::Path;

@@ -6,8 +6,8 @@ use super::{
     at_least, say,
 };
 use lockstep_journal::storage::Volatility;
-use lockstep_node::runtime::counters::CounterId;
-use lockstep_node::runtime::signals;
+use lockstep_runtime::counters::CounterId;
+use lockstep_runtime::signals;
 use lockstep_testkit::audit;
 use lockstep_testkit::cluster::{Cluster, LAYOUT};
 use lockstep_testkit::flow::Flow;

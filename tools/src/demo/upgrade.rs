@@ -4,12 +4,12 @@
 use super::cluster::{ClusterDemo, RATE_PER_S};
 use super::{DemoArguments, DemoError, PATIENCE, Progress, say};
 use crate::journal::{self, ArchiveArguments};
-use lockstep_node::operator::admin::client::{AdminClient, ClientError};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::client::{AdminClient, ClientError};
+use lockstep_api::admin::protocol::{
     Command, Commanded, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, ProblemCode,
     RecordOutcome, RevertFeature,
 };
-use lockstep_node::runtime::signals;
+use lockstep_runtime::signals;
 use lockstep_testkit::flow::Response;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};

@@ -2,8 +2,8 @@
 //! fallback, but attaches nothing to the card.
 
 use super::finding::Finding;
+use lockstep_api::config::{BypassChoice, Config};
 use lockstep_net::{BypassFinding, Fitness, card_of, examine_bypass};
-use lockstep_node::config::{BypassChoice, Config};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
 
@@ -90,7 +90,7 @@ fn translate(card: &str, finding: BypassFinding, plan: &BypassPlan) -> Finding {
 mod tests {
     use super::super::finding::Status;
     use super::*;
-    use lockstep_node::config::Config;
+    use lockstep_api::config::Config;
 
     /// Story: a venue listened on an IPv6 address. The doctor asked for the name of a card, and with it no session had kernel
     /// bypass either.

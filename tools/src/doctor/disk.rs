@@ -3,8 +3,8 @@
 use super::Plan;
 use super::finding::Finding;
 use super::host::Host;
+use lockstep_control::disk_space::Levels;
 use lockstep_journal::storage::{RoomGauge, Volatility};
-use lockstep_node::operator::disk_space::Levels;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 

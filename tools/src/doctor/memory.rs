@@ -3,8 +3,8 @@
 use super::finding::Finding;
 use super::host::{Host, chosen};
 use super::{Plan, kernel};
-use lockstep_node::node::descriptors;
-use lockstep_node::runtime::residence::may_lock_everything;
+use lockstep_node::descriptors;
+use lockstep_runtime::residence::may_lock_everything;
 
 pub fn examine(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     findings.push(lock_limit(host, plan));
@@ -217,7 +217,7 @@ mod tests {
             spins: true,
             busy_poll_us: 0,
             data: PathBuf::from("."),
-            levels: lockstep_node::operator::disk_space::Levels::new(&Default::default(), 64 << 20),
+            levels: lockstep_control::disk_space::Levels::new(&Default::default(), 64 << 20),
             log_buffer_bytes: 64 << 20,
             connections_max: 1000,
             open_files: descriptors::Need::new(1000, 100),

@@ -8,7 +8,7 @@ use super::output::Failure;
 use lockstep_journal::archive::LayeredStorage;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::{BatchView, LogPosition, LogTail};
-use lockstep_node::pipeline::journal::read_fatal;
+use lockstep_pipeline::journal::read_fatal;
 
 pub struct Cursor<'a> {
     opened: &'a Opened,

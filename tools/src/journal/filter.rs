@@ -5,13 +5,13 @@ use super::time::{self, Utc};
 use clap::Args;
 use lockstep_feed::ledger::OrderKey;
 use lockstep_journal::BatchHeader;
-use lockstep_node::runtime::fatal::ExitCode;
 use lockstep_record::command::{
     CancelOrder, DefineInstrument, EnterOrder, MassCancel, ModifyOrder, OperatorCancel,
     OperatorMassCancel, ReplaceOrder, RetireInstrument, SetInstrumentState, SetPosition,
     SetReferencePrice, SetSchedule, StartAuction,
 };
 use lockstep_record::{Kind, PartTag, Record};
+use lockstep_runtime::fatal::ExitCode;
 use std::collections::HashSet;
 
 /// Highest number of orders that `--symbol` can follow. If there are more, the command reports this and ends.

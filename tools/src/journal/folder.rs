@@ -18,8 +18,8 @@ use lockstep_journal::{
     BatchHeader, BootId, HeaderBlockError, LogPosition, LogTail, SEGMENT_DATA_LENGTH_MAX,
     SEGMENT_DATA_LENGTH_MIN,
 };
-use lockstep_node::pipeline::journal::{folder_fatal, storage_code};
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_pipeline::journal::{folder_fatal, storage_code};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};

@@ -1,7 +1,7 @@
 //! Standard output of the journal tools. If the reader of a pipe has gone, that is no error.
 
 use crate::output::printed;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::{self, IsTerminal, Write};
 use std::time::{Duration, Instant};
 

@@ -9,9 +9,9 @@ use lockstep_journal::seal::{
     Hash, Seal, SealError, SealKey, SealKind, SealReport, hash_text, verify_seals,
 };
 use lockstep_journal::snapshot::SnapshotFile;
-use lockstep_node::pipeline::journal::storage_code;
-use lockstep_node::runtime::fatal::ExitCode;
-use lockstep_node::storage::snapshot::{Unusable, load};
+use lockstep_pipeline::journal::storage_code;
+use lockstep_runtime::fatal::ExitCode;
+use lockstep_storage::snapshot::{Unusable, load};
 use serde_json::{Value, json};
 use std::fs;
 use std::path::{Path, PathBuf};

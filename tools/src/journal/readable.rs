@@ -4,7 +4,7 @@
 
 use super::fields::word;
 use super::time::Utc;
-use lockstep_node::runtime::notation::{clock_time, duration, escaped, percent, short_price};
+use lockstep_runtime::notation::{clock_time, duration, escaped, percent, short_price};
 use serde_json::Value;
 
 /// `name=value` in the notation for people.

@@ -8,8 +8,8 @@ use super::stream_hash::StreamHashes;
 use super::time::Utc;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
-use lockstep_node::runtime::notation::Price;
 use lockstep_record::Side;
+use lockstep_runtime::notation::Price;
 use serde_json::{Value, json};
 use std::io::Write;
 

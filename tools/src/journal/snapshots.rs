@@ -6,16 +6,14 @@ use super::replay::{Extent, replay};
 use super::replay_report::hex;
 use super::time::Utc;
 use clap::{Args, Subcommand};
+use lockstep_api::admin::client::{AdminClient, ClientError};
+use lockstep_api::admin::protocol::{Command, ShowSnapshot, SnapshotState, SnapshotView};
+use lockstep_api::config::AdminConfig;
 use lockstep_core::Capacity;
 use lockstep_journal::snapshot::{SnapshotFile, SnapshotHeader, snapshot_name};
-use lockstep_node::config::AdminConfig;
-use lockstep_node::operator::admin::client::{AdminClient, ClientError};
-use lockstep_node::operator::admin::protocol::{
-    Command, ShowSnapshot, SnapshotState, SnapshotView,
-};
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::storage::snapshot::{LoadedSnapshot, Unusable, load, take};
 use lockstep_record::event::NullSink;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_storage::snapshot::{LoadedSnapshot, Unusable, load, take};
 use serde_json::{Value, json};
 use std::io::Write;
 use std::path::PathBuf;

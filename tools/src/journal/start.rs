@@ -7,10 +7,10 @@ use super::time::Utc;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::LogTail;
 use lockstep_journal::snapshot::{SnapshotFacts, SnapshotFile};
-use lockstep_node::pipeline::poison::LeftOut;
-use lockstep_node::runtime::fatal::ExitCode;
-use lockstep_node::storage::replay::Replayer;
-use lockstep_node::storage::snapshot::{Unusable, load};
+use lockstep_pipeline::poison::LeftOut;
+use lockstep_runtime::fatal::ExitCode;
+use lockstep_storage::replay::Replayer;
+use lockstep_storage::snapshot::{Unusable, load};
 
 pub struct Begin {
     pub replayer: Replayer,

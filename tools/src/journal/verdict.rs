@@ -7,8 +7,8 @@ use super::output::Failure;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::recovery::{self, Decides, Recovery, RecoveryError, RecoveryOptions};
 use lockstep_journal::{BatchView, BootId, LogTail};
-use lockstep_node::pipeline::journal::storage_code;
-use lockstep_node::runtime::fatal::ExitCode;
+use lockstep_pipeline::journal::storage_code;
+use lockstep_runtime::fatal::ExitCode;
 
 /// How the log ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -15,7 +15,7 @@ use lockstep_journal::{
     BATCH_ALIGNMENT, BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchError, BatchHeader, BatchView,
     HeaderBlockError, LogPosition, LogTail,
 };
-use lockstep_node::pipeline::journal::storage_code;
+use lockstep_pipeline::journal::storage_code;
 
 /// The place of a batch.
 #[derive(Clone, Copy, Debug)]

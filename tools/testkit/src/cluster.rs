@@ -1,7 +1,7 @@
 //! Runs a group of venues on this machine, for the demo and for tests: one process for each node, in folders side by side.
 
 use crate::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
-use lockstep_node::runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::{CounterId, read_counter};
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Read};

@@ -2,12 +2,12 @@
 
 use crate::cluster::Cluster;
 use crate::venue::VenueError;
-use lockstep_node::operator::admin::client::{AdminClient, ClientError};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::client::{AdminClient, ClientError};
+use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ClusterView, Command, JoinView, PromoteNode, PromotionView, SwitchSite,
     SwitchView,
 };
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 

@@ -3,8 +3,8 @@
 //! The child is always ended when the guard is dropped, by its own id. No other process ever gets a signal.
 
 use crate::child::WithDeadline;
-use lockstep_node::config::{HashCost, hash_password};
-use lockstep_node::runtime::signals;
+use lockstep_api::config::{HashCost, hash_password};
+use lockstep_runtime::signals;
 use lockstep_wire::soup::{CredentialError, Login, Password};
 use std::fmt::Write as _;
 use std::fs::{self, File, OpenOptions};

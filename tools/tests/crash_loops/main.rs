@@ -16,7 +16,7 @@ use audit::{compare_hashes, compare_sessions, replay};
 use common::{Fixture, PATIENCE, TWO_THREADS, binary, from_environment, plan, stop_in_order};
 use flow::{Flow, FlowError};
 use journal::{Asked, ask, missing};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::random::Random;
 use lockstep_testkit::{audit, flow, venue};
 use std::time::{Duration, Instant};
@@ -139,7 +139,7 @@ impl Loop {
 
     fn killed_in_stop(&mut self) -> Option<(String, u64)> {
         let venue = self.trading();
-        lockstep_node::runtime::signals::terminate(venue.id()).expect("a signal");
+        lockstep_runtime::signals::terminate(venue.id()).expect("a signal");
         std::thread::sleep(self.draw_ms(40));
         // The venue may have ended before the kill. Then this was a clean stop.
         let ended = venue.kill().expect("an end");

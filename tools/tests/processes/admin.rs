@@ -3,8 +3,8 @@
 use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_in_order, wait_until};
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_node::operator::admin::client::AdminClient;
-use lockstep_node::operator::admin::protocol::{Command, InstrumentView, ShowOrders};
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{Command, InstrumentView, ShowOrders};
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
 use std::io::{Read, Write};
@@ -120,7 +120,7 @@ fn pages_of_orders_survive_cancels_between_them() {
         client.hear_of(b'A', user_ref);
     }
     let mut operator = AdminClient::connect(&socket(folder)).expect("a socket");
-    let mut page = |after| -> lockstep_node::operator::admin::protocol::OrdersView {
+    let mut page = |after| -> lockstep_api::admin::protocol::OrdersView {
         let ask = ShowOrders {
             session: 1,
             after,
@@ -341,7 +341,7 @@ fn sighup_is_a_reload() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     std::fs::write(folder.config(), more_definitions(folder)).expect("write");
-    lockstep_node::runtime::signals::send(venue.id(), libc::SIGHUP).expect("SIGHUP");
+    lockstep_runtime::signals::send(venue.id(), libc::SIGHUP).expect("SIGHUP");
     wait_until("the reload", || {
         json(folder, &["show", "instruments"])
             .as_array()

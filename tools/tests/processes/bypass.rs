@@ -5,10 +5,10 @@ use crate::common::{Fixture, PATIENCE, assert_end, plan, run, stop_in_order, wai
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, typed};
 use crate::venue::VenueOptions;
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{CarriersView, Command, SetBypass};
 use lockstep_net::VirtualWire;
-use lockstep_node::operator::admin::client::AdminClient;
-use lockstep_node::operator::admin::protocol::{CarriersView, Command, SetBypass};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use std::time::Duration;
 
 const SESSIONS: u32 = 3;

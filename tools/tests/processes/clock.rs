@@ -3,11 +3,11 @@
 use crate::admin::{good, json};
 use crate::common::{Fixture, PATIENCE, assert_end, binary, plan, stop_in_order, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
+use lockstep_api::config::Config;
 use lockstep_journal::SealFields;
-use lockstep_node::config::Config;
-use lockstep_node::runtime::clock::system_time_ns;
-use lockstep_node::storage::recovery::recover;
 use lockstep_record::batch::BatchKind;
+use lockstep_runtime::clock::system_time_ns;
+use lockstep_storage::recovery::recover;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
 

@@ -5,7 +5,7 @@ use crate::venue::{VenueDir, VenueOptions, format};
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
-use lockstep_node::config::Config;
+use lockstep_api::config::Config;
 use lockstep_wire::soup::Password;
 use std::net::TcpListener;
 

@@ -1,7 +1,7 @@
 //! Starts a venue for one test, and reads its counters.
 
 use crate::venue::{Ended, VenueDir, VenueOptions, VenueProcess, format};
-use lockstep_node::runtime::counters::{CounterId, read_counter};
+use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::child::{Running, WithDeadline};
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};

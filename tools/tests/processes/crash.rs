@@ -10,7 +10,7 @@ use crate::common::{
 };
 use crate::flow::{Flow, FlowError};
 use crate::venue::VenueOptions;
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::random::Random;
 use std::time::{Duration, Instant};
 

@@ -47,7 +47,7 @@ fn a_demo_that_stays_shows_a_book_and_ends_in_order() {
     let shown = Command::new(words[0]).args(&words[1..]).output_in_time();
     let book = String::from_utf8(shown.expect("the command runs").stdout).expect("UTF-8");
     assert!(book.contains("bid"), "{book}");
-    lockstep_node::runtime::signals::terminate(demo.id()).expect("signal");
+    lockstep_runtime::signals::terminate(demo.id()).expect("signal");
     assert_eq!(demo.finish().expect("an end").status.code(), Some(0));
     assert!(
         demo.stdout().contains("stopped cleanly"),
@@ -67,7 +67,7 @@ fn an_interrupted_demo_ends_its_venue_and_leaves_no_log_buffer() {
         .expect("the binary runs");
     let id = demo.id();
     wait_until("the venue runs", || folder.join("data/counters").exists());
-    lockstep_node::runtime::signals::terminate(id).expect("signal");
+    lockstep_runtime::signals::terminate(id).expect("signal");
     let output = demo.finish().expect("an end");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");

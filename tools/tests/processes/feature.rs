@@ -4,12 +4,12 @@ use crate::common::{Fixture, LAYOUT, assert_end, plan, run, segments, stop_in_or
 use crate::days::{with_day, zones_at_noon};
 use crate::raw::{Raw, bid};
 use crate::venue::{VenueDir, VenueOptions};
+use lockstep_api::config::DayConfig;
+use lockstep_api::day;
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{BLOCK_LENGTH, BatchHeader, Checksum};
-use lockstep_node::config::DayConfig;
-use lockstep_node::operator::day;
 use serde_json::Value;
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;

@@ -11,7 +11,7 @@ use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::venue::VenueOptions;
 use lockstep_journal::archive::MANIFEST_NAME;
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::child::WithDeadline;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

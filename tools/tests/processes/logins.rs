@@ -4,7 +4,7 @@
 use crate::common::{Fixture, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, Witness, bid, login_packet};
 use crate::venue::{VenueOptions, VenueProcess};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 

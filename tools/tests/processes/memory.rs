@@ -3,7 +3,7 @@
 use crate::common::{Fixture, LAYOUT, PATIENCE, assert_end, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, bid};
 use crate::venue::VenueOptions;
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufRead};
 use std::os::unix::fs::FileExt;

@@ -4,8 +4,8 @@ use crate::admin::{admin, bad, good, json, socket};
 use crate::common::{Fixture, plan, run, stop_in_order};
 use crate::raw::{Raw, bid, order};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_node::operator::admin::client::AdminClient;
-use lockstep_node::operator::admin::protocol::{BookView, Command, ShowBook};
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{BookView, Command, ShowBook};
 use lockstep_record::Side;
 use serde_json::Value;
 
@@ -414,7 +414,7 @@ fn a_book_is_seen_to_its_last_level() {
         };
         operator.ask(Command::ShowBook(show), None).expect("a book")
     };
-    let prices = |levels: &[lockstep_node::operator::admin::protocol::LevelView]| -> Vec<u64> {
+    let prices = |levels: &[lockstep_api::admin::protocol::LevelView]| -> Vec<u64> {
         levels.iter().map(|level| level.price).collect()
     };
     // Continues from a price without orders, and from the last price.

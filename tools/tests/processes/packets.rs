@@ -3,7 +3,7 @@
 
 use crate::common::{Fixture, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, Witness, bid, login_packet, packet, typed};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::random::Random;
 
 /// Checks that the venue sends one debug message, closes the connection, and sends nothing else.

@@ -4,9 +4,9 @@ use crate::admin::{json, socket};
 use crate::common::{Fixture, LAYOUT, assert_end, plan, run, stop_in_order, wait_until};
 use crate::raw::Witness;
 use crate::venue::VenueOptions;
-use lockstep_node::operator::admin::client::AdminClient;
-use lockstep_node::operator::admin::protocol::{Command, SnapshotView};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_api::admin::client::AdminClient;
+use lockstep_api::admin::protocol::{Command, SnapshotView};
+use lockstep_runtime::counters::CounterId;
 use std::net::TcpListener;
 
 /// Story: a second venue was started on the port of the first. It opened a day and began a term in its journal, and

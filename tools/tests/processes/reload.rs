@@ -6,7 +6,7 @@ use crate::admin::{admin, good, json};
 use crate::common::{Fixture, plan, stop_in_order};
 use crate::raw::{Raw, Said, bid, login_packet};
 use crate::venue::{VenueDir, VenueProcess};
-use lockstep_node::config::{HashCost, hash_password};
+use lockstep_api::config::{HashCost, hash_password};
 use lockstep_wire::soup::{Login, Password};
 use std::net::SocketAddr;
 

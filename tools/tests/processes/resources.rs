@@ -5,7 +5,7 @@ use crate::common::{
 };
 use crate::flow::Flow;
 use crate::venue::VenueOptions;
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use std::time::Duration;
 
 /// Trades until the clients have sent so many more requests, and waits for all answers.

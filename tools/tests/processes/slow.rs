@@ -4,7 +4,7 @@
 use crate::common::{Fixture, plan, stop_in_order};
 use crate::raw::{Raw, Witness, bid, cancel, packet, user_ref_of};
 use crate::venue::VenueOptions;
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 
 /// Orders entered and cancelled in one burst.
 const BURST: u32 = 2_000;

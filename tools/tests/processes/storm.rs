@@ -6,8 +6,8 @@
 use crate::common::{Fixture, PATIENCE, from_environment, plan, stop_in_order};
 use crate::raw::login_packet;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
-use lockstep_node::config::{HashCost, hash_password};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_api::config::{HashCost, hash_password};
+use lockstep_runtime::counters::CounterId;
 use lockstep_wire::soup::Password;
 use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};

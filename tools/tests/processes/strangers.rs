@@ -3,7 +3,7 @@
 use crate::common::{Fixture, LAYOUT, PATIENCE, assert_end, plan, stop_in_order};
 use crate::raw::{Raw, Said, Witness, bid, login_packet};
 use crate::venue::{VenueOptions, VenueProcess};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use std::io::Write;
 use std::net::TcpStream;
 use std::os::unix::fs::OpenOptionsExt;

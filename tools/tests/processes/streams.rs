@@ -5,7 +5,7 @@ use crate::admin::good;
 use crate::common::{Fixture, LAYOUT, from_environment, plan, stop_in_order, wait_until};
 use crate::raw::{Raw, Said, Witness, bid, cancel, login_packet, packet, user_ref_of};
 use crate::venue::{VenueDir, VenueOptions};
-use lockstep_node::runtime::counters::CounterId;
+use lockstep_runtime::counters::CounterId;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 

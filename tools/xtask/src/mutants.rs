@@ -15,7 +15,7 @@ use std::path::{Path, PathBuf};
 use xshell::{Shell, TempDir, cmd};
 
 const DIRECTORY: &str = "engine/sim/mutants";
-/// In place of a scenario: the consensus core's own simulator, which is a test of `lockstep-group`.
+/// In place of a scenario: the consensus core's own simulator, which is a test of `lockstep-raft`.
 const CONSENSUS: &str = "groups";
 /// The rule of a run that an assertion or an overflow check has ended.
 const NO_PANIC: &str = "no-panic";
@@ -166,7 +166,7 @@ impl Mutant {
         }
         let command = cmd!(
             sh,
-            "cargo test --profile sim --locked -p lockstep-group --test simulator --no-run"
+            "cargo test --profile sim --locked -p lockstep-raft --test simulator --no-run"
         );
         let messages = command
             .arg("--message-format=json-render-diagnostics")

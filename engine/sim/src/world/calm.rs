@@ -137,7 +137,7 @@ mod tests {
     use crate::auditor::Told;
     use crate::diary::Diary;
     use crate::scenario::Scenario;
-    use lockstep_node::operator::admin::protocol::{Command, OpenDayOf};
+    use lockstep_api::admin::protocol::{Command, OpenDayOf};
 
     /// A venue that has run for two seconds without faults.
     fn venue() -> World {

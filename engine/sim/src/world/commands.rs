@@ -10,12 +10,12 @@ use crate::machine::{Duty, Machine};
 use crate::random::Random;
 use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
-use lockstep_journal::folder::GroupMembers;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     self, AddNode, Command, GroupPolicy, Outcome, RemoveNode, ReplaceNode, SetPolicy,
     TransferLeadership,
 };
-use lockstep_node::pipeline::group::members;
+use lockstep_cluster::members;
+use lockstep_journal::folder::GroupMembers;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 

@@ -4,7 +4,7 @@ use super::World;
 use crate::machine::{Duty, Machine};
 use crate::member::Member;
 use crate::rule::{Broken, Rule};
-use lockstep_node::pipeline::status::Status;
+use lockstep_pipeline::status::Status;
 
 impl World {
     pub(crate) fn is_group(&self) -> bool {

@@ -2,11 +2,11 @@
 
 use super::World;
 use crate::rule::{Broken, Rule};
+use lockstep_api::admin::protocol::{Command, SkipPoison};
+use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::storage::Storage;
-use lockstep_node::config::JOURNAL_FOLDER;
-use lockstep_node::operator::admin::protocol::{Command, SkipPoison};
-use lockstep_node::pipeline::poison::read_poison;
-use lockstep_node::storage::recovery::skip_while_stopped;
+use lockstep_pipeline::poison::read_poison;
+use lockstep_storage::recovery::skip_while_stopped;
 
 impl World {
     /// In a group, the leader takes the decision.

@@ -12,12 +12,12 @@ use crate::random::Random;
 use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
 use crate::venue;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, Command, JoinView, Outcome, PromoteNode, RemoveNode, SwitchSite,
     TransferLeadership,
 };
-use lockstep_node::pipeline::status::AppliedDigest;
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_pipeline::status::AppliedDigest;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 

@@ -4,12 +4,12 @@ use crate::admin::confirm::{answer, confirm_hit, for_ever, is_terminal, is_yes};
 use crate::admin::connection::NodeConnection;
 use crate::admin::{Reach, look_for, print, read, table, with_look};
 use crate::output::complain;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AskedFor, AskedView, Command, Commanded, ConfirmFeature, FeatureChecked, FeatureOperators,
     FeatureOrders, FeatureValue, RecordOutcome, RevertFeature, ShowFeatureOrders,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::escaped;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
 use serde::de::DeserializeOwned;
 
 /// Gives a command, and says in one line what is in force now, or why it was refused.

@@ -2,8 +2,8 @@
 
 use super::{columns, heading, site};
 use crate::journal::time::Utc;
-use lockstep_node::operator::admin::protocol::{ClusterView, CopiedView, MemberView};
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
+use lockstep_api::admin::protocol::{ClusterView, CopiedView, MemberView};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 pub fn status(view: &ClusterView) -> String {
     let names = [
@@ -278,7 +278,7 @@ fn hint(view: &ClusterView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_node::operator::admin::protocol::CutOffView;
+    use lockstep_api::admin::protocol::CutOffView;
 
     fn member(node: u64, is_expendable: bool) -> MemberView {
         MemberView {

@@ -2,12 +2,12 @@
 
 use super::{columns, heading, pairs, price, yes};
 use crate::journal::time::Utc;
-use lockstep_node::config::{AllocationConfig, CollarActionConfig};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, ScheduleTimes,
     SessionDetail, StatisticsView,
 };
-use lockstep_node::runtime::notation;
+use lockstep_api::config::{AllocationConfig, CollarActionConfig};
+use lockstep_runtime::notation;
 
 pub fn period(ns: u64) -> String {
     match ns {

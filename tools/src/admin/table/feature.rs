@@ -2,11 +2,11 @@
 
 use super::{columns, heading, pairs};
 use crate::journal::time::Utc;
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     AskedFor, AskedView, FeatureChecked, FeatureGuard, FeatureMember, FeatureOperators,
     FeatureOrders, FeatureTime, FeatureValue, FeatureView,
 };
-use lockstep_node::runtime::notation::{duration, escaped};
+use lockstep_runtime::notation::{duration, escaped};
 
 pub fn list(features: &[FeatureView]) -> String {
     let mut rows = vec![heading(&["feature", "value", "active", "changes"])];

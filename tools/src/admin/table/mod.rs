@@ -7,15 +7,15 @@ pub mod site;
 
 use crate::journal::time::Utc;
 use crate::journal::{fields, readable};
-use lockstep_node::operator::admin::protocol::{
+use lockstep_api::admin::protocol::{
     Applied, BookView, BoundsView, Command, Commanded, CounterView, DayView, FirmView,
     InstrumentView, LevelView, LoginChange, LoginChanged, OrderView, PositionView, RecordOutcome,
     SessionView, StatisticsView, StatusView,
 };
-use lockstep_node::runtime::fatal::{ExitCode, Fatal};
-use lockstep_node::runtime::notation::{self, Price, escaped};
 use lockstep_record::Record;
 use lockstep_record::command::SetInstrumentState;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::{self, Price, escaped};
 use serde_json::Value;
 
 /// Aligns rows in columns. The first row is the heading. Columns with only numbers are aligned right.

@@ -1,9 +1,7 @@
 //! What a loss of the site would cost now, and what would keep a standby from taking over, in `cluster status`.
 
-use lockstep_node::operator::admin::protocol::{
-    ClusterView, CutOffView, MemberView, PromotionView,
-};
-use lockstep_node::runtime::clock::{SKEW_NS_MAX, signed_span};
+use lockstep_api::admin::protocol::{ClusterView, CutOffView, MemberView, PromotionView};
+use lockstep_runtime::clock::{SKEW_NS_MAX, signed_span};
 
 /// A standby that lacks records for longer does not keep up.
 const LAG_MS_MAX: u64 = 1_000;

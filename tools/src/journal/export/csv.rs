@@ -4,7 +4,7 @@ use super::super::output::Failure;
 use super::super::time::Utc;
 use super::table::{Cell, ColumnType, Table, TableWriter};
 use super::{NewFile, Written};
-use lockstep_node::runtime::notation::Price;
+use lockstep_runtime::notation::Price;
 use std::io::{self, Write};
 
 pub struct CsvWriter {

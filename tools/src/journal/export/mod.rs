@@ -15,7 +15,7 @@ use super::output::{Failure, row};
 use super::replay::{Extent, Replayed, replay};
 use crate::output::write_code;
 use clap::{Args, ValueEnum};
-use lockstep_node::runtime::fatal::ExitCode;
+use lockstep_runtime::fatal::ExitCode;
 use serde_json::{Value, json};
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufWriter, Write};

@@ -6,7 +6,7 @@
 use super::super::output::Failure;
 use super::table::{Cell, Column, ColumnType, Table, TableWriter};
 use super::{NewFile, Partial, Written, io_failure};
-use lockstep_node::runtime::fatal::ExitCode;
+use lockstep_runtime::fatal::ExitCode;
 use parquet::basic::Compression;
 use parquet::column::writer::ColumnWriter;
 use parquet::data_type::ByteArray;

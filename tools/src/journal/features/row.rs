@@ -2,9 +2,9 @@
 
 use crate::journal::time::Utc;
 use lockstep_core::{Feature, Guard, Guarded, Since, WITH_THE_DAY};
-use lockstep_node::runtime::notation::{duration, escaped, feature_value};
 use lockstep_record::event::{FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Timestamp};
+use lockstep_runtime::notation::{duration, escaped, feature_value};
 use serde_json::{Value, json};
 
 const DROPPED: &str = "dropped";

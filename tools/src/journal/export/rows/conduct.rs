@@ -6,12 +6,12 @@ use super::super::table::{Cell, Table};
 use super::people::People;
 use super::{Out, Place};
 use lockstep_core::StateMachine;
-use lockstep_node::runtime::notation::Price;
 use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder};
 use lockstep_record::event::{
     ConnectionEnd, Control, Delivery, LoginRejectReason, Refusal, Rejected,
 };
 use lockstep_record::{Kind, PartTag, Record};
+use lockstep_runtime::notation::Price;
 
 /// The request of the present record, with the fields that a row for a reject or a login needs.
 #[derive(Clone, Copy, Debug)]

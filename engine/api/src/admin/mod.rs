@@ -1,0 +1,5 @@
+//! The admin protocol: commands and replies, their framing, and a blocking client. See `docs/admin-protocol.md`.
+
+pub mod client;
+pub mod frame;
+pub mod protocol;

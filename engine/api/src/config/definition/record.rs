@@ -1,0 +1,85 @@
+//! Records that operators, the configuration and the calendar propose, with the name of the proposer.
+
+use lockstep_record::{
+    Body, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source,
+    write_part,
+};
+
+/// A record of an operator's command, with the operator's identity.
+pub fn record<B: Body>(body: &B, parts: &[(PartTag, Vec<u8>)], operator: &str) -> Vec<u8> {
+    let mut out = vec![0; RECORD_LENGTH_MAX];
+    let mut writer = RecordWriter::new(&mut out, Source::default(), body);
+    for (tag, value) in parts {
+        writer.part(*tag, Policy::Halt, value);
+    }
+    writer.part(PartTag::OPERATOR, Policy::Ignore, operator.as_bytes());
+    let length = writer.finish();
+    out.truncate(length);
+    out
+}
+
+/// The same record with `identity` as operator and a request number for its answer.
+///
+/// Panics if `record` is not a record, or if it becomes too long.
+pub fn signed(record: &[u8], identity: &str, request: u64) -> Vec<u8> {
+    let body_end = RECORD_HEADER_LENGTH + usize::from(u16::from_le_bytes([record[20], record[21]]));
+    let mut out = vec![0; RECORD_LENGTH_MAX];
+    out[..body_end].copy_from_slice(&record[..body_end]);
+    let mut length = body_end;
+    let parts = Parts::parse(&record[body_end..]).unwrap_or(Parts::NONE);
+    for part in parts.filter(|part| part.tag != PartTag::OPERATOR) {
+        length += write_part(&mut out[length..], part.tag, part.policy, part.value);
+    }
+    let tail = &mut out[length..];
+    length += write_part(tail, PartTag::OPERATOR, Policy::Ignore, identity.as_bytes());
+    let request = request.to_le_bytes();
+    let tail = &mut out[length..];
+    length += write_part(tail, PartTag::OPERATOR_REQUEST, Policy::Ignore, &request);
+    out[0..4].copy_from_slice(&(length as u32).to_le_bytes());
+    out.truncate(length);
+    out
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_record::Record;
+    use lockstep_record::command::DayClose;
+
+    /// The parts stay, the identity is replaced, and the result is a valid record.
+    #[test]
+    fn a_signed_record_keeps_its_body_and_parts() {
+        let firm = 9u32.to_le_bytes().to_vec();
+        let parts = [(PartTag::PERMITTED_FIRM, firm)];
+        let plain = record(&DayClose { _reserved: 0 }, &parts, "configuration");
+        let bytes = signed(&plain, "uid 7", 41);
+        let (mut ring, mut out) = lockstep_runtime::ring::create(4096, 1).unwrap();
+        assert!(ring.push(0, &bytes));
+        let frame = out[0].peek().unwrap();
+        let (parsed, rest) = Record::parse(frame.payload).unwrap();
+        assert!(rest.is_empty());
+        assert!(parsed.body::<DayClose>().is_some());
+        let found: Vec<_> = parsed.parts().map(|p| (p.tag, p.value.to_vec())).collect();
+        assert_eq!(
+            found,
+            [
+                (PartTag::PERMITTED_FIRM, 9u32.to_le_bytes().to_vec()),
+                (PartTag::OPERATOR, b"uid 7".to_vec()),
+                (PartTag::OPERATOR_REQUEST, 41u64.to_le_bytes().to_vec()),
+            ]
+        );
+    }
+
+    #[test]
+    fn operator_records_are_records() {
+        let bytes = record(&DayClose { _reserved: 0 }, &[], "somebody");
+        // The parser needs memory aligned to 8 bytes, which a ring provides.
+        let (mut ring, mut out) = lockstep_runtime::ring::create(4096, 1).unwrap();
+        assert!(ring.push(0, &bytes));
+        let frame = out[0].peek().unwrap();
+        let (parsed, rest) = Record::parse(frame.payload).unwrap();
+        assert!(rest.is_empty());
+        let operator = parsed.parts().find(PartTag::OPERATOR).unwrap();
+        assert_eq!(operator.value, b"somebody");
+    }
+}

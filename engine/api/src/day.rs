@@ -1,0 +1,282 @@
+//! The trading days of the configured calendar, as the dates and timestamps that go into the log.
+//!
+//! Days are compared by date, because a timestamp in one time zone says nothing about the day in another.
+
+use crate::config::{DayConfig, TimeOfDay, Weekday};
+use jiff::civil::Date;
+use jiff::tz::TimeZone;
+use jiff::{Timestamp, ToSpan};
+use lockstep_record::PartTag;
+use lockstep_record::command::{DayOpen, SetDayTimes};
+use lockstep_runtime::platform::SharedPlatform;
+
+const HALF_DAY_NS: u64 = 43_200 * 1_000_000_000;
+
+/// The date and the times of a trading day, calculated from the calendar in the configuration.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct VenueDay {
+    /// YYYYMMDD.
+    pub date: u32,
+    /// The midnight before it opens, in ns since the Unix epoch. Times in messages count from it.
+    pub midnight_ns: u64,
+    pub opens_ns: u64,
+    /// When the day ends: at its close or, without one, at the end of its date.
+    pub ends_ns: u64,
+    /// Its close, if the configuration has one.
+    pub close_ns: Option<u64>,
+    /// How times of day in the schedules of instruments become points in time.
+    pub times: SetDayTimes,
+}
+
+/// The trading day of a date, even if the calendar has none. `None` if it is no valid date or needs more than 64 bits.
+pub fn venue_day(config: &DayConfig, date: u32) -> Option<VenueDay> {
+    let (zone, on) = (config.time_zone.zone(), date_of(date)?);
+    let is_evening = config.begins_on_the_evening_before();
+    let first = if is_evening { on.yesterday().ok()? } else { on };
+    let close_at = config.half_days.get(&on).copied().or(config.close_at);
+    let close_ns = match close_at {
+        Some(close_at) => Some(instant(on, close_at, &zone)?),
+        None => None,
+    };
+    let next = instant(on.tomorrow().ok()?, TimeOfDay::MIDNIGHT, &zone)?;
+    let early_ms = config.close_at.zip(close_at);
+    Some(VenueDay {
+        date,
+        midnight_ns: instant(first, TimeOfDay::MIDNIGHT, &zone)?,
+        opens_ns: instant(first, config.open_at, &zone)?,
+        ends_ns: close_ns.unwrap_or(next),
+        close_ns,
+        times: SetDayTimes {
+            times_from: clock_zero(on, &zone)?,
+            evening_times_from: clock_zero(first, &zone)?,
+            date,
+            evening_ms: if is_evening {
+                config.open_at.ms()
+            } else {
+                u32::MAX
+            },
+            early_ms: early_ms.map_or(0, |(usual, today)| usual.ms().saturating_sub(today.ms())),
+            _reserved: 0,
+        },
+    })
+}
+
+/// Every date from this one on.
+pub fn dates_from(date: u32) -> impl Iterator<Item = u32> {
+    std::iter::successors(date_of(date), |date| date.tomorrow().ok()).map(number_of)
+}
+
+/// Returns whether the calendar has a trading day on this date.
+pub fn is_trading_day(config: &DayConfig, date: u32) -> bool {
+    date_of(date).is_some_and(|date| {
+        !config.holidays.contains(&date) && !config.closed_weekdays.contains(&Weekday::of(date))
+    })
+}
+
+/// The trading day at `now_ns`. In the evening this may be tomorrow's.
+pub fn day_at(config: &DayConfig, now_ns: u64) -> Option<VenueDay> {
+    let today = calendar_date(config, now_ns)?;
+    let tomorrow = date_of(today)?.tomorrow().ok().map(number_of);
+    let begun = tomorrow.and_then(|date| venue_day(config, date));
+    begun
+        .filter(|day| day.opens_ns <= now_ns)
+        .or_else(|| venue_day(config, today))
+}
+
+/// The day of a date that an operator opens at `now_ns`, which may be long before the calendar would open it.
+pub fn day_opened_at(config: &DayConfig, date: u32, now_ns: u64) -> Option<VenueDay> {
+    let mut day = venue_day(config, date)?;
+    let today = date_of(calendar_date(config, now_ns)?)?;
+    let midnight = instant(today, TimeOfDay::MIDNIGHT, &config.time_zone.zone())?;
+    day.midnight_ns = day.midnight_ns.min(midnight);
+    Some(day)
+}
+
+/// The first midnight after `now_ns`, or the opening of a trading day if that is earlier.
+pub fn next_break_ns(config: &DayConfig, now_ns: u64) -> Option<u64> {
+    let today = date_of(calendar_date(config, now_ns)?)?;
+    let tomorrow = today.tomorrow().ok()?;
+    let midnight = instant(tomorrow, TimeOfDay::MIDNIGHT, &config.time_zone.zone());
+    let dates = [today, tomorrow].map(number_of).into_iter();
+    let openings = dates
+        .filter(|date| is_trading_day(config, *date))
+        .filter_map(|date| Some(venue_day(config, date)?.opens_ns));
+    openings.chain(midnight).filter(|at| *at > now_ns).min()
+}
+
+/// A point in time on the venue's clock, for people.
+pub fn clock_text(config: &DayConfig, at_ns: u64) -> String {
+    let at = Timestamp::from_nanosecond(i128::from(at_ns)).unwrap_or(Timestamp::MAX);
+    let zoned = at.to_zoned(config.time_zone.zone());
+    zoned.strftime("%Y-%m-%d %H:%M:%S %Z").to_string()
+}
+
+/// The calendar's date at `now_ns`, as YYYYMMDD.
+fn calendar_date(config: &DayConfig, now_ns: u64) -> Option<u32> {
+    let now = Timestamp::from_nanosecond(i128::from(now_ns)).ok()?;
+    Some(number_of(now.to_zoned(config.time_zone.zone()).date()))
+}
+
+/// Converts a date from the log. `None` if there is no such date.
+pub fn date_of(number: u32) -> Option<Date> {
+    let (year, month, day) = (number / 10_000, number / 100 % 100, number % 100);
+    Date::new(year.try_into().ok()?, month as i8, day as i8).ok()
+}
+
+fn number_of(date: Date) -> u32 {
+    let (year, month, day) = (date.year(), date.month(), date.day());
+    u32::from(year.unsigned_abs()) * 10_000
+        + u32::from(month.unsigned_abs()) * 100
+        + u32::from(day.unsigned_abs())
+}
+
+/// When clocks in the zone show `at`. If they skip this time, later by the skipped time.
+fn instant(date: Date, at: TimeOfDay, zone: &TimeZone) -> Option<u64> {
+    let clock = date
+        .at(0, 0, 0, 0)
+        .checked_add(i64::from(at.ms()).milliseconds());
+    let zoned = zone.to_zoned(clock.ok()?).ok()?;
+    u64::try_from(zoned.timestamp().as_nanosecond()).ok()
+}
+
+/// The instant from which times of day count: 12 hours before noon. So 09:00 is 09:00 on the clock also on a day when
+/// clocks change at night. On other days this is midnight.
+fn clock_zero(date: Date, zone: &TimeZone) -> Option<u64> {
+    let noon = TimeOfDay::from_ms(43_200_000)?;
+    instant(date, noon, zone)?.checked_sub(HALF_DAY_NS)
+}
+
+/// The part of a DayOpen with the seed for the day's random displays. The bytes are random, so that nobody outside can
+/// predict the displays. If there are none, the state keeps its seed.
+pub fn random_seed(platform: &SharedPlatform) -> Vec<(PartTag, Vec<u8>)> {
+    let seed = platform.random_id().ok();
+    let part = seed.map(|seed| (PartTag::RANDOM_SEED, seed[..8].to_vec()));
+    part.into_iter().collect()
+}
+
+/// The record that opens `day`. The SoupBinTCP session is named after the date.
+pub fn day_open(day: &VenueDay) -> DayOpen {
+    let mut session_name = [b' '; 10];
+    let mut rest = day.date;
+    for digit in session_name.iter_mut().rev().take(8) {
+        *digit = b'0' + (rest % 10) as u8;
+        rest /= 10;
+    }
+    DayOpen {
+        midnight: day.midnight_ns,
+        date: day.date,
+        session_name,
+        _reserved: [0; 10],
+    }
+}
+
+/// The name of a date's next trading session, given the name of the last one: `20261217`, `20261217B`, `20261217C`.
+/// Each comes after the one before in byte order, as the state machine demands.
+pub fn next_session_name(date: u32, last: &[u8; 10]) -> Option<[u8; 10]> {
+    let letter = match last {
+        [.., letter @ b'B'..=b'Y'] => letter + 1,
+        [.., b'Z'] => return None,
+        _ => b'B',
+    };
+    let name = format!("{date:>9}{}", char::from(letter));
+    name.into_bytes().try_into().ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const SECOND: u64 = 1_000_000_000;
+    const HOUR: u64 = 3600 * SECOND;
+
+    fn config(text: &str) -> DayConfig {
+        toml::from_str(text).unwrap()
+    }
+
+    fn ns(text: &str) -> u64 {
+        let at: Timestamp = text.parse().unwrap();
+        at.as_nanosecond().try_into().unwrap()
+    }
+
+    #[test]
+    fn days_begin_and_end_on_the_clocks_of_their_zone() {
+        let zurich = config("time_zone = \"Europe/Zurich\"\nclose_at = \"17:30:07\"");
+        let winter = venue_day(&zurich, 20_261_217).unwrap();
+        assert_eq!(winter.midnight_ns, ns("2026-12-16T23:00:00Z"));
+        assert_eq!(winter.close_ns, Some(ns("2026-12-17T16:30:07Z")));
+        let summer = venue_day(&zurich, 20_260_701).unwrap();
+        assert_eq!(summer.close_ns, Some(ns("2026-07-01T15:30:07Z")));
+        let leap_day = day_at(&config(""), 951_782_400 * SECOND).unwrap();
+        assert_eq!((leap_day.date, leap_day.close_ns), (20_000_229, None));
+        assert_eq!(leap_day.ends_ns, leap_day.midnight_ns + 24 * HOUR);
+        for none in [0, 20_261_301, 20_260_229, 20_261_200, u32::MAX] {
+            assert_eq!(venue_day(&zurich, none), None, "{none}");
+        }
+    }
+
+    /// Story: schedules counted from midnight, so on the two days a year when clocks change, trading began an hour
+    /// early or late.
+    #[test]
+    fn nine_o_clock_is_nine_o_clock_when_clocks_change() {
+        let zurich = config("time_zone = \"Europe/Zurich\"");
+        let cases = [
+            (20_260_329, "2026-03-29T07:00:00Z", 23),
+            (20_261_025, "2026-10-25T08:00:00Z", 25),
+            (20_261_026, "2026-10-26T08:00:00Z", 24),
+        ];
+        for (date, nine, hours) in cases {
+            let day = venue_day(&zurich, date).unwrap();
+            assert_eq!(day.times.times_from + 9 * HOUR, ns(nine), "{date}");
+            assert_eq!(day.ends_ns - day.midnight_ns, hours * HOUR, "{date}");
+        }
+    }
+
+    #[test]
+    fn an_evening_session_belongs_to_the_next_date() {
+        let futures =
+            config("time_zone = \"America/Chicago\"\nopen_at = \"17:00\"\nclose_at = \"16:00\"");
+        let evening = ns("2026-12-17T23:30:00Z");
+        let friday = day_at(&futures, evening).unwrap();
+        assert_eq!(friday.date, 20_261_218);
+        assert_eq!(friday.opens_ns, ns("2026-12-17T23:00:00Z"));
+        assert_eq!(friday.midnight_ns, ns("2026-12-17T06:00:00Z"));
+        assert_eq!(friday.ends_ns, ns("2026-12-18T22:00:00Z"));
+        assert_eq!(friday.times.evening_ms, 17 * 3_600_000);
+        assert_eq!(day_at(&futures, evening - HOUR).unwrap().date, 20_261_217);
+    }
+
+    #[test]
+    fn the_calendar_has_weekends_holidays_and_half_days() {
+        let config = config(
+            "close_at = \"17:30\"\nclosed_weekdays = [\"saturday\", \"sunday\"]\nholidays = [\"2026-12-25\"]\n\
+             half_days = { \"2026-12-24\" = \"13:00\" }",
+        );
+        let open = [20_261_218, 20_261_219, 20_261_220, 20_261_221, 20_261_225]
+            .map(|date| is_trading_day(&config, date));
+        assert_eq!(open, [true, false, false, true, false]);
+        let half = venue_day(&config, 20_261_224).unwrap();
+        assert_eq!(half.close_ns, Some(ns("2026-12-24T13:00:00Z")));
+        assert_eq!(half.times.early_ms, 4 * 3_600_000 + 1_800_000);
+        assert_eq!(venue_day(&config, 20_261_223).unwrap().times.early_ms, 0);
+    }
+
+    #[test]
+    fn a_day_opened_by_hand_before_its_date_has_the_midnight_before() {
+        let now = ns("2026-12-17T20:00:00Z");
+        let tomorrow = day_opened_at(&config(""), 20_261_218, now).unwrap();
+        assert_eq!(tomorrow.midnight_ns, ns("2026-12-17T00:00:00Z"));
+        assert_eq!(tomorrow.ends_ns, ns("2026-12-19T00:00:00Z"));
+    }
+
+    #[test]
+    fn the_session_is_named_after_the_date() {
+        let day = venue_day(&config(""), 20_261_121).unwrap();
+        let first = day_open(&day).session_name;
+        assert_eq!(&first, b"  20261121");
+        let second = next_session_name(20_261_121, &first).unwrap();
+        assert_eq!(&second, b" 20261121B");
+        let third = next_session_name(20_261_121, &second).unwrap();
+        assert!(&third == b" 20261121C" && first < second && second < third);
+        assert_eq!(next_session_name(20_261_121, b" 20261121Z"), None);
+    }
+}

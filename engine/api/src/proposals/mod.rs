@@ -1,0 +1,281 @@
+//! Compares the configuration with the log, and proposes the missing definitions as records.
+//!
+//! Only the log decides what is defined. An entry that is missing in the file deletes nothing, and a missing field
+//! keeps its value in the log.
+
+mod known;
+
+use crate::config::definition::{
+    InstrumentDefinition, SessionDefinition, milliseconds, padded, record, trimmed,
+};
+use crate::config::{Config, DayConfig, InstrumentConfig, SessionConfig};
+use crate::day;
+pub use known::{Known, set_schedule};
+use lockstep_core::StateMachine;
+use lockstep_core::inspect::Schedule;
+use lockstep_record::Kind;
+use lockstep_record::command::{
+    DefineFirm, RetireInstrument, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule,
+};
+use lockstep_runtime::notation;
+use lockstep_runtime::task::at_once;
+use std::collections::HashSet;
+
+/// Identity in the records that the node proposes because of the configuration.
+pub const OPERATOR: &str = "configuration";
+
+/// A record that the node proposes to the log.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Proposal {
+    pub record: Vec<u8>,
+    /// Name of what it defines: a symbol, user, code or date.
+    pub entry: String,
+    /// What it changes in an existing entry, such as `static_collar 500 -> 600`. Empty for a new entry.
+    pub changes: Vec<String>,
+    /// The session that it defines, if any. The login takes effect only together with it.
+    pub session: Option<u32>,
+}
+
+impl Proposal {
+    pub fn new(record: Vec<u8>) -> Self {
+        Self {
+            record,
+            entry: String::new(),
+            changes: Vec::new(),
+            session: None,
+        }
+    }
+}
+
+/// The records after which the log agrees with the configuration. A record comes after those on which it depends.
+pub fn proposals(config: &Config, machine: &StateMachine) -> Vec<Vec<u8>> {
+    let explained = at_once(explained_proposals(config, machine)).into_iter();
+    explained.map(|proposal| proposal.record).collect()
+}
+
+/// Returns the records that make the definitions equal to the configuration, each with a description of what it
+/// changes.
+pub async fn explained_proposals(config: &Config, known: &impl Known) -> Vec<Proposal> {
+    let mut all = Vec::new();
+    let bounds = raised_bounds(config, &known.bounds().await);
+    if bounds != known.bounds().await {
+        all.push(Proposal::new(record(&bounds, &[], OPERATOR)));
+    }
+    let bounds = raised_risk_bounds(config, &known.risk_bounds().await);
+    if bounds != known.risk_bounds().await {
+        all.push(Proposal::new(record(&bounds, &[], OPERATOR)));
+    }
+    for firm in &config.firms {
+        let body = DefineFirm {
+            firm: firm.id,
+            code: padded(&firm.code),
+        };
+        if known.firm(firm.id).await != Some(body) {
+            all.push(Proposal {
+                entry: firm.code.clone(),
+                ..Proposal::new(record(&body, &[], OPERATOR))
+            });
+        }
+    }
+    let mut sessions = Vec::new();
+    for session in &config.sessions {
+        sessions.extend(session_proposal(config, session, known).await);
+    }
+    all.extend(names_freed_first(sessions));
+    for instrument in &config.instruments {
+        all.extend(instrument_proposals(instrument, known).await);
+    }
+    all.extend(day_times_proposal(config, known).await);
+    all
+}
+
+/// The fields of a definition by their keys, as text.
+type Said = Vec<(&'static str, String)>;
+
+/// The differences between two definitions. Empty if there is no earlier one.
+fn changes(before: Option<Said>, after: Said) -> Vec<String> {
+    let pairs = before.into_iter().flatten().zip(after);
+    let differing = pairs.filter(|(before, after)| before != after);
+    differing
+        .map(|((name, before), (_, after))| format!("{name} {before} -> {after}"))
+        .collect()
+}
+
+/// The bounds in the log, raised to those of the file. Bounds may never be lowered, so lower ones in the file have no
+/// effect.
+fn raised_bounds(config: &Config, known: &SetBounds) -> SetBounds {
+    let wanted = &config.bounds;
+    SetBounds {
+        open_orders_max: wanted.open_orders_max.max(known.open_orders_max),
+        instruments_max: wanted.instruments_max.max(known.instruments_max),
+        sessions_max: wanted.sessions_max.max(known.sessions_max),
+        firms_max: wanted.firms_max.max(known.firms_max),
+        price_levels_max: wanted.price_levels_max.max(known.price_levels_max),
+        _reserved: [0; 12],
+    }
+}
+
+/// The bounds of positions, trades and protections, raised to those of the configuration.
+fn raised_risk_bounds(config: &Config, known: &SetRiskBounds) -> SetRiskBounds {
+    let wanted = &config.bounds;
+    SetRiskBounds {
+        positions_max: wanted.positions_max().max(known.positions_max),
+        trades_max: wanted.trades_max.max(known.trades_max),
+        protections_max: wanted.protections_max.max(known.protections_max),
+        _reserved: [0; 4],
+    }
+}
+
+/// A session's new definition, with its user before and afterwards.
+struct SessionProposal {
+    proposal: Proposal,
+    before: Option<[u8; 6]>,
+    after: [u8; 6],
+}
+
+/// Orders the definitions so that two sessions never have the same user, not even between two records: the session that
+/// gives up a name comes first. Two users who change places cannot be ordered; the state machine refuses them.
+fn names_freed_first(mut waiting: Vec<SessionProposal>) -> Vec<Proposal> {
+    let renamed = waiting.iter().filter(|p| p.before != Some(p.after));
+    let mut held: HashSet<[u8; 6]> = renamed.filter_map(|p| p.before).collect();
+    let mut ordered = Vec::with_capacity(waiting.len());
+    loop {
+        let count = waiting.len();
+        let (free, blocked): (Vec<_>, Vec<_>) = waiting.into_iter().partition(|p| {
+            let is_free = !held.contains(&p.after);
+            if let Some(before) = p.before.filter(|_| is_free) {
+                held.remove(&before);
+            }
+            is_free
+        });
+        ordered.extend(free.into_iter().map(|p| p.proposal));
+        waiting = blocked;
+        if waiting.len() == count || waiting.is_empty() {
+            break;
+        }
+    }
+    ordered.extend(waiting.into_iter().map(|p| p.proposal));
+    ordered
+}
+
+async fn session_proposal(
+    config: &Config,
+    session: &SessionConfig,
+    known: &impl Known,
+) -> Option<SessionProposal> {
+    let change = session.change(&config.firms);
+    let before = known.session(session.id).await;
+    // A new session has the firm and the user of the file, which were checked.
+    let new = SessionDefinition::new(session.id, 0, [b' '; 6]);
+    let wanted = before.unwrap_or(new).changed(&change);
+    (before != Some(wanted)).then(|| SessionProposal {
+        proposal: Proposal {
+            record: wanted.record(OPERATOR),
+            entry: trimmed(&wanted.user),
+            changes: changes(before.map(|before| before.said()), wanted.said()),
+            session: Some(session.id),
+        },
+        before: before.map(|before| before.user),
+        after: wanted.user,
+    })
+}
+
+async fn instrument_proposals(instrument: &InstrumentConfig, known: &impl Known) -> Vec<Proposal> {
+    let (id, symbol) = (instrument.id, padded(&instrument.symbol));
+    let before = known.instrument(id).await;
+    if known.is_retired(id).await {
+        // A retired instrument cannot be changed. It is removed when the next day opens.
+        return Vec::new();
+    }
+    if instrument.retired {
+        let same = before.is_some_and(|before| before.symbol == symbol);
+        let body = RetireInstrument {
+            instrument: id,
+            _reserved: [0; 4],
+        };
+        let retire = same.then(|| Proposal {
+            entry: instrument.symbol.clone(),
+            ..Proposal::new(record(&body, &[], OPERATOR))
+        });
+        return retire.into_iter().collect();
+    }
+    let mut records = Vec::new();
+    let new = InstrumentDefinition::new(id, symbol);
+    let wanted = before.unwrap_or(new).changed(&instrument.change());
+    if before != Some(wanted) {
+        records.push(Proposal {
+            record: wanted.record(OPERATOR),
+            entry: instrument.symbol.clone(),
+            changes: changes(before.map(|before| before.said()), wanted.said()),
+            session: None,
+        });
+    }
+    if let Some(schedule) = instrument.schedule() {
+        let body = set_schedule(id, &schedule);
+        let without = set_schedule(id, &Schedule::NONE);
+        let before = known.schedule(id).await;
+        if before.unwrap_or(without) != body {
+            records.push(Proposal {
+                record: record(&body, &[], OPERATOR),
+                entry: instrument.symbol.clone(),
+                changes: changes(before.map(|before| times_said(&before)), times_said(&body)),
+                session: None,
+            });
+        }
+    }
+    records
+}
+
+/// New times for the open day, if the calendar has changed. Other days get their times when they open.
+async fn day_times_proposal(config: &Config, known: &impl Known) -> Option<Proposal> {
+    let before = known.day_times().await?;
+    let wanted = day::venue_day(&config.day, before.date)?.times;
+    (before != wanted).then(|| Proposal {
+        record: record(&wanted, &[], OPERATOR),
+        entry: wanted.date.to_string(),
+        changes: changes(Some(day_said(&before)), day_said(&wanted)),
+        session: None,
+    })
+}
+
+/// Removes the times of the open day from the proposals. With them its close would be in the past, and its closing
+/// auctions would never take place.
+pub fn leave_day_times(proposals: &mut Vec<Proposal>) {
+    let kind = Kind::SET_DAY_TIMES.0.to_le_bytes();
+    proposals.retain(|proposal| proposal.record.get(4..6) != Some(&kind));
+}
+
+fn day_said(times: &SetDayTimes) -> Said {
+    let instant = |at_ns: u64| day::clock_text(&DayConfig::default(), at_ns);
+    let evening = match times.evening_ms {
+        u32::MAX => "never".to_owned(),
+        ms => notation::clock_time(ms),
+    };
+    vec![
+        ("times of day count from", instant(times.times_from)),
+        (
+            "those of the evening before from",
+            instant(times.evening_times_from),
+        ),
+        ("the evening before begins at", evening),
+        ("closes earlier by", milliseconds(times.early_ms)),
+    ]
+}
+
+fn times_said(schedule: &SetSchedule) -> Said {
+    let time = |ms: u32| match ms {
+        u32::MAX => "never".to_owned(),
+        ms => notation::clock_time(ms),
+    };
+    vec![
+        ("pre_open", time(schedule.pre_open_ms)),
+        ("opening_auction", time(schedule.opening_auction_ms)),
+        ("trading", time(schedule.trading_ms)),
+        ("closing_auction", time(schedule.closing_auction_ms)),
+        ("closed", time(schedule.closed_ms)),
+        ("random_end", milliseconds(schedule.random_end_ms)),
+    ]
+}
+
+#[cfg(test)]
+mod tests;

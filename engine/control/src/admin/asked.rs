@@ -1,0 +1,127 @@
+//! Asks the engine for definitions, to compare or change them: one small question for each entry.
+
+use super::views;
+use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
+use lockstep_api::proposals::Known;
+use lockstep_core::{Limits, StateMachine};
+use lockstep_pipeline::questions::EngineQueries;
+use lockstep_record::command::{DefineFirm, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule};
+use lockstep_runtime::task::at_once;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+#[derive(Debug)]
+pub(super) struct AskedState<'a> {
+    queries: &'a EngineQueries,
+    failed: AtomicBool,
+}
+
+impl<'a> AskedState<'a> {
+    pub fn new(queries: &'a EngineQueries) -> Self {
+        Self {
+            queries,
+            failed: AtomicBool::new(false),
+        }
+    }
+
+    /// Returns whether a question was not answered. Then the result of the comparison must not be used.
+    pub fn has_failed(&self) -> bool {
+        self.failed.load(Ordering::Relaxed)
+    }
+
+    async fn ask<R: Send + 'static>(
+        &self,
+        look: impl Fn(&StateMachine) -> Option<R> + Send + 'static,
+    ) -> Option<R> {
+        if self.has_failed() {
+            return None;
+        }
+        let answer = self
+            .queries
+            .ask(None, move |machine, answer| {
+                *answer = Some(look(machine));
+            })
+            .await;
+        self.failed.store(answer.is_none(), Ordering::Relaxed);
+        answer.flatten().flatten()
+    }
+}
+
+impl Known for AskedState<'_> {
+    async fn bounds(&self) -> SetBounds {
+        let bounds = self
+            .ask(|machine| Some(at_once(Known::bounds(machine))))
+            .await;
+        bounds.unwrap_or(SetBounds {
+            open_orders_max: 0,
+            instruments_max: 0,
+            sessions_max: 0,
+            firms_max: 0,
+            price_levels_max: 0,
+            _reserved: [0; 12],
+        })
+    }
+
+    async fn risk_bounds(&self) -> SetRiskBounds {
+        let bounds = self
+            .ask(|machine| Some(at_once(Known::risk_bounds(machine))))
+            .await;
+        bounds.unwrap_or(SetRiskBounds {
+            positions_max: 0,
+            trades_max: 0,
+            protections_max: 0,
+            _reserved: [0; 4],
+        })
+    }
+
+    async fn firm(&self, id: u32) -> Option<DefineFirm> {
+        self.ask(move |machine| at_once(Known::firm(machine, id)))
+            .await
+    }
+
+    async fn session(&self, id: u32) -> Option<SessionDefinition> {
+        self.ask(move |machine| at_once(Known::session(machine, id)))
+            .await
+    }
+
+    async fn instrument(&self, id: u32) -> Option<InstrumentDefinition> {
+        self.ask(move |machine| at_once(Known::instrument(machine, id)))
+            .await
+    }
+
+    async fn is_retired(&self, id: u32) -> bool {
+        let retired = self
+            .ask(move |machine| Some(at_once(machine.is_retired(id))))
+            .await;
+        retired.unwrap_or(false)
+    }
+
+    async fn schedule(&self, id: u32) -> Option<SetSchedule> {
+        self.ask(move |machine| at_once(Known::schedule(machine, id)))
+            .await
+    }
+
+    async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32> {
+        self.ask(move |machine| views::instrument_named(machine, symbol).map(|id| id.0))
+            .await
+    }
+
+    async fn instrument_ids(&self) -> Vec<u32> {
+        let all = views::instrument_ids(self.queries, |it| !it.retired).await;
+        self.failed.fetch_or(all.is_err(), Ordering::Relaxed);
+        all.unwrap_or_default()
+    }
+
+    async fn session_limits(&self, id: u32) -> Option<Limits> {
+        self.ask(move |machine| at_once(Known::session_limits(machine, id)))
+            .await
+    }
+
+    async fn firm_limits(&self, id: u32) -> Option<Limits> {
+        self.ask(move |machine| at_once(Known::firm_limits(machine, id)))
+            .await
+    }
+
+    async fn day_times(&self) -> Option<SetDayTimes> {
+        self.ask(|machine| at_once(Known::day_times(machine))).await
+    }
+}

@@ -1,0 +1,119 @@
+//! Writes to the log who gave a cluster command, before consensus gets the command.
+//!
+//! **Invariant:** the audit record precedes every batch that its command causes. So whichever leader commits a change has committed
+//! the record too (decision 0061). A promotion needs none: its own membership record has the operator. A leadership transfer
+//! commits no change, and never depends on its record.
+
+use super::commands::Reply;
+use super::server::CommandContext;
+use super::submit::RESULT_PATIENCE;
+use lockstep_api::admin::protocol::{Command, Problem, ProblemCode};
+use lockstep_api::config::definition::record;
+use lockstep_pipeline::audit::AuditEntry;
+use lockstep_record::PartTag;
+use lockstep_record::command::ClusterCommand;
+use serde_json::Value;
+use std::time::Duration;
+
+/// Highest number of unfinished commands that are remembered. Beyond it, a poll writes its record again.
+const UNFINISHED_MAX: usize = 16;
+
+/// Commands that their operators repeat until they are done, and that this leader has recorded. By term.
+#[derive(Debug, Default)]
+pub struct Unfinished(Vec<(u32, AuditEntry)>);
+
+impl Unfinished {
+    /// Forgets an operator's command when a response ends it, so that the same command is recorded again next time.
+    pub(super) fn handle_reply(&mut self, command: &Command, identity: &str, reply: &Reply) {
+        let continues = |step: &Value| {
+            step["done"] == false || step["state"].as_str().is_some_and(|state| state != "done")
+        };
+        if !command.is_view() && !reply.as_ref().is_ok_and(continues) {
+            self.0.retain(|(_, entry)| entry.identity != identity);
+        }
+    }
+}
+
+impl CommandContext {
+    /// Records a cluster command. If that fails, the command must not be executed.
+    pub(super) async fn audit(&mut self, command: &Command, identity: &str) -> Result<(), Problem> {
+        let entry = || AuditEntry {
+            node: self.config.cluster.node,
+            command: words(command),
+            identity: identity.to_owned(),
+        };
+        let entry = match command {
+            _ if self.group.is_none() || !command.has_effect() => return Ok(()),
+            Command::AcceptLoss(_) => {
+                self.status.audit.offer(Some(entry()));
+                return Ok(());
+            }
+            // A leader whose log buffer is full must still hand over. Its successor then writes the record.
+            Command::TransferLeadership(_) if self.status.leading().is_some() => {
+                let timeout = Duration::from_millis(self.config.cluster.election_timeout_ms);
+                let entry = entry();
+                let is_written = self
+                    .submitter
+                    .sequence(&audit_record(&entry), timeout)
+                    .await;
+                self.status.audit.offer((!is_written).then_some(entry));
+                return Ok(());
+            }
+            Command::AddNode(_)
+            | Command::RemoveNode(_)
+            | Command::ReplaceNode(_)
+            | Command::SetPolicy(_)
+            | Command::SwitchSite(_)
+                if self.status.leading().is_some() =>
+            {
+                (self.status.term_tag(), entry())
+            }
+            _ => return Ok(()),
+        };
+        if self.unfinished.0.contains(&entry) {
+            return Ok(());
+        }
+        let record = audit_record(&entry.1);
+        if !self.submitter.sequence(&record, RESULT_PATIENCE).await {
+            let (code, why) = match self.status.term_tag() == entry.0 {
+                true => (ProblemCode::Refused, "the sequencer accepts no record"),
+                false => (ProblemCode::NotLeader, "this node has just lost leadership"),
+            };
+            let what = format!(
+                "cannot record the command: {why}; nothing was done. See `lockstep cluster status`"
+            );
+            return Err(Problem::new(code, what));
+        }
+        let unfinished = &mut self.unfinished.0;
+        unfinished.retain(|(_, other)| other.identity != identity);
+        unfinished.insert(0, entry);
+        unfinished.truncate(UNFINISHED_MAX);
+        Ok(())
+    }
+}
+
+pub(super) fn audit_record(entry: &AuditEntry) -> Vec<u8> {
+    let parts = [(PartTag::COMMAND, entry.command.clone().into_bytes())];
+    record(
+        &ClusterCommand { node: entry.node },
+        &parts,
+        &entry.identity,
+    )
+}
+
+/// The request with its names from the admin protocol: `replace_node by=4 node=2`.
+fn words(command: &Command) -> String {
+    fn word(value: &Value) -> String {
+        value
+            .as_str()
+            .map_or_else(|| value.to_string(), str::to_owned)
+    }
+    let request = serde_json::to_value(command).unwrap_or_default();
+    let Some((name, fields)) = request.as_object().and_then(|one| one.iter().next()) else {
+        return word(&request);
+    };
+    let fields = fields.as_object().into_iter().flatten();
+    fields.fold(name.clone(), |text, (field, value)| {
+        format!("{text} {field}={}", word(value))
+    })
+}

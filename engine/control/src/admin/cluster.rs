@@ -1,0 +1,515 @@
+//! Shows the group of nodes, and moves its leadership.
+
+use super::commands::{Reply, json};
+use super::server::CommandContext;
+use super::views::timed_out;
+use lockstep_api::admin::protocol::{
+    AcceptedLoss, ClusterView, CopiedView, CutOffView, DigestView, GroupPolicy, JoinView,
+    MemberView, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
+    SwitchView, TransferLeadership, TransferView,
+};
+use lockstep_cluster::cut_off::{CutOffNode, Knows};
+use lockstep_cluster::{
+    Answer, BuildVersion, GroupStatus, Joining, Outlook, Place, Progress, PromotionDemand,
+    Question, SwitchProgress, SwitchRequest,
+};
+use lockstep_journal::filling::Copied;
+use lockstep_pipeline::status::AppliedDigest;
+use lockstep_raft::{
+    AcknowledgePolicy, ChangeRefused, Health, NodeId, PeerStatus, Restriction, Role,
+    TransferRefused,
+};
+use std::time::Duration;
+
+/// Between two looks whether another node leads.
+const TRANSFER_PAUSE: Duration = Duration::from_millis(1);
+/// In election timeouts: a successor that needs longer does not come.
+const TRANSFER_TIMEOUTS: u64 = 10;
+/// Limit for probing other nodes. A dead connection, a pending attempt and two new attempts can take a second each.
+const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
+
+impl CommandContext {
+    pub(super) async fn group_status(&mut self) -> Result<GroupStatus, Problem> {
+        let alone = "this node runs alone: `cluster.members` of its configuration is empty";
+        let group = self.group.as_mut();
+        let group = group.ok_or_else(|| Problem::new(ProblemCode::NotFound, alone))?;
+        match group.ask(Question::Status).await {
+            Some(Answer::Status(status)) => Ok(*status),
+            _ => Err(timed_out()),
+        }
+    }
+
+    pub(super) async fn show_cluster(&mut self) -> Reply {
+        let status = self.group_status().await?;
+        let applied = self.status.applied();
+        let consensus = &status.consensus;
+        let members = consensus.membership.nodes();
+        let wall_ns = self.platform.wall_ns();
+        let clients = |node: NodeId| self.status.addresses.clients(node.0).unwrap_or_default();
+        let mut view = ClusterView {
+            node: consensus.node.0,
+            role: role(consensus.role).to_owned(),
+            term: consensus.term.0,
+            leader: consensus
+                .leader
+                .map(|leader| leader.0)
+                .or_else(|| status.leader_elsewhere()),
+            policy: match consensus.policy {
+                AcknowledgePolicy::Durable => "durable".to_owned(),
+                AcknowledgePolicy::Replicated => "replicated".to_owned(),
+            },
+            committed: consensus.committed.0,
+            applied: applied.index.0,
+            serves: self.status.is_serving(),
+            drill: status.is_drill,
+            promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.outlook)),
+            switch_refused: status.switch_refused.map(|why| why.to_string()),
+            members: members
+                .into_iter()
+                .map(|node| member_view(node, clients(node), &status, applied, wall_ns))
+                .collect(),
+            cut_off: cut_off_views(&status),
+        };
+        let own = |member: &&mut MemberView| member.node == consensus.node.0;
+        if let Some(sequence) = self.status.held()
+            && let Some(member) = view.members.iter_mut().find(own)
+        {
+            let what = format!("waits before record {sequence}, which aborts it");
+            member.ailments.push(what);
+        }
+        json(&view)
+    }
+
+    /// Only where no node leads, and this one has the longest log.
+    pub(super) async fn accept_loss(&mut self, accepted: AcceptedLoss, identity: &str) -> Reply {
+        self.group_status().await?;
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        match group.ask(Question::AcceptLoss(accepted)).await {
+            Some(Answer::AcceptLoss(Ok(()))) => {
+                tracing::warn!(identity, "cluster: a loss was accepted");
+                json(&())
+            }
+            Some(Answer::AcceptLoss(Err(refused))) => {
+                let what = format!("{refused}; nothing was done");
+                Err(Problem::new(ProblemCode::Refused, what))
+            }
+            _ => Err(timed_out()),
+        }
+    }
+
+    /// Takes the next step to bring the node `new` into the group, in the place of `old` if it names one.
+    pub(super) async fn join(
+        &mut self,
+        old: Option<u64>,
+        new: Option<u64>,
+        is_standby: bool,
+    ) -> Reply {
+        self.group_status().await?;
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let question = Question::Join(Joining {
+            old: old.map(NodeId),
+            new: new.map(NodeId),
+            is_standby,
+        });
+        let (node, progress) = match group.ask(question).await {
+            Some(Answer::Join(Ok(told))) => told,
+            Some(Answer::Join(Err(refused))) => return Err(change_problem(refused)),
+            _ => return Err(timed_out()),
+        };
+        json(&join_view(node.0, old, progress))
+    }
+
+    /// Takes the next step to remove a node from the group.
+    pub(super) async fn remove_node(&mut self, node: u64) -> Reply {
+        self.group_status().await?;
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let progress = match group.ask(Question::Remove(NodeId(node))).await {
+            Some(Answer::Remove(Ok(progress))) => progress,
+            Some(Answer::Remove(Err(refused))) => return Err(change_problem(refused)),
+            _ => return Err(timed_out()),
+        };
+        json(&join_view(node, None, progress))
+    }
+
+    /// Begins a change of the policy, or says that it is complete.
+    pub(super) async fn set_policy(&mut self, asked: SetPolicy, identity: &str) -> Reply {
+        let SetPolicy { policy, only_check } = asked;
+        self.group_status().await?;
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let wanted = match policy {
+            GroupPolicy::Durable => AcknowledgePolicy::Durable,
+            GroupPolicy::Replicated => AcknowledgePolicy::Replicated,
+        };
+        let question = match only_check {
+            true => Question::CheckPolicy(wanted),
+            false => Question::SetPolicy(wanted),
+        };
+        let (started, done) = match group.ask(question).await {
+            Some(Answer::SetPolicy(Ok(()))) if only_check => {
+                let what = "the cluster has the other policy: another command has changed it, or the change was lost in an \
+                            election. `lockstep cluster status` shows it";
+                return Err(Problem::new(ProblemCode::Refused, what));
+            }
+            Some(Answer::SetPolicy(Ok(()))) => {
+                tracing::info!(?policy, identity, "cluster: the policy changes");
+                (true, false)
+            }
+            Some(Answer::SetPolicy(Err(ChangeRefused::UnderWay))) => (false, false),
+            Some(Answer::SetPolicy(Err(ChangeRefused::HasPolicy))) => (false, true),
+            Some(Answer::SetPolicy(Err(refused))) => return Err(change_problem(refused)),
+            _ => return Err(timed_out()),
+        };
+        json(&PolicyView {
+            policy,
+            started,
+            done,
+        })
+    }
+
+    /// Makes this node go on alone, because its group is lost.
+    pub(super) async fn promote(&mut self, asked: &PromoteNode, identity: &str) -> Reply {
+        let status = self.group_status().await?;
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let demand = PromotionDemand {
+            cut_off: asked.cut_off.clone(),
+            identity: identity.to_owned(),
+            accept_clock: asked.accept_clock,
+            accepted_loss: asked.accept_loss,
+            since_ns: status.now_ns,
+            only_judge: asked.only_check,
+        };
+        let until_ns = group.steps().now_ns() + PROBE_TIMEOUT_NS;
+        loop {
+            let refused = match group.ask(Question::Promote(demand.clone())).await {
+                Some(Answer::Promote(Ok(outlook))) => return json(&promotion_view(&outlook)),
+                Some(Answer::Promote(Err(refused))) => refused,
+                _ => return Err(timed_out()),
+            };
+            if !refused.is_pending() || group.steps().now_ns() >= until_ns {
+                let what = format!("{refused}; nothing was done");
+                return Err(Problem::new(ProblemCode::Refused, what));
+            }
+            group.steps().pause(TRANSFER_PAUSE).await;
+        }
+    }
+
+    /// Moves the votes to the site of node `to`. Returns when a node of that site leads.
+    pub(super) async fn switch_site(&mut self, to: u64, identity: &str) -> Reply {
+        let status = self.group_status().await?;
+        let mut request = SwitchRequest {
+            to: NodeId(to),
+            since_ns: status.now_ns,
+            committed: status.consensus.committed,
+            may_begin: self.status.is_serving(),
+        };
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let asked_ns = group.steps().now_ns();
+        let (mut changing_ns, mut moved) = (None, false);
+        loop {
+            let Some(Answer::SwitchSite(progress)) = group.ask(Question::SwitchSite(request)).await
+            else {
+                return Err(switch_unconfirmed(to));
+            };
+            let now_ns = group.steps().now_ns();
+            match progress {
+                Ok(SwitchProgress::Done {
+                    leader,
+                    voters,
+                    policy,
+                }) => {
+                    return json(&SwitchView {
+                        from: status.consensus.node.0,
+                        to: leader.0,
+                        after_ms: (now_ns - asked_ns) / 1_000_000,
+                        moved,
+                        voters: voters.iter().map(|node| node.0).collect(),
+                        policy: match policy {
+                            AcknowledgePolicy::Durable => GroupPolicy::Durable,
+                            AcknowledgePolicy::Replicated => GroupPolicy::Replicated,
+                        },
+                    });
+                }
+                Ok(SwitchProgress::Begun) => {
+                    tracing::info!(to, identity, "cluster: the group moves to its standbys");
+                    (changing_ns, moved) = (Some(now_ns), true);
+                }
+                Ok(SwitchProgress::Changing) => changing_ns = changing_ns.or(Some(now_ns)),
+                // The entry may still be committed, even if this node has dropped it. So this is no refusal any more.
+                _ if changing_ns.is_some() => {}
+                Ok(SwitchProgress::Waiting(_)) if now_ns < asked_ns + PROBE_TIMEOUT_NS => {}
+                Err(ChangeRefused::NotLeader) => return Err(self.not_leader()),
+                Ok(SwitchProgress::Waiting(refused)) | Err(refused) => {
+                    return Err(change_problem(refused));
+                }
+            }
+            request.may_begin &= changing_ns.is_none();
+            if changing_ns
+                .is_some_and(|at_ns| now_ns >= at_ns + TRANSFER_TIMEOUTS * status.silence_ns)
+            {
+                return Err(switch_unconfirmed(to));
+            }
+            group.steps().pause(TRANSFER_PAUSE).await;
+        }
+    }
+
+    /// Returns when the named node leads, or any other node if none is named. Naming the leader changes nothing.
+    pub(super) async fn transfer_leadership(
+        &mut self,
+        asked: &TransferLeadership,
+        identity: &str,
+    ) -> Reply {
+        let status = self.group_status().await?;
+        let node = status.consensus.node.0;
+        if asked.to == Some(node) && self.status.leading().is_some() {
+            return json(&TransferView {
+                from: node,
+                to: node,
+                after_ms: 0,
+            });
+        }
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let begun_ns = group.steps().now_ns();
+        match group.ask(Question::Transfer(asked.to.map(NodeId))).await {
+            Some(Answer::Transfer(Ok(()))) => {}
+            Some(Answer::Transfer(Err(refused))) => return Err(problem(refused)),
+            _ => return Err(timed_out()),
+        }
+        tracing::info!(
+            to = asked.to,
+            identity,
+            "cluster: leadership is handed over"
+        );
+        self.successor(&status, begun_ns).await
+    }
+
+    /// Waits until another node leads. `status`: from before.
+    async fn successor(&mut self, status: &GroupStatus, begun_ns: u64) -> Reply {
+        let from = status.consensus.node.0;
+        let group = self.group.as_mut().ok_or_else(timed_out)?;
+        let until_ns = begun_ns + TRANSFER_TIMEOUTS * status.silence_ns;
+        let successor = || Some(self.status.leader()).filter(|node| *node != 0 && *node != from);
+        let steps = group.steps();
+        let Some(to) = steps.wait_until(until_ns, TRANSFER_PAUSE, successor).await else {
+            let what =
+                "the successor has not taken over; `lockstep cluster status` shows who leads";
+            return Err(Problem::new(ProblemCode::TimedOut, what));
+        };
+        json(&TransferView {
+            from,
+            to,
+            after_ms: (steps.now_ns() - begun_ns) / 1_000_000,
+        })
+    }
+}
+
+fn switch_unconfirmed(to: u64) -> Problem {
+    let what = format!(
+        "the switch to the site of node {to} may have begun, and no leader there is confirmed yet: `lockstep cluster status` shows who \
+         leads. It is safe to repeat `lockstep cluster switch-site {to}`"
+    );
+    Problem::new(ProblemCode::TimedOut, what)
+}
+
+fn problem(refused: TransferRefused) -> Problem {
+    let code = match refused {
+        TransferRefused::NotLeader => ProblemCode::NotLeader,
+        TransferRefused::NotVoter(_) => ProblemCode::NotFound,
+        TransferRefused::NoSuccessor
+        | TransferRefused::Silent(_)
+        | TransferRefused::Recovering(_) => ProblemCode::Refused,
+    };
+    Problem::new(code, format!("{refused}; nothing was done"))
+}
+
+fn change_problem(refused: ChangeRefused) -> Problem {
+    let code = match refused {
+        ChangeRefused::NotLeader => ProblemCode::NotLeader,
+        ChangeRefused::NotVoter(_) | ChangeRefused::NotStandby(_) | ChangeRefused::Unknown(_) => {
+            ProblemCode::NotFound
+        }
+        _ => ProblemCode::Refused,
+    };
+    Problem::new(code, format!("{refused}; nothing was done"))
+}
+
+fn join_view(node: u64, replaces: Option<u64>, progress: Progress) -> JoinView {
+    let mut copied = None;
+    let (state, lacks) = match progress {
+        Progress::Proposed => ("proposed", None),
+        Progress::Awaited => ("awaited", None),
+        Progress::Copying(Copied { done, all }) => {
+            copied = Some(CopiedView { done, all });
+            ("copying", None)
+        }
+        Progress::Filling { lacks } => ("filling", Some(lacks)),
+        Progress::Apart => ("apart", None),
+        Progress::Stuck => ("stuck", None),
+        Progress::Changing => ("changing", None),
+        Progress::Done => ("done", None),
+    };
+    JoinView {
+        node,
+        replaces,
+        state: state.to_owned(),
+        lacks,
+        copied,
+    }
+}
+
+fn role(role: Role) -> &'static str {
+    match role {
+        Role::Leader => "leader",
+        Role::Candidate => "candidate",
+        Role::Follower => "follower",
+        Role::Learner => "learner",
+        Role::Recovering => "recovering",
+    }
+}
+
+fn cut_off_views(status: &GroupStatus) -> Vec<CutOffView> {
+    let view = |known: &CutOffNode| {
+        let link = status.links.iter().find(|link| link.node == known.node);
+        let trouble = link.and_then(|link| link.trouble);
+        CutOffView {
+            node: known.node.0,
+            address: (known.address.port() != 0).then(|| known.address.to_string()),
+            told: known.knows == Knows::Told,
+            trouble: trouble.map(|why| why.to_string()),
+        }
+    };
+    status.cut_off.iter().map(view).collect()
+}
+
+fn promotion_view(outlook: &Outlook) -> PromotionView {
+    PromotionView {
+        sequence: outlook.sequence,
+        timestamp: outlook.timestamp,
+        time_step_ns: outlook.time_step.step_ns,
+        clock_skew_ns: outlook.time_step.skew_ns,
+        lacks: outlook.lacks,
+        lacks_ms: outlook.lacks_ns / 1_000_000,
+        loss_known: outlook.is_loss_known,
+        away: outlook.away.iter().map(|node| node.0).collect(),
+        silent_ms: outlook.silent_ns.map(|ns| ns / 1_000_000),
+        unapplied: outlook.unapplied,
+        filled: outlook.is_filled,
+        becomes_durable: outlook.becomes_durable,
+    }
+}
+
+fn member_view(
+    node: NodeId,
+    clients: String,
+    status: &GroupStatus,
+    applied: AppliedDigest,
+    wall_ns: u64,
+) -> MemberView {
+    let consensus = &status.consensus;
+    let mut view = MemberView {
+        node: node.0,
+        clients,
+        votes: consensus.membership.is_voter(node),
+        standby: consensus.membership.standbys.contains(node),
+        connected: true,
+        trouble: None,
+        version: Some(BuildVersion::of_this_program().to_string()),
+        last: None,
+        stored: None,
+        sequence: None,
+        timestamp: None,
+        behind: None,
+        lacks: None,
+        lacks_ms: None,
+        silent_ms: None,
+        ailments: Vec::new(),
+        copied: None,
+        is_expendable: status.survives_loss_of(node),
+        digest: None,
+    };
+    if node == consensus.node {
+        (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
+        view.ailments = ailments(consensus.health);
+        tell_place(&mut view, &status.place);
+        view.digest = Some(DigestView {
+            index: applied.index.0,
+            digest: format!("{:016x}", applied.digest),
+            same_index: applied.index.0,
+            other_index: None,
+        });
+        return view;
+    }
+    let link = status.links.iter().find(|link| link.node == node);
+    view.connected = false;
+    if let Some(link) = link {
+        view.connected = link.is_up;
+        view.trouble = link.trouble.map(|why| why.to_string());
+        view.version = link.version.map(|version| version.to_string());
+    }
+    if let Some(other) = status.others.iter().find(|other| other.node == node) {
+        if let Some(place) = &other.place {
+            tell_place(&mut view, place);
+        }
+        let copied = other.copied;
+        view.copied = copied.map(|Copied { done, all }| CopiedView { done, all });
+        view.digest = other.state.map(|state| DigestView {
+            index: state.index,
+            digest: format!("{:016x}", state.digest),
+            same_index: other.same_index,
+            other_index: (other.other_index != 0).then_some(other.other_index),
+        });
+    }
+    if let Some(peer) = consensus.peers.iter().find(|peer| peer.node == node) {
+        tell_peer(&mut view, peer, status);
+    }
+    if let Some((_, lag)) = status.lags.iter().find(|(other, _)| *other == node) {
+        (view.lacks, view.lacks_ms) = (Some(lag.records), Some(lag.age_ms(wall_ns)));
+    }
+    view
+}
+
+/// What a member says of its log.
+fn tell_place(view: &mut MemberView, place: &Place) {
+    view.last = Some(place.last);
+    (view.sequence, view.timestamp) = (Some(place.sequence), Some(place.timestamp));
+    let forgot = match place.restriction {
+        None => return,
+        Some(Restriction::TruncatedTail) => MemberView::TRUNCATED_TAIL,
+        Some(Restriction::DataLoss) => MemberView::DATA_LOSS,
+    };
+    if !view.ailments.iter().any(|name| name == forgot) {
+        view.ailments.push(forgot.to_owned());
+    }
+}
+
+/// What the leader knows of another member.
+fn tell_peer(view: &mut MemberView, peer: &PeerStatus, status: &GroupStatus) {
+    let Some(heard_ns) = peer.heard_ns else {
+        return;
+    };
+    view.last = Some(peer.buffered.0);
+    view.stored = Some(peer.stored.0);
+    view.behind = Some(status.consensus.last.0.saturating_sub(peer.buffered.0));
+    view.silent_ms = Some(status.now_ns.saturating_sub(heard_ns) / 1_000_000);
+    for ailment in ailments(peer.health) {
+        if !view.ailments.contains(&ailment) {
+            view.ailments.push(ailment);
+        }
+    }
+    if peer.must_be_filled {
+        let what = "lacks batches that no journal has";
+        view.ailments.push(what.to_owned());
+    }
+}
+
+fn ailments(health: Health) -> Vec<String> {
+    let all = [
+        (health.engine_lags, "engine lags"),
+        (health.disk_fails, "disk fails"),
+        (health.clock_is_wrong, "clock is wrong"),
+        (health.lacks_cluster_time, "has no cluster time"),
+        (health.is_being_filled, "is being filled"),
+        (health.is_new, "has not met all"),
+    ];
+    let present = all.iter().filter(|(is_so, _)| *is_so);
+    present.map(|(_, name)| (*name).to_owned()).collect()
+}

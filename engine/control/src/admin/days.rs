@@ -1,0 +1,231 @@
+//! Trading days by command: opened, closed now or later, and opened again.
+
+use super::commands::{Reply, json};
+use super::server::CommandContext;
+use super::views;
+use crate::schedule::Schedule;
+use lockstep_api::admin::protocol::{
+    Applied, CloseDayIn, Commanded, Problem, ProblemCode, RecordOutcome,
+};
+use lockstep_api::config::DayConfig;
+use lockstep_api::config::definition::record;
+use lockstep_api::day::{self, VenueDay};
+use lockstep_core::inspect::TradingState;
+use lockstep_record::SessionName;
+use lockstep_record::command::{DayClose, Handover};
+
+/// One hour. A later close belongs in the calendar.
+const CLOSE_DELAY_MS_MAX: u64 = 3_600_000;
+
+impl CommandContext {
+    /// Opens the day that is due now, or the day of a given date.
+    pub(super) async fn open_day(&mut self, date: Option<u32>, identity: &str) -> Reply {
+        let now_ns = self.venue_now_ns();
+        let day = match date {
+            None => day::day_at(&self.config.day, now_ns),
+            Some(date) => day::day_opened_at(&self.config.day, date, now_ns),
+        };
+        let day = day.ok_or_else(|| match date {
+            None => malformed("the clock is out of range"),
+            Some(date) => malformed(format!("{date} is no date YYYYMMDD")),
+        })?;
+        self.put_opening(&day, false, identity).await
+    }
+
+    /// Opens the last date again, as a trading session with another name: the first session's stream has ended, and its
+    /// numbers must not be used again.
+    pub(super) async fn reopen_day(&mut self, identity: &str) -> Reply {
+        let last = views::last_day(&self.queries).await?;
+        let now_ns = self.venue_now_ns();
+        let day = day::day_opened_at(&self.config.day, last.date, now_ns);
+        let day = day.ok_or_else(|| views::not_found("no day was ever opened"))?;
+        self.put_opening(&day, true, identity).await
+    }
+
+    async fn put_opening(&mut self, day: &VenueDay, is_reopening: bool, identity: &str) -> Reply {
+        let last = views::last_day(&self.queries).await?;
+        let mut open = day::day_open(day);
+        if last.timeline != 0 && (is_reopening || day.date > last.date) {
+            // The state machine derives this name itself, but the operator is shown the record.
+            open.session_name = SessionName::following(&last.session_name, day.date, last.timeline);
+        } else if is_reopening {
+            open.session_name = day::next_session_name(last.date, &last.session_name)
+                .ok_or_else(|| malformed("the day was opened again too often"))?;
+        }
+        if !last.open && self.schedule.is_over(day.date, self.venue_now_ns()) {
+            return Err(views::not_found(format!(
+                "the day of {} is over by the calendar, which would close it again at once: give a later day.close_at in \
+                 the configuration, `reload --apply`, then open the day",
+                day.date
+            )));
+        }
+        let records = [
+            record(&day.times, &[], identity),
+            record(&open, &day::random_seed(&self.platform), identity),
+        ];
+        let mut records = self.apply(&records, identity).await;
+        // The last record is the one that opens the day.
+        if records
+            .last()
+            .is_none_or(|r| r.outcome != RecordOutcome::Applied)
+        {
+            let why = if last.open {
+                format!("a day is open ({}); close it first", last.date)
+            } else if day.date <= last.date {
+                format!(
+                    "the date is not after the last day's ({0}); use reopen-day to open {0} again",
+                    last.date
+                )
+            } else {
+                return commanded(records);
+            };
+            let refused = records
+                .iter_mut()
+                .filter(|r| r.outcome == RecordOutcome::Refused);
+            refused.for_each(|record| record.reason = Some(why.clone()));
+            return commanded(records);
+        }
+        self.schedule.note_opened(day.date);
+        json(&Commanded {
+            records,
+            closes_at: Some(self.schedule.closes_at_ns().unwrap_or(0)),
+            ..Commanded::default()
+        })
+    }
+
+    /// The schedule with another calendar, and the effect of the change on the open day.
+    pub(super) async fn with_calendar(
+        &mut self,
+        wanted: &DayConfig,
+    ) -> Result<(Schedule, Vec<String>), Problem> {
+        let mut after = self.schedule.clone();
+        after.set_config(wanted.clone(), self.venue_now_ns());
+        let day = views::last_day(&self.queries).await?;
+        if self.config.day == *wanted || !day.open {
+            return Ok((after, Vec::new()));
+        }
+        let at = |at_ns: Option<u64>| match at_ns {
+            Some(at_ns) => format!("at {}", day::clock_text(wanted, at_ns)),
+            None => "when an operator closes it".to_owned(),
+        };
+        let (date, before, ends) = (day.date, self.schedule.end_ns(), after.end_ns());
+        let note = if after.is_left_open() {
+            let orders = views::open_order_count(&self.queries).await?;
+            format!(
+                "the close of today is left out: by the file the open day {date} ended {}, so it would close now, with \
+                 {orders} open orders. It ends {}; use close-day to close it now",
+                at(after.calendar_end_ns()),
+                at(ends)
+            )
+        } else if before != ends {
+            format!(
+                "the open day {date} ends {} instead of {}",
+                at(ends),
+                at(before)
+            )
+        } else {
+            return Ok((after, Vec::new()));
+        };
+        Ok((after, vec![note]))
+    }
+
+    pub(super) async fn close_day(&mut self, identity: &str) -> Reply {
+        let record = record(&DayClose { _reserved: 0 }, &[], identity);
+        let records = self.apply(&[record], identity).await;
+        if records.iter().all(|r| r.outcome == RecordOutcome::Applied) {
+            self.schedule.note_closed();
+            let date = views::last_day(&self.queries)
+                .await
+                .map_or(0, |day| day.date);
+            tracing::warn!("{date} will not open again by itself; use reopen-day");
+        }
+        commanded(records)
+    }
+
+    /// Announces a close, which [`Self::keep_day`] can cancel. The log has the announcement, so that it outlives a restart
+    /// and a change of the leader.
+    pub(super) async fn close_day_in(&mut self, asked: &CloseDayIn, identity: &str) -> Reply {
+        if asked.delay_ms > CLOSE_DELAY_MS_MAX {
+            return Err(malformed(format!(
+                "close_day_in: {} ms: at most an hour; a later close belongs into day.half_days of the configuration",
+                asked.delay_ms
+            )));
+        }
+        if !views::last_day(&self.queries).await?.open {
+            return Err(views::not_found("no day is open"));
+        }
+        let at_ns = self.venue_now_ns() + asked.delay_ms * 1_000_000;
+        let records = self.apply(&[handover(at_ns, identity)], identity).await;
+        if records.iter().any(|r| r.outcome == RecordOutcome::Refused) {
+            return commanded(records);
+        }
+        self.schedule.announce_close(at_ns, identity);
+        tracing::warn!(
+            delay_ms = asked.delay_ms,
+            identity,
+            "the trading day will be closed"
+        );
+        self.announced(records)
+    }
+
+    pub(super) async fn keep_day(&mut self, identity: &str) -> Reply {
+        if !self.schedule.keep_open() {
+            return Err(views::not_found("no close was announced"));
+        }
+        let records = self.apply(&[handover(0, identity)], identity).await;
+        tracing::info!(
+            identity,
+            "the announced close of the trading day was taken back"
+        );
+        self.announced(records)
+    }
+
+    /// Reports once after a start what keeps members from trading: no open day, and halts, as after an outage. Only the
+    /// operator can end such a halt.
+    pub async fn say_what_is_closed(&mut self) {
+        if let Ok(day) = views::last_day(&self.queries).await
+            && !day.open
+        {
+            let opens = match self.schedule.opens_at_ns() {
+                Some(at_ns) => day::clock_text(&self.config.day, at_ns),
+                None => "when an operator opens it".to_owned(),
+            };
+            tracing::warn!(next = %opens, "no trading day is open: members cannot log in");
+        }
+        let halted = views::instrument_ids(&self.queries, |it| it.state == TradingState::Halted);
+        let halted = halted.await.unwrap_or_default();
+        if !halted.is_empty() {
+            let first = views::symbols(&self.queries, &halted[..halted.len().min(10)]).await;
+            let first: Vec<_> = first.unwrap_or_default().into_values().collect();
+            tracing::warn!(
+                count = halted.len(),
+                first = %first.join(" "),
+                "instruments are halted: call an auction (`lockstep admin start-auction`) or resume them when members are back"
+            );
+        }
+    }
+
+    fn announced(&self, records: Vec<Applied>) -> Reply {
+        json(&Commanded {
+            records,
+            closes_at: Some(self.schedule.closes_at_ns().unwrap_or(0)),
+            ..Commanded::default()
+        })
+    }
+}
+
+/// The record that keeps an announced close; 0 = none is announced.
+pub(super) fn handover(closes_at: u64, identity: &str) -> Vec<u8> {
+    record(&Handover { closes_at }, &[], identity)
+}
+
+fn malformed(what: impl Into<String>) -> Problem {
+    Problem::new(ProblemCode::Malformed, what)
+}
+
+pub(super) fn commanded(records: Vec<Applied>) -> Reply {
+    json(&Commanded {
+        records,
+        ..Commanded::default()
+    })
+}

@@ -1,0 +1,287 @@
+//! Features of matching: turns a change into its record, and judges a change beforehand.
+
+mod change;
+mod orders;
+mod present;
+mod story;
+mod warnings;
+
+pub use orders::orders_in;
+pub(super) use present::{all, operators};
+pub use present::{features_in, operators_in, symbol_of};
+
+use super::translate::malformed;
+use super::views;
+use lockstep_api::admin::protocol::{
+    Command, ConfirmFeature, FeatureChecked, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue,
+    FinaliseFeature, Problem, RevertFeature, SetFeatureOperators,
+};
+use lockstep_api::config::{DayConfig, definition};
+use lockstep_core::{
+    Feature, GUARDS_MAX, Guard, Guarded, Guards, MEMBERS_MAX, Member, StateMachine, WITH_THE_DAY,
+};
+use lockstep_pipeline::questions::EngineQueries;
+use lockstep_record::command as body;
+use lockstep_record::event::Refusal;
+use lockstep_record::{InstrumentId, PartTag, Timestamp};
+use lockstep_runtime::notation::{feature_value, parse_feature_value};
+use present::Present;
+pub use story::Changed as FeatureChanged;
+use story::Teller;
+
+fn feature_of(name: &str) -> Result<&'static Feature, Problem> {
+    let unknown = || {
+        let what = format!("no feature {name:?}; `lockstep feature list` shows all of this node");
+        views::not_found(what)
+    };
+    Feature::of_name(name).ok_or_else(unknown)
+}
+
+fn asked(asked: &FeatureValue) -> Result<(&'static Feature, u64), Problem> {
+    let feature = feature_of(&asked.name)?;
+    let value = parse_feature_value(feature, &asked.value);
+    let value = value.map_err(|error| malformed(format!("{}: {error}", feature.name)))?;
+    Ok((feature, value))
+}
+
+/// The record that gives a feature its value. It also describes the feature.
+pub(super) fn activate(wanted: &FeatureValue, instrument: u32) -> Result<Vec<u8>, Problem> {
+    let (feature, value) = asked(wanted)?;
+    let parts = feature.activation_parts();
+    let mut parts: Vec<_> = parts.map(|(tag, text)| (tag, text.to_vec())).into();
+    parts.extend(wanted.at.map(at_part));
+    if wanted.guards.len() > GUARDS_MAX || wanted.without.len() > MEMBERS_MAX {
+        let what = format!("more than {GUARDS_MAX} guards, or than {MEMBERS_MAX} nodes");
+        return Err(malformed(what));
+    }
+    let guards = wanted.guards.iter();
+    parts.extend(guards.map(|guard| (PartTag::FEATURE_GUARD, guard_of(guard).bytes().to_vec())));
+    if wanted.no_guards {
+        parts.push((PartTag::FEATURE_NO_GUARDS, vec![1]));
+    }
+    let without = wanted.without.iter();
+    parts.extend(without.map(|node| (PartTag::FEATURE_WITHOUT, node.to_le_bytes().to_vec())));
+    let body = feature.activation_for(InstrumentId(instrument), value);
+    Ok(definition::record(&body, &parts, ""))
+}
+
+pub(super) fn revert(wanted: &RevertFeature, instrument: u32) -> Result<Vec<u8>, Problem> {
+    if wanted.at.is_some() && !wanted.default {
+        let what = "which change will be the last one by then is not known: plan the value that you want (`activate`), or say \
+                    that the feature ends (`--default`)";
+        return Err(malformed(what.to_owned()));
+    }
+    let body = body::RevertFeature {
+        feature: feature_of(&wanted.name)?.number,
+        instrument,
+    };
+    let mut parts: Vec<_> = wanted.at.map(at_part).into_iter().collect();
+    if wanted.planned {
+        parts.push((PartTag::FEATURE_PLAN, vec![1]));
+    } else if !wanted.default {
+        parts.push((PartTag::FEATURE_LAST, vec![1]));
+    }
+    Ok(definition::record(&body, &parts, ""))
+}
+
+pub(super) fn finalise(wanted: &FinaliseFeature) -> Result<Vec<u8>, Problem> {
+    let body = body::FinaliseFeature {
+        feature: feature_of(&wanted.name)?.number,
+        instrument: 0,
+    };
+    Ok(definition::record(&body, &[], ""))
+}
+
+pub(super) fn confirm(wanted: &ConfirmFeature) -> Result<Vec<u8>, Problem> {
+    let feature = wanted.name.as_deref().map(feature_of).transpose()?;
+    let body = body::ConfirmFeature {
+        feature: feature.map_or(0, |feature| feature.number),
+        _reserved: [0; 4],
+    };
+    Ok(definition::record(&body, &[], ""))
+}
+
+pub(super) fn set_operators(set: SetFeatureOperators) -> Result<Vec<u8>, Problem> {
+    if !(1..=2).contains(&set.operators) {
+        return Err(malformed("one operator or two can be needed".to_owned()));
+    }
+    let body = body::SetFeatureOperators {
+        operators: set.operators,
+        _reserved: [0; 7],
+    };
+    Ok(definition::record(&body, &[], ""))
+}
+
+fn at_part(at: FeatureTime) -> (PartTag, Vec<u8>) {
+    (
+        PartTag::FEATURE_AT,
+        timestamp_of(at).0.to_le_bytes().to_vec(),
+    )
+}
+
+fn timestamp_of(at: FeatureTime) -> Timestamp {
+    match at {
+        FeatureTime::DayOpen => WITH_THE_DAY,
+        // 0 would mean the next day. The state machine refuses 1, because this time is over.
+        FeatureTime::Time(at) => Timestamp(at.max(1)),
+    }
+}
+
+fn time_of(at: Timestamp) -> FeatureTime {
+    match at {
+        WITH_THE_DAY => FeatureTime::DayOpen,
+        at => FeatureTime::Time(at.0),
+    }
+}
+
+fn guard_of(guard: &FeatureGuard) -> Guard {
+    let counts = match guard.counts {
+        FeatureEvent::Rejects => Guarded::Rejects,
+        FeatureEvent::CollarCancels => Guarded::CollarCancels,
+        FeatureEvent::VolatilityAuctions => Guarded::VolatilityAuctions,
+        FeatureEvent::TradesThrough => Guarded::TradesThrough,
+    };
+    let reason = guard.reason.unwrap_or(0);
+    Guard {
+        firms: guard.firms.unwrap_or(Guard::FIRMS_DEFAULT),
+        lifetime: guard.lifetime_ns.unwrap_or(Guard::LIFETIME_DEFAULT),
+        warn_only: guard.warn_only,
+        ..Guard::new(counts, reason, guard.most, guard.window_ns)
+    }
+}
+
+fn guard_view(guard: &Guard) -> FeatureGuard {
+    FeatureGuard {
+        counts: match guard.counts {
+            Guarded::Rejects => FeatureEvent::Rejects,
+            Guarded::CollarCancels => FeatureEvent::CollarCancels,
+            Guarded::VolatilityAuctions => FeatureEvent::VolatilityAuctions,
+            Guarded::TradesThrough => FeatureEvent::TradesThrough,
+        },
+        reason: (guard.reason != 0).then_some(guard.reason),
+        most: guard.most,
+        window_ns: guard.window,
+        firms: Some(guard.firms),
+        lifetime_ns: Some(guard.lifetime),
+        warn_only: guard.warn_only,
+    }
+}
+
+/// A judged activation: the value before and after it, and why it would be refused.
+struct Judged {
+    before: String,
+    after: String,
+    refusal: Option<Refusal>,
+    warnings: Vec<String>,
+}
+
+/// Judges an activation as the state machine would, and changes nothing.
+fn judge(machine: &StateMachine, wanted: &FeatureValue) -> Result<Judged, Problem> {
+    let (feature, value) = asked(wanted)?;
+    let named = |symbol: &String| -> Result<InstrumentId, Problem> {
+        let instrument = views::instrument_named(machine, views::symbol(symbol)?);
+        instrument.ok_or_else(|| views::not_found(format!("no instrument {symbol:?}")))
+    };
+    let instrument = wanted.symbol.as_ref().map(named).transpose()?;
+    let (before, judged) = match instrument {
+        None => (
+            machine.features().value(feature),
+            judge_for_venue(machine, feature, value, wanted),
+        ),
+        Some(instrument) => (
+            machine.value_for(feature.number, instrument),
+            machine.check_own_value(feature, instrument, value),
+        ),
+    };
+    let unknown = unknown_node(machine.members(), &wanted.without).map(|_| Refusal::FeatureNode);
+    let mut warnings = Vec::new();
+    if judged.is_ok() {
+        warnings.extend(warnings::of_value(machine, feature, value, instrument));
+        let guards = wanted.guards.iter().map(guard_of);
+        warnings
+            .extend(guards.filter_map(|guard| warnings::of_guard(machine, feature, value, &guard)));
+    }
+    let lacks = lacking_member(machine.members(), feature, &wanted.without);
+    let lacks = lacks.map(|_| Refusal::FeatureMember);
+    Ok(Judged {
+        before: feature_value(feature, before),
+        after: feature_value(feature, value),
+        refusal: unknown.or(judged.err()).or(lacks),
+        warnings,
+    })
+}
+
+fn judge_for_venue(
+    machine: &StateMachine,
+    feature: &Feature,
+    value: u64,
+    wanted: &FeatureValue,
+) -> Result<(), Refusal> {
+    let guards = wanted.guards.iter().map(|guard| guard_of(guard).bytes());
+    let guards: Vec<_> = guards.collect();
+    let guards = Guards::read(guards.iter().map(|guard| &guard[..]));
+    let stated = guards.filter(|guards| wanted.no_guards || !guards.is_empty());
+    machine.judge_activation(feature, value, stated, wanted.at.map(timestamp_of))?;
+    guards.map(|_| ()).ok_or(Refusal::FeatureGuard)
+}
+
+impl Judged {
+    fn view(self, teller: &Teller<'_>, wanted: &FeatureValue, present: &Present) -> FeatureChecked {
+        let command = Command::ActivateFeature(wanted.clone());
+        let refusal = self
+            .refusal
+            .map(|why| teller.refusal(why, &command, present));
+        FeatureChecked {
+            name: wanted.name.clone(),
+            before: self.before,
+            after: self.after,
+            refusal,
+            warnings: self.warnings,
+            orders: None,
+            not_tried: None,
+        }
+    }
+}
+
+async fn check(
+    queries: &EngineQueries,
+    teller: &Teller<'_>,
+    wanted: &FeatureValue,
+) -> Result<FeatureChecked, Problem> {
+    let asked = wanted.clone();
+    let look = move |machine: &StateMachine, answer: &mut Option<_>| {
+        *answer = Some((judge(machine, &asked), Present::of(machine)));
+    };
+    let judged = queries.ask(None, look).await;
+    let (judged, present) = judged.flatten().ok_or_else(views::timed_out)?;
+    Ok(judged?.view(teller, wanted, &present))
+}
+
+/// Judges an activation by a state that a tool has made from the log.
+pub fn check_in(machine: &StateMachine, wanted: &FeatureValue) -> Result<FeatureChecked, Problem> {
+    let teller = Teller {
+        day: &DayConfig::default(),
+        by: &[],
+    };
+    let mut checked = judge(machine, wanted)?.view(&teller, wanted, &Present::of(machine));
+    if wanted.symbol.is_none() && feature_of(&wanted.name)?.concerns_live_orders() {
+        checked.add_orders(orders_in(machine, &wanted.name)?);
+    }
+    Ok(checked)
+}
+
+/// The first member that holds an activation back. What earlier activations excepted does not count.
+fn lacking_member<'a>(
+    members: &'a [Member],
+    feature: &Feature,
+    without: &[u64],
+) -> Option<&'a Member> {
+    let lacks = |member: &&Member| !member.has(feature) && !without.contains(&member.report.node);
+    members.iter().find(lacks)
+}
+
+/// The first node that an activation excepts and that is not in the cluster.
+fn unknown_node(members: &[Member], without: &[u64]) -> Option<u64> {
+    let is_member = |node: &u64| members.iter().any(|member| member.report.node == *node);
+    without.iter().copied().find(|node| !is_member(node))
+}

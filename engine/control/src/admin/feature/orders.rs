@@ -1,0 +1,110 @@
+//! What a feature means for the live orders. The snapshot agent finds out on its own state, so no order waits for it.
+
+use super::present::Present;
+use super::{check, feature_of};
+use crate::admin::server::CommandContext;
+use crate::admin::views;
+use lockstep_api::admin::protocol::{
+    AskedView, Command, FeatureChecked, FeatureOrders, FeatureOrdersRow, FeatureValue, Problem,
+};
+use lockstep_core::{Feature, StateMachine};
+use lockstep_record::event::Refusal;
+use lockstep_storage::snapshot::{TriedOrders, try_feature};
+use std::time::Duration;
+
+/// The agent reads new batches every 50 ms, and tries a million orders in less time.
+const PATIENCE: Duration = Duration::from_secs(2);
+const PAUSE: Duration = Duration::from_millis(5);
+
+impl CommandContext {
+    /// Judges an activation, and tries it on all live orders if it concerns them.
+    pub(in crate::admin) async fn check_feature(
+        &mut self,
+        wanted: &FeatureValue,
+        identity: &str,
+    ) -> Result<FeatureChecked, Problem> {
+        let mut checked = check(&self.queries, &self.teller(), wanted).await?;
+        let present = Present::now(&self.queries).await?;
+        let user = |identity: &str| identity.split([' ', ':']).nth(1).map(str::to_owned);
+        let by_other = |asked: &AskedView| user(&asked.by) != user(identity);
+        if checked.refusal.is_none()
+            && present.needs_confirmation
+            && present.asked.as_ref().is_some_and(by_other)
+        {
+            let command = Command::ActivateFeature(wanted.clone());
+            let why = Refusal::FeatureAsked;
+            checked.refusal = Some(self.teller().refusal(why, &command, &present));
+        }
+        let feature = feature_of(&wanted.name)?;
+        if wanted.symbol.is_none() && feature.concerns_live_orders() {
+            match self.try_orders(feature).await {
+                Ok(orders) => checked.add_orders(orders),
+                Err(why) => checked.not_tried = Some(why.to_owned()),
+            }
+        }
+        Ok(checked)
+    }
+
+    /// Which live orders a feature concerns.
+    pub(in crate::admin) async fn feature_orders(
+        &mut self,
+        name: &str,
+    ) -> Result<FeatureOrders, Problem> {
+        let feature = feature_of(name)?;
+        if !feature.concerns_live_orders() {
+            return Ok(FeatureOrders::default());
+        }
+        self.try_orders(feature).await.map_err(views::not_found)
+    }
+
+    async fn try_orders(
+        &mut self,
+        feature: &'static Feature,
+    ) -> Result<FeatureOrders, &'static str> {
+        let Some(request) = &self.snapshots else {
+            return Err(
+                "this node runs no agent `snapshot`, which would try them; `--journal DIR` with its data directory does it",
+            );
+        };
+        let steps = self.queries.steps();
+        request.trials.ask(feature);
+        let until_ns = steps.now_ns() + PATIENCE.as_nanos() as u64;
+        let tried = steps.wait_until(until_ns, PAUSE, || request.trials.take());
+        match tried.await.flatten() {
+            Some(tried) => Ok(view(tried)),
+            None => {
+                Err("the agent `snapshot` is busy or has not read the whole log yet; try again")
+            }
+        }
+    }
+}
+
+/// The same for a state that a tool has made from the log.
+pub fn orders_in(machine: &StateMachine, name: &str) -> Result<FeatureOrders, Problem> {
+    let feature = feature_of(name)?;
+    Ok(match feature.concerns_live_orders() {
+        true => view(try_feature(machine, feature)),
+        false => FeatureOrders::default(),
+    })
+}
+
+fn view(tried: TriedOrders) -> FeatureOrders {
+    let mut rows: Vec<_> = tried
+        .rows
+        .into_iter()
+        .map(|row| FeatureOrdersRow {
+            symbol: views::text(&row.symbol),
+            firm: views::text(&row.code),
+            orders: row.orders,
+            first: row.first.iter().map(u64::to_string).collect(),
+        })
+        .collect();
+    rows.sort_by_key(|row| std::cmp::Reverse(row.orders));
+    FeatureOrders {
+        sequence: tried.sequence,
+        tried: tried.tried,
+        without_new_form: tried.without_new_form,
+        without_old_form: tried.without_old_form,
+        rows,
+    }
+}

@@ -1,0 +1,285 @@
+//! What the state has of the features at one moment, and how operators see it.
+
+use super::{guard_view, time_of};
+use crate::admin::views;
+use lockstep_api::admin::protocol::{
+    Applied, AskedFor, AskedView, FeatureGuard, FeatureOperators, FeatureValue, FeatureView,
+    OwnValueView, PlannedView, Problem, SinceView,
+};
+use lockstep_core::{
+    Active, Asked, CONFIRMATION_TIME, Earlier, Feature, FeatureState, Features, Guard, Member,
+    REGISTRY, StateMachine,
+};
+use lockstep_pipeline::questions::EngineQueries;
+use lockstep_record::command as body;
+use lockstep_record::event::Refusal;
+use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
+use lockstep_runtime::notation::feature_value;
+
+/// The value that an instrument has of its own.
+struct Own {
+    feature: u32,
+    symbol: String,
+    value: u64,
+    earlier: Earlier,
+    /// Why the instrument could not trade without it.
+    needed: Option<Refusal>,
+}
+
+/// A copy of everything that the state has of the features.
+pub(in crate::admin) struct Present {
+    pub features: Features,
+    states: [FeatureState; REGISTRY.len()],
+    own: Vec<Own>,
+    pub members: Vec<Member>,
+    pub needs_confirmation: bool,
+    pub asked: Option<AskedView>,
+}
+
+impl Present {
+    pub fn of(machine: &StateMachine) -> Self {
+        let own = machine.own_values().iter();
+        let own = own.map(|own| Own {
+            feature: own.feature.number,
+            symbol: symbol_of(machine, own.instrument).unwrap_or_default(),
+            value: own.value,
+            earlier: own.earlier,
+            needed: machine.check_without_own_value(own).err(),
+        });
+        Self {
+            features: machine.features(),
+            states: REGISTRY.each_ref().map(|feature| {
+                let mut state = machine.feature_state(feature);
+                if let Some(active) = &mut state.active {
+                    active.guards = active.guards.in_force(machine.last_timestamp());
+                }
+                state
+            }),
+            own: own.collect(),
+            members: machine.members().to_vec(),
+            needs_confirmation: machine.needs_confirmation(),
+            asked: machine
+                .asked_change()
+                .and_then(|asked| view_of(machine, asked)),
+        }
+    }
+
+    /// Asks the engine.
+    pub async fn now(queries: &EngineQueries) -> Result<Self, Problem> {
+        let look = |machine: &StateMachine, answer: &mut Option<Self>| {
+            *answer = Some(Self::of(machine));
+        };
+        let seen = queries.ask(None, look).await;
+        seen.flatten().ok_or_else(views::timed_out)
+    }
+
+    pub fn state(&self, feature: &Feature) -> &FeatureState {
+        // The registry is by number, from 1.
+        &self.states[feature.number as usize - 1]
+    }
+
+    pub fn is_final(&self, feature: &Feature) -> bool {
+        let active = self.state(feature).active;
+        active.is_some_and(|active| active.is_final)
+    }
+
+    /// What one of these records has asked for, if it waits for a second operator.
+    pub fn waiting_of(&self, applied: &[Applied]) -> Option<&AskedView> {
+        let asked = self.asked.as_ref()?;
+        let mut records = applied.iter();
+        let is_of = records.any(|record| record.sequence == asked.record);
+        is_of.then_some(asked)
+    }
+
+    fn own(&self, feature: &Feature, symbol: &str) -> Option<&Own> {
+        let mut own = self.own.iter();
+        own.find(|own| own.feature == feature.number && own.symbol == symbol)
+    }
+
+    /// Why an instrument could not trade after a revert, if that ends the value that it has of its own. `ends`: the revert is
+    /// of all changes.
+    pub fn needs_own_value(&self, feature: &Feature, symbol: &str, ends: bool) -> Option<Refusal> {
+        let own = self.own(feature, symbol)?;
+        own.needed
+            .filter(|_| ends || own.earlier == Earlier::Inactive)
+    }
+
+    /// The value of a feature for an instrument, or for the venue.
+    pub fn value(&self, feature: &Feature, symbol: Option<&str>) -> String {
+        let own = symbol.and_then(|symbol| self.own(feature, symbol));
+        let value = own.map_or_else(|| self.features.value(feature), |own| own.value);
+        feature_value(feature, value)
+    }
+
+    /// Instruments that have a value of their own.
+    pub fn own_values(&self, feature: &Feature) -> Vec<OwnValueView> {
+        let own = self.own.iter();
+        let own = own.filter(|own| own.feature == feature.number);
+        own.map(|own| OwnValueView {
+            symbol: own.symbol.clone(),
+            value: feature_value(feature, own.value),
+            earlier: match own.earlier {
+                Earlier::Inactive => Some(self.value(feature, None)),
+                Earlier::Value(value) => Some(feature_value(feature, value)),
+                Earlier::Restored => None,
+            },
+        })
+        .collect()
+    }
+
+    /// All features of this program, by number.
+    fn views(&self) -> Vec<FeatureView> {
+        let all = REGISTRY.iter().zip(&self.states);
+        let all = all.map(|(feature, state)| {
+            let of_this = |asked: &&AskedView| {
+                let change = asked.feature.as_ref();
+                change.is_some_and(|change| change.name == feature.name)
+            };
+            FeatureView {
+                instruments: self.own_values(feature),
+                asked: self.asked.as_ref().filter(of_this).cloned(),
+                ..view(feature, self.features.value(feature), state)
+            }
+        });
+        all.collect()
+    }
+
+    fn operators(self) -> FeatureOperators {
+        FeatureOperators {
+            operators: if self.needs_confirmation { 2 } else { 1 },
+            asked: self.asked,
+        }
+    }
+}
+
+pub(in crate::admin) async fn all(queries: &EngineQueries) -> Result<Vec<FeatureView>, Problem> {
+    Ok(Present::now(queries).await?.views())
+}
+
+/// The same from a state that a tool has made from the log.
+pub fn features_in(machine: &StateMachine) -> Vec<FeatureView> {
+    Present::of(machine).views()
+}
+
+pub(in crate::admin) async fn operators(
+    queries: &EngineQueries,
+) -> Result<FeatureOperators, Problem> {
+    Ok(Present::now(queries).await?.operators())
+}
+
+/// The same from a state that a tool has made from the log.
+pub fn operators_in(machine: &StateMachine) -> FeatureOperators {
+    Present::of(machine).operators()
+}
+
+pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<String> {
+    let view = machine.instrument(instrument)?;
+    Some(views::text(&view.symbol))
+}
+
+/// What waits for a second operator. `None`: it is about a feature that this program does not have.
+fn view_of(machine: &StateMachine, asked: &Asked) -> Option<AskedView> {
+    let record = asked.record();
+    let (what, feature) = if let Some(body) = record.body::<body::ActivateFeature>() {
+        (AskedFor::Activate, Some(wanted(machine, &record, body)?))
+    } else if let Some(body) = record.body::<body::FinaliseFeature>() {
+        let feature = Feature::of_number(body.feature.to_native())?;
+        let value = FeatureValue {
+            name: feature.name.to_owned(),
+            value: feature_value(feature, machine.features().value(feature)),
+            ..FeatureValue::default()
+        };
+        (AskedFor::Finalise, Some(value))
+    } else if let Some(body) = record.body::<body::RevertFeature>() {
+        let feature = Feature::of_number(body.feature.to_native())?;
+        let instrument = InstrumentId(body.instrument.to_native());
+        let value = machine.value_after_revert(&record, body);
+        let value = value.unwrap_or_else(|| machine.value_for(feature.number, instrument));
+        let at = record.parts().find(PartTag::FEATURE_AT);
+        let value = FeatureValue {
+            name: feature.name.to_owned(),
+            value: feature_value(feature, value),
+            symbol: symbol_of(machine, instrument),
+            at: at
+                .and_then(|part| part.u64())
+                .map(|at| time_of(Timestamp(at))),
+            ..FeatureValue::default()
+        };
+        (AskedFor::Revert, Some(value))
+    } else {
+        (AskedFor::OneOperator, None)
+    };
+    let operator = record.parts().find(PartTag::OPERATOR);
+    let by = String::from_utf8_lossy(operator.map_or(&[], |part| part.value));
+    Some(AskedView {
+        what,
+        feature,
+        by: by.into_owned(),
+        record: asked.since.sequence.0,
+        until: asked.since.timestamp.0 + CONFIRMATION_TIME,
+    })
+}
+
+/// What an activation asks for, as an operator would write it.
+fn wanted(
+    machine: &StateMachine,
+    record: &Record<'_>,
+    body: &body::ArchivedActivateFeature,
+) -> Option<FeatureValue> {
+    let feature = Feature::of_number(body.feature.to_native())?;
+    let parts = |tag| record.parts().filter(move |part| part.tag == tag);
+    let at = parts(PartTag::FEATURE_AT).find_map(|part| part.u64());
+    let guards = parts(PartTag::FEATURE_GUARD).filter_map(|part| Guard::read(part.value));
+    let instrument = InstrumentId(body.instrument.to_native());
+    Some(FeatureValue {
+        name: feature.name.to_owned(),
+        value: feature_value(feature, body.value.to_native()),
+        symbol: symbol_of(machine, instrument),
+        at: at.map(|at| time_of(Timestamp(at))),
+        guards: guards.map(|guard| guard_view(&guard)).collect(),
+        no_guards: parts(PartTag::FEATURE_NO_GUARDS).next().is_some(),
+        without: parts(PartTag::FEATURE_WITHOUT)
+            .filter_map(|part| part.u64())
+            .collect(),
+    })
+}
+
+/// The value that is in force again if the last change is taken back. `None`: the last change cannot be taken back, or was taken back already.
+pub(super) fn earlier_value(feature: &Feature, active: &Active) -> Option<u64> {
+    active.earlier.value(feature).filter(|_| !active.is_final)
+}
+
+fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
+    let text = |value| feature_value(feature, value);
+    let active = state.active.as_ref();
+    let guards = active.into_iter().flat_map(|active| active.guards.iter());
+    let guards: Vec<FeatureGuard> = guards.map(guard_view).collect();
+    FeatureView {
+        number: feature.number,
+        name: feature.name.to_owned(),
+        text: feature.text.to_owned(),
+        value_type: views::lower(feature.value_type),
+        value: text(value),
+        default: text(feature.default),
+        lowest: text(feature.lowest),
+        highest: text(feature.highest),
+        release: feature.release.to_owned(),
+        earlier: active
+            .and_then(|active| earlier_value(feature, active))
+            .map(text),
+        since: active.map(|active| SinceView {
+            sequence: active.since.sequence.0,
+            timestamp: active.since.timestamp.0,
+        }),
+        is_final: active.is_some_and(|active| active.is_final),
+        instruments: Vec::new(),
+        guards,
+        guards_since: active.and_then(|active| Some(active.guards.iter().next()?.since.0)),
+        planned: state.planned.map(|planned| PlannedView {
+            value: text(planned.value.unwrap_or(feature.default)),
+            at: time_of(planned.at),
+            guards: planned.guards.iter().map(guard_view).collect(),
+        }),
+        asked: None,
+    }
+}

@@ -1,0 +1,110 @@
+//! Warns about activations that the state machine accepts and that are probably a mistake.
+
+use crate::admin::views;
+use lockstep_core::inspect::InstrumentView;
+use lockstep_core::{Feature, Guard, StateMachine};
+use lockstep_record::InstrumentId;
+use lockstep_runtime::notation::feature_value;
+
+/// A price limit that leaves fewer ticks than this is taken for a misplaced decimal point.
+const TICKS_MIN: u64 = 100;
+
+/// Why a value would stop ordinary orders. `scope`: the instrument, or `None` for the venue.
+pub(super) fn of_value(
+    machine: &StateMachine,
+    feature: &Feature,
+    value: u64,
+    scope: Option<InstrumentId>,
+) -> Option<String> {
+    let text = |value| feature_value(feature, value);
+    let symbol = |instrument: &InstrumentView| views::text(&instrument.symbol);
+    let first = |effect: &dyn Fn(&InstrumentView) -> Option<String>| match scope {
+        Some(id) => effect(&machine.instrument(id)?),
+        None => {
+            let own = machine.own_values();
+            let has_own = |instrument: &InstrumentView| {
+                let key = (feature.number, instrument.instrument);
+                let found =
+                    own.binary_search_by_key(&key, |own| (own.feature.number, own.instrument));
+                found.is_ok()
+            };
+            let mut affected = machine
+                .instruments()
+                .filter(|it| !it.retired && !has_own(it));
+            affected.find_map(|instrument| effect(&instrument))
+        }
+    };
+    let effect = match (feature.name, value) {
+        ("price_max", _) => first(&|it| {
+            let (market, tick) = (
+                machine.market_price(it.instrument).0,
+                u64::from(it.tick_size),
+            );
+            if market > value {
+                Some(format!(
+                    "rejects orders at {}'s market price of {}",
+                    symbol(it),
+                    text(market)
+                ))
+            } else {
+                (value / tick < TICKS_MIN).then(|| {
+                    format!(
+                        "leaves {} only {} prices, at a tick size of {}",
+                        symbol(it),
+                        value / tick,
+                        text(tick)
+                    )
+                })
+            }
+        })?,
+        ("quantity_max", _) => first(&|it| {
+            (value / u64::from(it.lot_size) < 2)
+                .then(|| format!("rejects every order of more than one lot in {}", symbol(it)))
+        })?,
+        ("displays_max", 1) => "rejects every iceberg order that has a reserve".to_owned(),
+        ("looks_max", 1) => {
+            "cancels every order whose minimum quantity needs more than the best price".to_owned()
+        }
+        ("reduced_percent_min", 100) => "cancels every order that is reduced".to_owned(),
+        ("work_max", ..100) => format!("cancels the rest of every order after {value} executions"),
+        _ => return None,
+    };
+    Some(format!(
+        "warning: {}={} {effect}",
+        feature.name,
+        text(value)
+    ))
+}
+
+/// Why a guard of this value can never be exceeded.
+pub(super) fn of_guard(
+    machine: &StateMachine,
+    feature: &Feature,
+    value: u64,
+    guard: &Guard,
+) -> Option<String> {
+    let in_force = machine.features().value(feature);
+    let before = match machine.feature_state(feature).active {
+        Some(active) if in_force == value => active.earlier.value(feature)?,
+        _ => in_force,
+    };
+    let firms = machine.firms().take(guard.firms.into()).count();
+    let why = if !feature.can_cause(guard.counts, before, value) {
+        let [before, value] = [before, value].map(|value| feature_value(feature, value));
+        format!(
+            "changing {} from {before} to {value} causes none",
+            feature.name
+        )
+    } else if firms < guard.firms.into() {
+        let required = guard.firms;
+        format!(
+            "it requires {required} firms, and the venue has {firms}. `,firms=N` requires fewer"
+        )
+    } else {
+        return None;
+    };
+    let what = views::lower(guard.counts).replace('_', "-");
+    Some(format!(
+        "warning: the guard on {what} is never exceeded: {why}"
+    ))
+}

@@ -1,0 +1,478 @@
+//! The server of the admin socket: connections, roles and frames on one thread, which never blocks.
+//!
+//! It carries out one request at a time, so the commands of two operators never mix. A client that does not read its
+//! answers gets no further request served, and a silent one is disconnected. All memory is limited.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the simulator submits commands without a socket"
+)]
+
+use super::audit::Unfinished;
+use super::carriers::Carriers;
+use super::feature::FeatureChanged;
+use super::submit::Submitter;
+use super::watch::GroupWatch;
+use super::{os, report};
+use crate::disk_space::SpaceWatch;
+use crate::schedule::Schedule;
+use lockstep_api::admin::frame::{ANSWER_LENGTH_MAX, FrameReader, REQUEST_LENGTH_MAX, write_frame};
+use lockstep_api::admin::protocol::{
+    Answer, NOTE_LENGTH_MAX, Outcome, Problem, ProblemCode, Request, VERSION,
+};
+use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
+use lockstep_cluster::GroupQueries;
+use lockstep_order_entry::passwords::Passwords;
+use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::status::Status;
+use lockstep_runtime::event_log::Bucket;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::poll::SharedInterests;
+use lockstep_storage::snapshot::SnapshotRequest;
+use std::fs;
+use std::io::{self, Read, Write};
+use std::os::fd::AsRawFd;
+use std::os::unix::fs::{FileTypeExt, PermissionsExt};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+/// Highest number of connections. If all are taken, a new one replaces the one that has been silent longest.
+pub const CONNECTIONS_MAX: usize = 64;
+/// Highest number of new connections accepted in one round, so that existing ones also get their turn.
+const ACCEPTS_MAX: usize = 64;
+/// A connection without a request for this time is closed.
+const IDLE_MAX: Duration = Duration::from_secs(30);
+/// Highest number of bytes read from a connection at once.
+const READ_BYTES: usize = 16 << 10;
+
+/// Everything that is needed to execute commands.
+#[derive(Debug)]
+pub struct CommandContext {
+    pub config: Config,
+    pub queries: EngineQueries,
+    /// Consensus of a group; `None`: this node runs alone.
+    pub group: Option<GroupQueries>,
+    pub submitter: Submitter,
+    pub schedule: Schedule,
+    pub passwords: Passwords,
+    pub space: SpaceWatch,
+    pub status: Arc<Status>,
+    /// `None`: there is no agent for snapshots.
+    pub snapshots: Option<Arc<SnapshotRequest>>,
+    pub carriers: Carriers,
+    /// Limits how many lines users without permission can cause in the event log.
+    pub refusals: Bucket,
+    /// `None`: the node runs alone.
+    pub watch: Option<GroupWatch>,
+    pub platform: SharedPlatform,
+    /// The last changes of features that this node has carried out: their records, and who gave the command.
+    pub featured: Vec<FeatureChanged>,
+    pub unfinished: Unfinished,
+}
+
+impl CommandContext {
+    /// Present venue time, in ns since the Unix epoch. Days and instruments change by the same clock.
+    pub fn venue_now_ns(&self) -> u64 {
+        let wall_ns = self.platform.wall_ns();
+        wall_ns.saturating_add(self.status.clock_ahead_ns(wall_ns))
+    }
+
+    /// How far venue time is ahead of the wall clock.
+    pub fn clock_ahead_ns(&self) -> u64 {
+        self.status.clock_ahead_ns(self.platform.wall_ns())
+    }
+}
+
+#[derive(Debug)]
+struct Connection {
+    stream: UnixStream,
+    peer: Peer,
+    role: Option<Role>,
+    reader: FrameReader,
+    out: Vec<u8>,
+    sent: usize,
+    /// True if nothing more is read. The connection is closed when `out` has been sent.
+    ending: bool,
+    last_active: Instant,
+    /// Of commands that are repeated until they are done.
+    steps: report::Steps,
+}
+
+/// The listener and its connections.
+#[derive(Debug)]
+pub struct AdminServer {
+    listener: UnixListener,
+    path: PathBuf,
+    access: AdminConfig,
+    owner: u32,
+    connections: Vec<Connection>,
+    interests: SharedInterests,
+}
+
+fn setup(path: &Path, what: impl std::fmt::Display) -> Fatal {
+    Fatal::new(
+        ExitCode::Setup,
+        format!("admin socket {}: {what}", path.display()),
+    )
+}
+
+impl AdminServer {
+    /// Opens the configured socket. The inner `Err` is the reason why it is not served.
+    pub fn bind(config: &Config) -> Result<Result<Self, String>, Fatal> {
+        let access = config.admin.clone();
+        let path = access.socket_path(&config.data.directory);
+        if !access.enabled {
+            return Ok(Err("admin socket: disabled by the configuration".into()));
+        }
+        if path.as_os_str().len() > SOCKET_PATH_MAX {
+            let what = format!(
+                "admin socket {}: longer than {SOCKET_PATH_MAX} bytes; set `admin.socket` to a shorter path",
+                path.display()
+            );
+            return match access.socket {
+                Some(_) => Err(Fatal::new(ExitCode::Configuration, what)),
+                None => Ok(Err(what)),
+            };
+        }
+        // The kernel lists a socket under the path with which it was bound. A relative path would not help anybody who
+        // looks for it.
+        let whole = std::path::absolute(&path).ok();
+        let fits = |path: &PathBuf| path.as_os_str().len() <= SOCKET_PATH_MAX;
+        let path = whole.filter(fits).unwrap_or(path);
+        remove_stale(&path)?;
+        let listener = UnixListener::bind(&path).map_err(|e| setup(&path, e))?;
+        listener
+            .set_nonblocking(true)
+            .map_err(|e| setup(&path, e))?;
+        // The user who connects is checked in any case. For a private socket, other users cannot even connect.
+        let mode = if access.is_private() { 0o600 } else { 0o666 };
+        fs::set_permissions(&path, fs::Permissions::from_mode(mode))
+            .map_err(|e| setup(&path, e))?;
+        Ok(Ok(Self {
+            listener,
+            path,
+            access,
+            owner: os::own_uid(),
+            connections: Vec::with_capacity(CONNECTIONS_MAX),
+            interests: SharedInterests::with_capacity(CONNECTIONS_MAX + 1),
+        }))
+    }
+
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    /// The sockets that this server waits for.
+    pub fn interests(&self) -> SharedInterests {
+        self.interests.clone()
+    }
+
+    /// Serves the sockets that were ready since the last call, and says which ones to wait for.
+    pub async fn serve(&mut self, context: &mut CommandContext) {
+        for (i, connection) in self.connections.iter_mut().enumerate() {
+            let is_ready = self.interests.get().is_ready(i);
+            if is_ready && !connection.serve(context).await {
+                connection.ending = true;
+                connection.out.clear();
+                connection.sent = 0;
+            }
+        }
+        let now = Instant::now();
+        self.connections.retain(|c| !c.is_over(now));
+        self.accept();
+        let mut interests = self.interests.get();
+        interests.clear();
+        for c in &self.connections {
+            interests.push(c.stream.as_raw_fd(), c.sent < c.out.len());
+        }
+        interests.push(self.listener.as_raw_fd(), false);
+    }
+
+    /// Makes room for a new connection with this role, because an operator's command must not wait for silent
+    /// connections. Returns false if all others have a higher role.
+    fn make_room(&mut self, role: Option<Role>) -> bool {
+        if self.connections.len() < CONNECTIONS_MAX {
+            return true;
+        }
+        let connections = self.connections.iter().enumerate();
+        let least = connections.min_by_key(|(_, c)| (c.role, c.last_active));
+        match least {
+            Some((at, connection)) if connection.role <= role => {
+                self.connections.swap_remove(at);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn accept(&mut self) {
+        for _ in 0..ACCEPTS_MAX {
+            // The error concerns only this connection, or it is temporary. The next round tries again.
+            let Ok((stream, _)) = self.listener.accept() else {
+                return;
+            };
+            let Ok(peer) = os::peer_of(&stream) else {
+                continue;
+            };
+            if stream.set_nonblocking(true).is_err() {
+                continue;
+            }
+            let role = self.access.role(&peer, self.owner);
+            if !self.make_room(role) {
+                continue;
+            }
+            self.connections.push(Connection {
+                stream,
+                peer,
+                role,
+                reader: FrameReader::new(REQUEST_LENGTH_MAX),
+                out: Vec::new(),
+                sent: 0,
+                ending: false,
+                last_active: Instant::now(),
+                steps: report::Steps::default(),
+            });
+        }
+    }
+}
+
+impl Drop for AdminServer {
+    fn drop(&mut self) {
+        // If this fails, the next start removes the file.
+        let _ = fs::remove_file(&self.path);
+    }
+}
+
+/// Removes a socket on which no process listens any more. Refuses to remove anything else.
+fn remove_stale(path: &Path) -> Result<(), Fatal> {
+    let Ok(found) = fs::symlink_metadata(path) else {
+        return Ok(());
+    };
+    if !found.file_type().is_socket() {
+        return Err(setup(path, "something that is no socket is in its place"));
+    }
+    if UnixStream::connect(path).is_ok() {
+        return Err(setup(path, "another process listens on it"));
+    }
+    fs::remove_file(path).map_err(|e| setup(path, e))
+}
+
+impl Connection {
+    fn is_over(&self, now: Instant) -> bool {
+        let sent = self.sent == self.out.len();
+        self.ending && sent || now.duration_since(self.last_active) > IDLE_MAX
+    }
+
+    /// Sends waiting answers, then reads requests. Returns false if the connection is closed. Reads at most once, so
+    /// that the schedule and other connections get their turn.
+    async fn serve(&mut self, context: &mut CommandContext) -> bool {
+        if !self.send() {
+            return false;
+        }
+        // Requests that were left while the peer did not read.
+        self.take_requests(context).await;
+        if self.out.is_empty() && !self.ending {
+            let mut bytes = [0; READ_BYTES];
+            match self.stream.read(&mut bytes) {
+                Ok(0) => return false,
+                Ok(length) => self.reader.push(&bytes[..length]),
+                Err(e) if is_passing(&e) => {}
+                Err(_) => return false,
+            }
+            self.last_active = Instant::now();
+            self.take_requests(context).await;
+        }
+        self.send()
+    }
+
+    /// Executes complete requests one after another, until an answer cannot be sent at once.
+    async fn take_requests(&mut self, context: &mut CommandContext) {
+        while !self.ending && self.send() && self.out.is_empty() {
+            let content = match self.reader.next_frame() {
+                Ok(Some(content)) => content,
+                Ok(None) => return,
+                Err(too_long) => {
+                    let problem = Problem::new(ProblemCode::Malformed, too_long.to_string());
+                    self.answer(0, Outcome::Error(problem), None);
+                    self.ending = true;
+                    return;
+                }
+            };
+            // An operator who gave up and disconnected expects that nothing happens later.
+            if os::has_hung_up(&self.stream) {
+                self.ending = true;
+                return;
+            }
+            let (id, outcome, next) = match self.admit(&content) {
+                Ok((request, identity)) => {
+                    let after = request.after.unwrap_or(0);
+                    let (outcome, next) = context
+                        .execute_page(&request.command, after, &identity)
+                        .await;
+                    if !self.steps.is_repetition(&request.command, &outcome) {
+                        report::command(&self.peer, &identity, &request.command, &outcome);
+                    }
+                    (request.id, outcome, next)
+                }
+                Err((id, problem)) => {
+                    report::not_permitted(context, &self.peer, &problem);
+                    (id, Outcome::Error(problem), None)
+                }
+            };
+            self.answer(id, outcome, next);
+            self.last_active = Instant::now();
+        }
+    }
+
+    /// The request and its sender's identity, if the sender may give it.
+    fn admit(&self, content: &[u8]) -> Result<(Request, String), (u64, Problem)> {
+        let malformed = |what: String| Problem::new(ProblemCode::Malformed, what);
+        let request = Request::parse(content)?;
+        let allowed = match self.role {
+            None => false,
+            Some(Role::View) => request.command.is_view(),
+            Some(Role::Operate) => true,
+        };
+        if !allowed {
+            let what = format!(
+                "user {} may not do that; `[admin]` of the configuration lists who may",
+                self.peer.uid
+            );
+            return Err((request.id, Problem::new(ProblemCode::NotPermitted, what)));
+        }
+        let identity = identity(&self.peer, request.note.as_deref())
+            .map_err(|what| (request.id, malformed(what)))?;
+        Ok((request, identity))
+    }
+
+    fn answer(&mut self, id: u64, outcome: Outcome, next: Option<u32>) {
+        let answer = |outcome| Answer {
+            version: VERSION,
+            id,
+            outcome,
+            next,
+        };
+        let mut content = serde_json::to_vec(&answer(outcome)).unwrap_or_default();
+        if content.is_empty() || content.len() > ANSWER_LENGTH_MAX {
+            let what = format!(
+                "the request was executed, but its response is longer than {ANSWER_LENGTH_MAX} bytes"
+            );
+            let problem = Problem::new(ProblemCode::Unreported, what);
+            content = serde_json::to_vec(&answer(Outcome::Error(problem))).unwrap_or_default();
+        }
+        write_frame(&mut self.out, &content);
+    }
+
+    /// Sends waiting bytes. Returns false if the connection is closed.
+    fn send(&mut self) -> bool {
+        while self.sent < self.out.len() {
+            match self.stream.write(&self.out[self.sent..]) {
+                Ok(0) => return false,
+                Ok(length) => self.sent += length,
+                Err(e) if is_passing(&e) => return true,
+                Err(_) => return false,
+            }
+        }
+        self.out.clear();
+        self.sent = 0;
+        true
+    }
+}
+
+/// Returns whether the call can be repeated later.
+fn is_passing(error: &io::Error) -> bool {
+    matches!(
+        error.kind(),
+        io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted
+    )
+}
+
+/// The identity that the log stores: what the kernel says, then the operator's note.
+fn identity(peer: &Peer, note: Option<&str>) -> Result<String, String> {
+    let mut identity = format!("uid {} pid {}", peer.uid, peer.pid);
+    if let Some(note) = note {
+        if note.len() > NOTE_LENGTH_MAX || note.chars().any(char::is_control) {
+            return Err(format!(
+                "note: at most {NOTE_LENGTH_MAX} bytes, no control characters"
+            ));
+        }
+        identity.push_str(": ");
+        identity.push_str(note);
+    }
+    Ok(identity)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn config(folder: &Path, more: &str) -> Config {
+        let text = format!(
+            "[data]\ndirectory = {:?}\n[network]\nlisten = \"127.0.0.1:0\"\n{more}",
+            folder
+        );
+        Config::parse(&text).unwrap()
+    }
+
+    #[test]
+    fn a_stale_socket_is_replaced_and_anything_else_is_not() {
+        let folder = tempfile::tempdir().unwrap();
+        let config = config(folder.path(), "");
+        let path = config.admin.socket_path(folder.path());
+        drop(UnixListener::bind(&path).unwrap());
+        let server = AdminServer::bind(&config).unwrap().unwrap();
+        let mode = fs::metadata(&path).unwrap().permissions().mode();
+        assert_eq!(mode & 0o777, 0o600);
+        let taken = AdminServer::bind(&config).unwrap_err();
+        assert!(taken.message.contains("another process"), "{taken}");
+        drop(server);
+        assert!(!path.exists(), "it goes with its server");
+        fs::write(&path, "mine").unwrap();
+        let refused = AdminServer::bind(&config).unwrap_err();
+        assert!(refused.message.contains("no socket"), "{refused}");
+        assert_eq!(fs::read_to_string(&path).unwrap(), "mine");
+    }
+
+    /// Story: the list of a host's admin sockets had one at `/admin.sock`, because it was bound as `data/admin.sock`.
+    #[test]
+    fn a_socket_has_its_absolute_path_whatever_the_configuration_says() {
+        let here = std::env::current_dir().unwrap();
+        let folder = tempfile::tempdir_in(&here).unwrap();
+        let relative = folder.path().strip_prefix(&here).unwrap();
+        let server = AdminServer::bind(&config(relative, "")).unwrap().unwrap();
+        assert_eq!(server.path(), folder.path().join("admin.sock"));
+        assert!(UnixStream::connect(server.path()).is_ok());
+    }
+
+    /// A long path to the data directory must not prevent a start. A path that the configuration names must not be
+    /// ignored.
+    #[test]
+    fn a_path_that_is_too_long_is_reported() {
+        let folder = tempfile::tempdir().unwrap();
+        let deep = folder.path().join("d".repeat(120));
+        assert!(AdminServer::bind(&config(&deep, "")).unwrap().is_err());
+        let asked = format!("[admin]\nsocket = {deep:?}");
+        let refused = AdminServer::bind(&config(folder.path(), &asked)).unwrap_err();
+        assert_eq!(refused.code, ExitCode::Configuration);
+        let off = config(folder.path(), "[admin]\nenabled = false");
+        assert!(AdminServer::bind(&off).unwrap().is_err());
+    }
+
+    #[test]
+    fn an_identity_is_one_line_with_user_process_and_note() {
+        let peer = Peer {
+            pid: 3,
+            uid: 4,
+            gids: vec![],
+        };
+        assert_eq!(identity(&peer, None).unwrap(), "uid 4 pid 3");
+        assert_eq!(
+            identity(&peer, Some("fat finger")).unwrap(),
+            "uid 4 pid 3: fat finger"
+        );
+        assert!(identity(&peer, Some("two\nlines")).is_err());
+        assert!(identity(&peer, Some(&"x".repeat(NOTE_LENGTH_MAX + 1))).is_err());
+    }
+}

@@ -1,0 +1,220 @@
+//! Sends the operator's records to the log, and waits for the result of each.
+
+use lockstep_api::config::definition::signed;
+use lockstep_pipeline::questions::{RecordResult, RecordResultReceiver};
+use lockstep_pipeline::status::Status;
+use lockstep_runtime::agent::Stop;
+use lockstep_runtime::ring::Producer;
+use lockstep_runtime::task::Steps;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Highest number of records in flight. The ring for their results has room for several times as many.
+const IN_FLIGHT_MAX: usize = 256;
+/// After this time the result of a record is reported as unknown.
+pub(super) const RESULT_PATIENCE: Duration = Duration::from_secs(5);
+/// Pause between two checks for a result.
+const RESULT_PAUSE: Duration = Duration::from_micros(50);
+/// Pause between two checks for room in the ring.
+const ROOM_PAUSE: Duration = Duration::from_millis(1);
+
+/// Sends records of the operator to the log.
+#[derive(Debug)]
+pub struct Submitter {
+    ring: Producer,
+    results: RecordResultReceiver,
+    stop: Arc<Stop>,
+    steps: Steps,
+    status: Arc<Status>,
+    last_request: u64,
+}
+
+impl Submitter {
+    pub fn new(
+        ring: Producer,
+        results: RecordResultReceiver,
+        stop: Arc<Stop>,
+        steps: Steps,
+        status: Arc<Status>,
+    ) -> Self {
+        Self {
+            ring,
+            results,
+            stop,
+            steps,
+            status,
+            last_request: 0,
+        }
+    }
+
+    /// Sends records without waiting for their results. Returns false if the node stops first.
+    pub async fn push(&mut self, records: &[Vec<u8>]) -> bool {
+        for record in records {
+            while !self.ring.push(self.status.term_tag(), record) {
+                if self.stop.is_requested() {
+                    return false;
+                }
+                self.steps.pause(ROOM_PAUSE).await;
+            }
+        }
+        true
+    }
+
+    /// Sends a record, and waits until the sequencer has given it its place in this term's log. Returns false if the term ends or
+    /// the time is up first.
+    pub async fn sequence(&mut self, record: &[u8], timeout: Duration) -> bool {
+        let (tag, ring) = (self.status.term_tag(), &mut self.ring);
+        let until_ns = self.steps.now_ns() + timeout.as_nanos() as u64;
+        let mut is_sent = false;
+        let taken = || {
+            is_sent = is_sent || ring.push(tag, record);
+            let is_taken = is_sent && ring.depth_bytes() == 0;
+            // The sequencer drops the records of a term that has ended, so the term is read second.
+            let is_same_term = self.status.term_tag() == tag;
+            (is_taken || !is_same_term).then_some(is_same_term)
+        };
+        self.steps.wait_until(until_ns, RESULT_PAUSE, taken).await == Some(true)
+    }
+
+    /// Reports refused records for whose result nobody waited.
+    pub fn report_late(&mut self) {
+        while let Some(result) = self.results.next_result() {
+            report(&result);
+        }
+    }
+
+    /// Sends records with this identity and waits for their results, in order. `None`: the result did not come in time.
+    pub async fn submit(
+        &mut self,
+        records: &[Vec<u8>],
+        identity: &str,
+    ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
+        let patience_ns = RESULT_PATIENCE.as_nanos() as u64;
+        self.submit_until(records, identity, |waited_ns| waited_ns >= patience_ns)
+            .await
+    }
+
+    /// Sends the records that the node proposes at its start, and reports refusals. It waits as long as necessary; a
+    /// result is `None` only if the node stops first.
+    pub async fn submit_at_start(
+        &mut self,
+        records: &[Vec<u8>],
+        identity: &str,
+    ) -> Vec<Option<RecordResult>> {
+        let (stop, status) = (Arc::clone(&self.stop), Arc::clone(&self.status));
+        let tag = status.term_tag();
+        let is_over = |_| stop.is_requested() || status.term_tag() != tag;
+        let sent = self.submit_until(records, identity, is_over);
+        let sent = sent.await;
+        let results: Vec<_> = sent.into_iter().map(|(_, result)| result).collect();
+        results.iter().flatten().for_each(report);
+        results
+    }
+
+    /// `gives_up` gets the time in ns since the last result, and decides whether to stop waiting.
+    async fn submit_until(
+        &mut self,
+        records: &[Vec<u8>],
+        identity: &str,
+        gives_up: impl Fn(u64) -> bool,
+    ) -> Vec<(Vec<u8>, Option<RecordResult>)> {
+        // Requests of other nodes, and of an earlier start of this one, have the number of another term.
+        let term = u64::from(self.status.term_tag());
+        self.last_request = self.last_request.max(term << 32);
+        let first = self.last_request + 1;
+        let mut sent: Vec<(Vec<u8>, Option<RecordResult>)> = Vec::with_capacity(records.len());
+        let mut known = 0;
+        let mut last_ns = self.steps.now_ns();
+        while known < records.len() {
+            while sent.len() < records.len() && sent.len() - known < IN_FLIGHT_MAX {
+                self.last_request += 1;
+                let record = signed(&records[sent.len()], identity, self.last_request);
+                if !self.ring.push(self.status.term_tag(), &record) {
+                    self.last_request -= 1;
+                    break;
+                }
+                sent.push((record, None));
+            }
+            match self.results.next_result() {
+                // Of a record that nobody waits for (any more), or of another node's.
+                Some(result) if !(first..first + sent.len() as u64).contains(&result.request) => {
+                    report(&result);
+                }
+                Some(result) => {
+                    known = (result.request - first) as usize + 1;
+                    sent[known - 1].1 = Some(result);
+                    last_ns = self.steps.now_ns();
+                }
+                None if gives_up(self.steps.now_ns() - last_ns) => break,
+                None => self.steps.pause(RESULT_PAUSE).await,
+            }
+        }
+        let unsent = records[sent.len()..].iter().map(|r| (r.clone(), None));
+        sent.extend(unsent);
+        sent
+    }
+}
+
+/// Without this, a refusal would only be visible in a counter.
+fn report(result: &RecordResult) {
+    if let Some(why) = result.refusal {
+        let sequence = result.sequence.0;
+        tracing::warn!(sequence, reason = why.text(), "a definition was refused");
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_pipeline::questions;
+    use lockstep_pipeline::status::AppliedDigest;
+    use lockstep_record::command::DayClose;
+    use lockstep_record::event::{Control, Refusal};
+    use lockstep_record::{LogIndex, PartTag, Record, Sequence};
+    use lockstep_runtime::agent::Now;
+    use lockstep_runtime::helper::Turn;
+    use lockstep_runtime::task::Task;
+
+    /// With more records than may be in flight, each gets its own result, and each has the identity.
+    #[test]
+    fn each_record_gets_its_own_result() {
+        const RECORDS: usize = 1_000;
+        let (ring, mut out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let mut out = out.remove(0);
+        let (mut sender, results, _) = questions::create().unwrap();
+        let steps = Steps::default();
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), status);
+        let record =
+            lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "somebody");
+        let (told, results) = std::sync::mpsc::channel();
+        let mut operator = Task::new(steps, async move {
+            let results = submitter.submit(&vec![record; RECORDS], "uid 5").await;
+            told.send(results).unwrap();
+        });
+        let mut sequence = 0;
+        while operator.do_work(Now { monotonic_ns: 0 }) != Turn::Over {
+            while let Some(frame) = out.peek() {
+                let (record, _) = Record::parse(frame.payload).unwrap();
+                let find = |tag| record.parts().find(tag).unwrap();
+                assert_eq!(find(PartTag::OPERATOR).value, b"uid 5");
+                let request = find(PartTag::OPERATOR_REQUEST).u64().unwrap();
+                sequence += 1;
+                sender.send(&Control::OperatorAnswered {
+                    request,
+                    sequence: Sequence(sequence),
+                    refusal: sequence.is_multiple_of(3).then_some(Refusal::NoDay),
+                });
+                out.advance();
+            }
+            out.publish();
+        }
+        let results = results.recv().unwrap();
+        assert_eq!(results.len(), RECORDS);
+        for ((_, result), sequence) in results.iter().zip(1u64..) {
+            let result = result.unwrap();
+            assert_eq!(result.sequence.0, sequence);
+            assert_eq!(result.refusal.is_some(), sequence.is_multiple_of(3));
+        }
+    }
+}

@@ -1,0 +1,177 @@
+//! Shows instruments: a list by id, one with its rules and trading state, and statistics.
+
+use super::{
+    Page, bounds, by_id, find_instrument, letter, lower, names, not_found, text, timed_out,
+};
+use lockstep_api::admin::protocol::{
+    DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ScheduleTimes,
+    ShowStatistics, StatisticsView, TickBand,
+};
+use lockstep_api::config::definition::InstrumentDefinition;
+use lockstep_api::config::{AllocationConfig, CollarActionConfig};
+use lockstep_core::StateMachine;
+use lockstep_core::inspect::{self, Allocation, Schedule, Statistics};
+use lockstep_pipeline::questions::EngineQueries;
+use lockstep_record::InstrumentId;
+use std::collections::BTreeMap;
+
+pub async fn instruments(
+    queries: &EngineQueries,
+    after: u32,
+) -> Result<Page<InstrumentView>, Problem> {
+    let last = bounds(queries).await?.instruments_max;
+    let look = |machine: &StateMachine, id| machine.instrument(InstrumentId(id));
+    let instruments = by_id(queries, (after, last), look).await?;
+    let view = |instrument: &inspect::InstrumentView| InstrumentView {
+        id: instrument.instrument.0,
+        symbol: text(&instrument.symbol),
+        tick_size: instrument.tick_size,
+        lot_size: instrument.lot_size,
+        state: lower(instrument.state),
+        retired: instrument.retired,
+    };
+    Ok(instruments.map(view))
+}
+
+/// The symbols of these instruments.
+pub async fn symbols(
+    queries: &EngineQueries,
+    ids: &[u32],
+) -> Result<BTreeMap<u32, String>, Problem> {
+    let symbol_of = |machine: &StateMachine, id| Some(machine.instrument(InstrumentId(id))?.symbol);
+    names(queries, ids, symbol_of).await
+}
+
+#[derive(Clone, Copy)]
+struct Seen {
+    definition: InstrumentDefinition,
+    schedule: Schedule,
+    retired: bool,
+    auction: inspect::AuctionView,
+    statistics: Statistics,
+}
+
+fn seen(machine: &StateMachine, id: InstrumentId) -> Option<Seen> {
+    Some(Seen {
+        definition: InstrumentDefinition::of(machine, id.0)?,
+        schedule: machine.schedule(id)?,
+        retired: machine.instrument(id)?.retired,
+        auction: machine.auction(id)?,
+        statistics: machine.statistics(id)?,
+    })
+}
+
+pub async fn instrument(
+    queries: &EngineQueries,
+    symbol: &str,
+) -> Result<InstrumentDetail, Problem> {
+    let id = find_instrument(queries, symbol).await?;
+    let answer = queries
+        .ask(None, move |machine, answer| *answer = seen(machine, id))
+        .await;
+    let answer = answer.ok_or_else(timed_out)?;
+    let seen = answer.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
+    Ok(InstrumentDetail {
+        definition: definition_view(&seen.definition),
+        schedule: schedule_view(&seen.schedule),
+        retired: seen.retired,
+        state: lower(seen.auction.state),
+        reference_price: seen.auction.reference_price.0,
+        call_ends: seen.auction.call_ends.0,
+        outcome: seen.auction.outcome.map(|outcome| OutcomeView {
+            price: outcome.price.0,
+            quantity: outcome.quantity,
+            imbalance: outcome.imbalance,
+            imbalance_side: letter(outcome.imbalance_side),
+        }),
+        statistics: statistics_view(&(seen.definition.symbol, seen.statistics)),
+    })
+}
+
+/// The whole definition as a command that would make the same definition.
+fn definition_view(definition: &InstrumentDefinition) -> DefineInstrument {
+    let bands = definition.used_bands();
+    let bands = bands.map(|(from_price, tick_size)| TickBand {
+        from_price,
+        tick_size,
+    });
+    let (allocation, minimum, top_share) = match definition.allocation {
+        Allocation::PriceTime => (AllocationConfig::PriceTime, None, None),
+        Allocation::ProRata { minimum } => (AllocationConfig::ProRata, Some(minimum), None),
+        Allocation::TopShare { percent } => (AllocationConfig::TopShare, None, Some(percent)),
+    };
+    let rules = &definition.rules;
+    DefineInstrument {
+        id: definition.id,
+        symbol: Some(text(&definition.symbol)),
+        tick_size: Some(definition.tick_size),
+        lot_size: Some(definition.lot_size),
+        tick_bands: Some(bands.collect()),
+        allocation: Some(allocation),
+        allocation_minimum: minimum,
+        top_share,
+        static_collar: Some(rules.static_collar),
+        dynamic_collar: Some(rules.dynamic_collar),
+        collar_action: Some(match rules.collar_action {
+            b'V' => CollarActionConfig::Auction,
+            _ => CollarActionConfig::Reject,
+        }),
+        auction_duration_ms: Some(rules.duration_ms),
+        auction_random_end_ms: Some(rules.random_end_ms),
+        indication_interval_ms: Some(rules.indication_interval_ms),
+    }
+}
+
+fn schedule_view(schedule: &Schedule) -> ScheduleTimes {
+    let [
+        pre_open_ms,
+        opening_auction_ms,
+        trading_ms,
+        closing_auction_ms,
+        closed_ms,
+    ] = schedule.times();
+    ScheduleTimes {
+        pre_open_ms,
+        opening_auction_ms,
+        trading_ms,
+        closing_auction_ms,
+        closed_ms,
+        random_end_ms: schedule.random_end_ms,
+    }
+}
+
+type Day = ([u8; 8], Statistics);
+
+fn day_of(machine: &StateMachine, id: u32) -> Option<Day> {
+    let id = InstrumentId(id);
+    Some((machine.instrument(id)?.symbol, machine.statistics(id)?))
+}
+
+pub async fn statistics(
+    queries: &EngineQueries,
+    asked: &ShowStatistics,
+    after: u32,
+) -> Result<Page<StatisticsView>, Problem> {
+    let ids = match &asked.symbol {
+        Some(symbol) => {
+            let id = find_instrument(queries, symbol).await?.0;
+            (id - 1, id)
+        }
+        None => (after, bounds(queries).await?.instruments_max),
+    };
+    Ok(by_id(queries, ids, day_of).await?.map(statistics_view))
+}
+
+fn statistics_view((symbol, day): &Day) -> StatisticsView {
+    StatisticsView {
+        symbol: text(symbol),
+        open_price: day.open_price,
+        high_price: day.high_price,
+        low_price: day.low_price,
+        last_price: day.last_price,
+        closing_price: day.closing_price,
+        previous_close_price: day.previous_close_price,
+        trade_count: day.trade_count,
+        volume: day.volume,
+    }
+}

@@ -1,0 +1,335 @@
+//! Shows the state, in pages.
+
+mod book;
+mod instrument;
+mod orders;
+mod risk;
+mod session;
+
+use crate::schedule::Schedule;
+pub use book::book;
+pub use instrument::{instrument, instruments, statistics, symbols};
+use lockstep_api::admin::protocol::{
+    BoundsView, DayView, ENTRIES_MAX, FirmView, Problem, ProblemCode,
+};
+use lockstep_api::config::DayConfig;
+use lockstep_api::config::definition::padded;
+use lockstep_core::{StateMachine, inspect};
+use lockstep_pipeline::questions::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
+use lockstep_record::event::Refusal;
+use lockstep_record::{InstrumentId, SessionId};
+pub use orders::orders;
+pub use risk::{firm, positions, trade};
+pub use session::{session, sessions, users};
+use std::collections::BTreeMap;
+
+pub fn timed_out() -> Problem {
+    let what = "the engine did not answer in time; is the node overloaded or stopping?";
+    Problem::new(ProblemCode::TimedOut, what)
+}
+
+pub fn not_found(what: impl Into<String>) -> Problem {
+    Problem::new(ProblemCode::NotFound, what)
+}
+
+/// Text without the padding on its right.
+pub fn text(padded: &[u8]) -> String {
+    let text = String::from_utf8_lossy(padded);
+    text.trim_end_matches([' ', '\0']).to_owned()
+}
+
+pub fn letter(byte: u8) -> String {
+    char::from(byte).to_string()
+}
+
+/// A part of a list by id.
+#[derive(Debug)]
+pub struct Page<T> {
+    pub entries: Vec<T>,
+    /// The last id that was examined, if higher ones remain.
+    pub next: Option<u32>,
+}
+
+impl<T> Page<T> {
+    pub fn map<V>(self, view: impl Fn(&T) -> V) -> Page<V> {
+        Page {
+            entries: self.entries.iter().map(view).collect(),
+            next: self.next,
+        }
+    }
+}
+
+/// Highest number of ids that one page examines, so that a sparse table does not delay other operators' commands.
+const PAGE_IDS_MAX: u32 = 1 << 16;
+
+/// Entries with ids above `after`, up to `last`. Different parts of the page may show different moments.
+pub async fn by_id<R: Send + Copy + 'static>(
+    queries: &EngineQueries,
+    (after, last): (u32, u32),
+    look: impl Fn(&StateMachine, u32) -> Option<R> + Send + Copy + 'static,
+) -> Result<Page<R>, Problem> {
+    let page_end = after.saturating_add(PAGE_IDS_MAX).min(last);
+    let (mut found, mut done) = (Vec::new(), after);
+    while done < page_end && found.len() < ENTRIES_MAX {
+        let most = PAGE_ENTRIES.min(ENTRIES_MAX - found.len());
+        let end = done.saturating_add(PAGE_SCAN).min(page_end);
+        let (entries, examined) = queries
+            .ask(
+                (Vec::with_capacity(most), done),
+                move |machine, (entries, id)| {
+                    while *id < end && entries.len() < most {
+                        *id += 1;
+                        entries.extend(look(machine, *id));
+                    }
+                },
+            )
+            .await
+            .ok_or_else(timed_out)?;
+        found.extend(entries);
+        done = examined;
+    }
+    Ok(Page {
+        entries: found,
+        next: (done < last).then_some(done),
+    })
+}
+
+/// Visits these ids in the engine, [`PAGE_SCAN`] in each query. For counts and searches, which copy next to nothing. `visit` must
+/// not allocate.
+pub async fn scan<S: Send + 'static>(
+    queries: &EngineQueries,
+    mut ids: impl Iterator<Item = u32>,
+    mut seen: S,
+    visit: impl Fn(&StateMachine, u32, &mut S) + Send + Copy + 'static,
+) -> Result<S, Problem> {
+    loop {
+        let some: Vec<u32> = ids.by_ref().take(PAGE_SCAN as usize).collect();
+        if some.is_empty() {
+            return Ok(seen);
+        }
+        let answer = queries.ask(seen, move |machine, seen| {
+            some.iter().for_each(|id| visit(machine, *id, seen));
+        });
+        seen = answer.await.ok_or_else(timed_out)?;
+    }
+}
+
+/// The names of those ids that exist.
+async fn names<const N: usize>(
+    queries: &EngineQueries,
+    ids: &[u32],
+    name_of: fn(&StateMachine, u32) -> Option<[u8; N]>,
+) -> Result<BTreeMap<u32, String>, Problem> {
+    let add = move |machine: &StateMachine, id, found: &mut Vec<_>| {
+        found.extend(name_of(machine, id).map(|name| (id, name)));
+    };
+    let found = Vec::with_capacity(ids.len());
+    let found = scan(queries, ids.iter().copied(), found, add).await?;
+    Ok(found.iter().map(|(id, name)| (*id, text(name))).collect())
+}
+
+/// How many entries the venue has.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Counts {
+    pub firms: u32,
+    pub sessions: u32,
+    pub sessions_connected: u32,
+    pub instruments: u32,
+}
+
+pub async fn counts(queries: &EngineQueries) -> Result<Counts, Problem> {
+    let bounds = bounds(queries).await?;
+    let last = bounds
+        .firms_max
+        .max(bounds.sessions_max)
+        .max(bounds.instruments_max);
+    let count = |machine: &StateMachine, id, counts: &mut Counts| {
+        let session = machine.session(SessionId(id));
+        counts.firms += u32::from(machine.firm_of(id).is_some());
+        counts.sessions += u32::from(session.is_some());
+        counts.sessions_connected += u32::from(session.is_some_and(|it| it.connected));
+        counts.instruments += u32::from(machine.instrument(InstrumentId(id)).is_some());
+    };
+    scan(queries, 1..=last, Counts::default(), count).await
+}
+
+/// The ids of the instruments that `selects` chooses.
+pub async fn instrument_ids(
+    queries: &EngineQueries,
+    selects: fn(&inspect::InstrumentView) -> bool,
+) -> Result<Vec<u32>, Problem> {
+    let last = bounds(queries).await?.instruments_max;
+    let add = move |machine: &StateMachine, id, ids: &mut Vec<u32>| {
+        if machine
+            .instrument(InstrumentId(id))
+            .is_some_and(|it| selects(&it))
+        {
+            ids.push(id);
+        }
+    };
+    scan(queries, 1..=last, Vec::with_capacity(last as usize), add).await
+}
+
+/// The lowest id up to `last` whose padded name is `wanted`, in upper or lower case.
+async fn id_named<const N: usize>(
+    queries: &EngineQueries,
+    last: u32,
+    wanted: &str,
+    name_of: fn(&StateMachine, u32) -> Option<[u8; N]>,
+) -> Result<Option<u32>, Problem> {
+    if wanted.len() > N {
+        return Ok(None);
+    }
+    let wanted: [u8; N] = padded(wanted);
+    let compare = move |machine: &StateMachine, id, found: &mut Option<u32>| {
+        let is_it = name_of(machine, id).is_some_and(|name| name.eq_ignore_ascii_case(&wanted));
+        *found = found.or(is_it.then_some(id));
+    };
+    for first in (1..=last).step_by(PAGE_SCAN as usize) {
+        let ids = (first..=last).take(PAGE_SCAN as usize);
+        if let Some(id) = scan(queries, ids, None, compare).await? {
+            return Ok(Some(id));
+        }
+    }
+    Ok(None)
+}
+
+pub async fn bounds(queries: &EngineQueries) -> Result<BoundsView, Problem> {
+    let bounds = queries
+        .ask(None, |machine: &StateMachine, answer| {
+            *answer = Some((machine.bounds(), machine.risk_bounds()));
+        })
+        .await;
+    let (bounds, risk) = bounds.flatten().ok_or_else(timed_out)?;
+    Ok(BoundsView {
+        open_orders_max: bounds.open_orders_max,
+        instruments_max: bounds.instruments_max,
+        sessions_max: bounds.sessions_max,
+        firms_max: bounds.firms_max,
+        price_levels_max: bounds.price_levels_max,
+        positions_max: risk.positions_max,
+        trades_max: risk.trades_max,
+        protections_max: risk.protections_max,
+    })
+}
+
+pub fn day_view(day: &inspect::DayView, config: &DayConfig, schedule: &Schedule) -> DayView {
+    let closes_at = schedule.closes_at_ns().filter(|_| day.open);
+    DayView {
+        open: day.open,
+        date: day.date,
+        midnight: day.midnight,
+        session_name: text(&day.session_name).trim_start().to_owned(),
+        opening: format!("{:?}", config.opening).to_lowercase(),
+        closes_at,
+        opens_at: schedule.opens_at_ns(),
+    }
+}
+
+pub async fn open_order_count(queries: &EngineQueries) -> Result<u32, Problem> {
+    let count = queries
+        .ask(None, |machine, answer| {
+            *answer = Some(machine.open_order_count());
+        })
+        .await;
+    count.flatten().ok_or_else(timed_out)
+}
+
+/// A refusal in words. The text of one that a capacity causes ends with the key; this adds its value and the remedy.
+pub async fn refusal_text(queries: &EngineQueries, why: Refusal) -> String {
+    let text = why.text();
+    let value: fn(BoundsView) -> u32 = match why {
+        Refusal::FirmCapacity => |bounds| bounds.firms_max,
+        Refusal::SessionCapacity => |bounds| bounds.sessions_max,
+        Refusal::InstrumentCapacity => |bounds| bounds.instruments_max,
+        Refusal::PositionCapacity => |bounds| bounds.positions_max,
+        Refusal::ProtectionCapacity => |bounds| bounds.protections_max,
+        Refusal::TradeCapacity => |bounds| bounds.trades_max,
+        _ => return text.to_owned(),
+    };
+    let remedy = match why {
+        Refusal::TradeCapacity => {
+            "If `lockstep journal export` lists the trade, settle it outside the venue. To store more, raise the key"
+        }
+        _ => "Raise the key",
+    };
+    let value = bounds(queries).await.map(value);
+    let value = value.map_or_else(
+        |_| "see `show bounds`".to_owned(),
+        |value| value.to_string(),
+    );
+    format!("{text} ({value}). {remedy} in the configuration file of every node and restart")
+}
+
+/// The open day, or the last one.
+pub async fn last_day(queries: &EngineQueries) -> Result<inspect::DayView, Problem> {
+    let day = queries
+        .ask(None, |machine, answer| *answer = Some(machine.day()))
+        .await;
+    day.flatten().ok_or_else(timed_out)
+}
+
+pub async fn day(
+    queries: &EngineQueries,
+    config: &DayConfig,
+    schedule: &Schedule,
+) -> Result<DayView, Problem> {
+    Ok(day_view(&last_day(queries).await?, config, schedule))
+}
+
+pub async fn firms(queries: &EngineQueries, after: u32) -> Result<Page<FirmView>, Problem> {
+    let last = bounds(queries).await?.firms_max;
+    let firms = by_id(queries, (after, last), StateMachine::firm_of).await?;
+    Ok(firms.map(firm_view))
+}
+
+fn firm_view(firm: &inspect::FirmView) -> FirmView {
+    FirmView {
+        id: firm.firm.0,
+        code: text(&firm.code),
+        entry: lower(firm.entry),
+    }
+}
+
+/// A state's name in the notation of the protocol.
+pub fn lower(state: impl std::fmt::Debug) -> String {
+    let mut name = String::new();
+    for letter in format!("{state:?}").chars() {
+        if letter.is_uppercase() && !name.is_empty() {
+            name.push('_');
+        }
+        name.push(letter.to_ascii_lowercase());
+    }
+    name
+}
+
+/// A symbol, padded as in the state.
+pub fn symbol(name: &str) -> Result<[u8; 8], Problem> {
+    let unknown = || not_found(format!("no instrument {name:?}"));
+    let mut symbol = [b' '; 8];
+    let field = symbol.get_mut(..name.len()).ok_or_else(unknown)?;
+    field.copy_from_slice(name.as_bytes());
+    Ok(symbol)
+}
+
+/// The instrument with this symbol. If there is none, the only one whose symbol differs just in upper and lower case.
+pub fn instrument_named(machine: &StateMachine, symbol: [u8; 8]) -> Option<InstrumentId> {
+    machine.find_instrument(symbol).or_else(|| {
+        let all = machine.instruments().filter(|seen| !seen.retired);
+        let mut alike = all.filter(|seen| seen.symbol.eq_ignore_ascii_case(&symbol));
+        let only = alike.next()?;
+        alike.next().is_none().then_some(only.instrument)
+    })
+}
+
+/// The instrument with this symbol.
+pub async fn find_instrument(queries: &EngineQueries, name: &str) -> Result<InstrumentId, Problem> {
+    let symbol = symbol(name)?;
+    let found = queries
+        .ask(None, move |machine: &StateMachine, answer| {
+            *answer = instrument_named(machine, symbol);
+        })
+        .await;
+    let found = found.ok_or_else(timed_out)?;
+    found.ok_or_else(|| not_found(format!("no instrument {name:?}")))
+}

@@ -1,0 +1,207 @@
+//! Shows the limits of firms, how much of them is used, and positions.
+
+use super::{
+    Page, bounds, by_id, find_instrument, firm_view, id_named, not_found, refusal_text, scan, text,
+    timed_out,
+};
+use lockstep_api::admin::protocol::{
+    ExposureView, FirmDetail, LimitsView, PositionView, Problem, ProblemCode, ShowFirm,
+    ShowPositions, TradeSideView, TradeView,
+};
+use lockstep_core::{Exposure, Limits, StateMachine, inspect};
+use lockstep_pipeline::questions::EngineQueries;
+use lockstep_record::event::Refusal;
+use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId};
+use lockstep_runtime::notation::escaped;
+
+/// Limits of a session or a firm, and the totals that count against them.
+#[derive(Clone, Copy, Default)]
+pub struct Account {
+    pub limits: Option<Limits>,
+    pub used: Option<Exposure>,
+}
+
+pub fn limits_view(account: &Account) -> LimitsView {
+    let limits = account.limits.unwrap_or_default();
+    LimitsView {
+        order_quantity_max: limits.order_quantity_max,
+        order_notional_max: limits.order_notional_max,
+        open_orders_max: limits.open_orders_max,
+        open_notional_max: limits.open_notional_max,
+        long_max: limits.long_max,
+        short_max: limits.short_max,
+        gross_max: limits.gross_max,
+        used: account.used.map(|used| ExposureView {
+            open_orders: used.open_orders,
+            open_notional: used.open_notional.to_string(),
+        }),
+    }
+}
+
+pub async fn firm(queries: &EngineQueries, asked: &ShowFirm) -> Result<FirmDetail, Problem> {
+    let bounds = bounds(queries).await?;
+    let id = match &asked.code {
+        Some(code) => {
+            let code_of = |machine: &StateMachine, id| Some(machine.firm_of(id)?.code);
+            let found = id_named(queries, bounds.firms_max, code, code_of).await?;
+            found.ok_or_else(|| not_found(format!("there is no firm {}", escaped(code))))?
+        }
+        None => asked.id,
+    };
+    let seen = (None, Account::default());
+    let seen = queries
+        .ask(seen, move |machine: &StateMachine, (firm, account)| {
+            *firm = machine.firm_of(id);
+            account.limits = machine.firm_limits(FirmId(id));
+            account.used = machine.firm_counted(FirmId(id));
+        })
+        .await;
+    let (firm, account) = seen.ok_or_else(timed_out)?;
+    let firm = firm.ok_or_else(|| not_found(format!("no firm {id}")))?;
+    let count = move |machine: &StateMachine, session, (sessions, orders): &mut (u32, u64)| {
+        let session = SessionId(session);
+        if let Some(seen) = machine.session(session)
+            && (seen.firm.0 == id
+                || machine
+                    .session_permitted_firms(session)
+                    .contains(&FirmId(id)))
+        {
+            (*sessions, *orders) = (*sessions + 1, *orders + u64::from(seen.open_orders));
+        }
+    };
+    let (sessions, open_orders) = scan(queries, 1..=bounds.sessions_max, (0, 0), count).await?;
+    Ok(FirmDetail {
+        sessions,
+        open_orders,
+        firm: firm_view(&firm),
+        limits: limits_view(&account),
+    })
+}
+
+/// A trade that can be broken, with names instead of ids.
+pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeView, Problem> {
+    struct Seen {
+        trade: inspect::TradeView,
+        symbol: [u8; 8],
+        names: [([u8; 6], [u8; 4]); 2],
+    }
+    let seen = queries
+        .ask(
+            Err(Refusal::NotKnown),
+            move |machine: &StateMachine, seen| {
+                let names = |side: inspect::TradeSideView| {
+                    let user = machine.session(side.session).map(|session| session.user);
+                    let code = machine.firm_of(side.firm.0).map(|firm| firm.code);
+                    (user.unwrap_or_default(), code.unwrap_or_default())
+                };
+                *seen = machine
+                    .known_trade(MatchNumber(match_number))
+                    .map(|trade| Seen {
+                        trade,
+                        symbol: machine
+                            .instrument(trade.instrument)
+                            .map(|instrument| instrument.symbol)
+                            .unwrap_or_default(),
+                        names: [names(trade.buyer), names(trade.seller)],
+                    });
+            },
+        )
+        .await;
+    let seen = match seen.ok_or_else(timed_out)? {
+        Ok(seen) => seen,
+        Err(why) => {
+            let why = refusal_text(queries, why).await;
+            return Err(not_found(format!("match number {match_number}: {why}")));
+        }
+    };
+    let side = |side: inspect::TradeSideView, (user, code): &([u8; 6], [u8; 4])| TradeSideView {
+        session: side.session.0,
+        user: text(user),
+        firm: side.firm.0,
+        firm_code: text(code),
+        user_ref: side.user_ref.number,
+    };
+    let [buyer, seller] = &seen.names;
+    Ok(TradeView {
+        match_number,
+        symbol: text(&seen.symbol),
+        quantity: seen.trade.quantity,
+        buyer: side(seen.trade.buyer, buyer),
+        seller: side(seen.trade.seller, seller),
+    })
+}
+
+/// Which positions are wanted: of one firm, or in one instrument. The other id runs over all values.
+#[derive(Clone, Copy)]
+enum Pairs {
+    OfFirm(FirmId),
+    OfInstrument(InstrumentId),
+    One(FirmId, InstrumentId),
+}
+
+impl Pairs {
+    fn at(self, id: u32) -> (FirmId, InstrumentId) {
+        match self {
+            Self::OfFirm(firm) => (firm, InstrumentId(id)),
+            Self::OfInstrument(instrument) => (FirmId(id), instrument),
+            Self::One(firm, instrument) => (firm, instrument),
+        }
+    }
+}
+
+/// A position, its instrument's symbol and its firm's code.
+type Seen = (inspect::PositionView, [u8; 8], [u8; 4]);
+
+fn position_at(machine: &StateMachine, pairs: Pairs, id: u32) -> Option<Seen> {
+    let (firm, instrument) = pairs.at(id);
+    let position = machine.position(firm, instrument)?;
+    let code = machine.firm_of(firm.0)?.code;
+    Some((position, machine.instrument(instrument)?.symbol, code))
+}
+
+pub async fn positions(
+    queries: &EngineQueries,
+    asked: &ShowPositions,
+    after: u32,
+) -> Result<Page<PositionView>, Problem> {
+    let bounds = bounds(queries).await?;
+    if let Some(id) = asked.firm {
+        let exists = queries.ask(false, move |machine, exists| {
+            *exists = machine.firm_of(id).is_some()
+        });
+        if !exists.await.ok_or_else(timed_out)? {
+            return Err(not_found(format!("no firm {id}")));
+        }
+    }
+    let symbol = asked.symbol.as_deref();
+    let instrument = match symbol {
+        Some(symbol) => Some(find_instrument(queries, symbol).await?),
+        None => None,
+    };
+    let (pairs, last) = match (asked.firm.map(FirmId), instrument) {
+        (Some(firm), Some(instrument)) => (Pairs::One(firm, instrument), 1),
+        (Some(firm), None) => (Pairs::OfFirm(firm), bounds.instruments_max),
+        (None, Some(instrument)) => (Pairs::OfInstrument(instrument), bounds.firms_max),
+        (None, None) => {
+            let what = "show_positions: say a firm, a symbol, or both";
+            return Err(Problem::new(ProblemCode::Malformed, what));
+        }
+    };
+    let look = move |machine: &StateMachine, id| position_at(machine, pairs, id);
+    Ok(by_id(queries, (after, last), look)
+        .await?
+        .map(position_view))
+}
+
+fn position_view((position, symbol, code): &Seen) -> PositionView {
+    PositionView {
+        firm: position.firm.0,
+        firm_code: text(code),
+        symbol: text(symbol),
+        net: position.net.to_string(),
+        bought: position.bought,
+        sold: position.sold,
+        open_buy: position.open_buy,
+        open_sell: position.open_sell,
+    }
+}

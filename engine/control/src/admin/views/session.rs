@@ -1,0 +1,156 @@
+//! Shows sessions: a list by id, and one with its limits and their use.
+
+use super::risk::{Account, limits_view};
+use super::{Page, bounds, by_id, id_named, lower, names, not_found, text, timed_out};
+use lockstep_api::admin::protocol::{
+    Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
+};
+use lockstep_api::config::SelfTradeModeConfig;
+use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
+use lockstep_pipeline::questions::{EngineQueries, PAGE_SCAN};
+use lockstep_record::SessionId;
+use lockstep_runtime::notation::escaped;
+use std::collections::BTreeMap;
+
+#[derive(Clone, Copy)]
+struct SessionEntry {
+    session: inspect::SessionView,
+    firm_code: [u8; 4],
+    permitted: [u32; PERMITTED_FIRMS_MAX],
+    permitted_count: usize,
+}
+
+fn session_entry(machine: &StateMachine, id: u32) -> Option<SessionEntry> {
+    let session = machine.session(SessionId(id))?;
+    let mut permitted = [0; PERMITTED_FIRMS_MAX];
+    let mut count = 0;
+    for (to, firm) in permitted
+        .iter_mut()
+        .zip(machine.session_permitted_firms(SessionId(id)))
+    {
+        *to = firm.0;
+        count += 1;
+    }
+    let firm = machine.firm_of(session.firm.0);
+    Some(SessionEntry {
+        session,
+        firm_code: firm.map_or([b' '; 4], |firm| firm.code),
+        permitted,
+        permitted_count: count,
+    })
+}
+
+fn session_view(entry: &SessionEntry) -> SessionView {
+    let session = &entry.session;
+    SessionView {
+        id: session.session.0,
+        user: text(&session.user),
+        firm: session.firm.0,
+        firm_code: text(&entry.firm_code),
+        permitted_firms: entry.permitted[..entry.permitted_count].to_vec(),
+        connected: session.connected,
+        epoch: session.epoch.0,
+        next_outbound: session.next_outbound.0,
+        open_orders: session.open_orders,
+        order_entry: session.order_entry,
+        entry: lower(session.entry),
+        cancel_on_disconnect: session.cancel_on_disconnect,
+        self_trade_group: session.self_trade_group,
+        self_trade_mode: self_trade_mode(session.self_trade_mode),
+        protocol_level: session.protocol_level,
+    }
+}
+
+fn self_trade_mode(letter: u8) -> String {
+    let mut modes = SelfTradeModeConfig::ALL.into_iter();
+    let mode = modes.find(|mode| mode.letter() == letter);
+    lower(mode.unwrap_or(SelfTradeModeConfig::None))
+}
+
+pub async fn sessions(queries: &EngineQueries, after: u32) -> Result<Page<SessionView>, Problem> {
+    let last = bounds(queries).await?.sessions_max;
+    let sessions = by_id(queries, (after, last), session_entry).await?;
+    Ok(sessions.map(session_view))
+}
+
+fn user_of(machine: &StateMachine, id: u32) -> Option<[u8; 6]> {
+    Some(machine.session(SessionId(id))?.user)
+}
+
+/// The users of these sessions.
+pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<BTreeMap<u32, String>, Problem> {
+    names(queries, ids, user_of).await
+}
+
+struct Seen {
+    session: Option<SessionEntry>,
+    account: Account,
+    throttle: Option<inspect::ThrottleView>,
+    protections: Vec<inspect::ProtectionView>,
+    more: bool,
+}
+
+pub async fn session(
+    queries: &EngineQueries,
+    asked: &ShowSession,
+) -> Result<SessionDetail, Problem> {
+    let id = match &asked.user {
+        Some(user) => {
+            let last = bounds(queries).await?.sessions_max;
+            let found = id_named(queries, last, user, user_of).await?;
+            found.ok_or_else(|| {
+                not_found(format!("there is no session of user {}", escaped(user)))
+            })?
+        }
+        None => asked.id,
+    };
+    let most = PAGE_SCAN as usize;
+    let seen = Seen {
+        session: None,
+        account: Account::default(),
+        throttle: None,
+        protections: Vec::with_capacity(most),
+        more: false,
+    };
+    let seen = queries
+        .ask(seen, move |machine: &StateMachine, seen| {
+            let session = SessionId(id);
+            seen.session = session_entry(machine, id);
+            seen.account.limits = machine.session_limits(session);
+            seen.account.used = machine.session_counted(session);
+            seen.throttle = machine.throttle(session);
+            let mut protections = machine.protections(session);
+            seen.protections.extend(protections.by_ref().take(most));
+            seen.more = protections.next().is_some();
+        })
+        .await;
+    let seen = seen.ok_or_else(timed_out)?;
+    let session = seen
+        .session
+        .ok_or_else(|| not_found(format!("no session {id}")))?;
+    Ok(SessionDetail {
+        session: session_view(&session),
+        limits: limits_view(&seen.account),
+        throttle: seen.throttle.map(|throttle| ThrottleView {
+            messages_max: throttle.messages_max,
+            window_ns: throttle.window,
+            messages: throttle.count,
+            window_start: throttle.start.0,
+        }),
+        protections: seen.protections.iter().map(protection_view).collect(),
+        more_protections: seen.more,
+    })
+}
+
+fn protection_view(protection: &inspect::ProtectionView) -> ProtectionView {
+    ProtectionView {
+        group_id: protection.group_id,
+        window_ns: protection.window,
+        executions_max: protection.executions_max,
+        quantity_max: protection.quantity_max,
+        executions: protection.executions,
+        quantity: protection.quantity,
+        window_start: protection.start.0,
+        tripped: protection.tripped,
+    }
+}

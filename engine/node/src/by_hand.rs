@@ -1,0 +1,122 @@
+//! Runs a node on one thread, step by step, for tests and the simulator.
+//!
+//! It is the same node that ships, built by [`Pipeline::new`]. The caller chooses which agent or helper works next, and
+//! what time it is. Dropping the node is like killing the process: its memory is lost, and the next node recovers from
+//! the same storage.
+
+use crate::pipeline::Pipeline;
+use crate::stage::Stage;
+use lockstep_control::run::Commands;
+use lockstep_journal::storage::Storage;
+use lockstep_pipeline::status::{FinalState, Status};
+use lockstep_runtime::agent::{Now, Stop};
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_storage::recovery::Finish;
+use lockstep_storage::snapshot::SnapshotRequest;
+use std::sync::Arc;
+
+/// A helper, and when it wants to run next.
+pub struct HandHelper {
+    helper: Box<dyn Helper>,
+    /// `None`: it has finished.
+    due_ns: Option<u64>,
+}
+
+impl std::fmt::Debug for HandHelper {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "HandHelper({})", self.helper.name())
+    }
+}
+
+impl HandHelper {
+    pub fn name(&self) -> &'static str {
+        self.helper.name()
+    }
+
+    /// When it wants to run next, on the monotonic clock. A simulation may skip the time until then.
+    pub fn due_ns(&self) -> Option<u64> {
+        self.due_ns
+    }
+
+    /// Returns whether it wants to run now. A helper that waits for a call is always due, because running it early does
+    /// no harm.
+    pub fn is_due(&self, now: Now) -> bool {
+        self.due_ns.is_some_and(|due_ns| now.monotonic_ns >= due_ns)
+    }
+
+    /// Runs one step.
+    pub fn do_work(&mut self, now: Now) {
+        if self.due_ns.is_some() {
+            self.due_ns = match self.helper.do_work(now) {
+                Turn::AtOnce | Turn::Paced | Turn::WhenCalled => Some(now.monotonic_ns),
+                Turn::After(pause) => Some(now.monotonic_ns + pause.as_nanos() as u64),
+                Turn::Over => None,
+            };
+        }
+    }
+}
+
+/// A node without threads. Its caller runs the agents and helpers.
+#[derive(Debug)]
+pub struct NodeByHand<S: Storage> {
+    /// In the order of the data flow.
+    pub agents: Vec<Stage>,
+    pub helpers: Vec<HandHelper>,
+    pub commands: Commands,
+    pub status: Arc<Status>,
+    pub snapshot_request: Arc<SnapshotRequest>,
+    pub stop: Arc<Stop>,
+    finish: Finish<S>,
+}
+
+impl<S: Storage> NodeByHand<S> {
+    /// Creates the agents on this thread. All steps must run on it.
+    pub fn new(pipeline: Pipeline<S>) -> Result<Self, Fatal> {
+        let agents = pipeline.agents.into_iter();
+        let agents = agents.map(|(name, make)| Ok(Stage::new(name, make()?)));
+        let helpers = pipeline.helpers.into_iter().map(|helper| HandHelper {
+            helper,
+            due_ns: Some(0),
+        });
+        let agents: Vec<Stage> = agents.collect::<Result<_, Fatal>>()?;
+        pipeline.stop.expect(agents.len());
+        Ok(Self {
+            agents,
+            helpers: helpers.collect(),
+            commands: pipeline.commands,
+            status: pipeline.status,
+            snapshot_request: pipeline.snapshot_request,
+            stop: pipeline.stop,
+            finish: pipeline.finish,
+        })
+    }
+
+    /// Runs each agent once, and each helper that is due. Returns how much work the agents did.
+    pub fn cycle(&mut self, now: Now) -> Result<usize, Fatal> {
+        let mut work = 0;
+        for agent in &mut self.agents {
+            work += agent.do_work(now, &self.stop)?;
+        }
+        for helper in self.helpers.iter_mut().filter(|h| h.is_due(now)) {
+            helper.do_work(now);
+        }
+        Ok(work)
+    }
+
+    /// Returns whether every agent has finished after [`Stop::request`].
+    pub fn is_stopped(&self) -> bool {
+        self.agents
+            .iter()
+            .all(|agent| agent.is_finished(&self.stop))
+    }
+
+    /// Ends a node that has stopped cleanly, so that the next start has nothing to repair. Returns the final state.
+    pub fn finish(self) -> Result<Option<FinalState>, Fatal> {
+        assert!(self.is_stopped(), "stop it cleanly first, or drop it");
+        // This closes their files, as the end of a process does.
+        drop((self.agents, self.helpers));
+        self.finish.after_clean_stop()?;
+        Ok(self.status.final_state())
+    }
+}

@@ -1,0 +1,231 @@
+//! Runs agents and helpers on threads: pins the threads, calls the agents, idles as configured, and stops cleanly.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs agents on threads; the simulator steps them instead"
+)]
+
+use crate::pipeline::MakeAgent;
+use crate::stage::{Stage, run_cycle};
+use lockstep_api::config::{AgentName, Idle, ThreadConfig};
+use lockstep_runtime::affinity;
+use lockstep_runtime::agent::{Now, Stop};
+use lockstep_runtime::capabilities::{self, Retain};
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::platform::SharedPlatform;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Runs the agents of a thread until the node stops.
+pub fn run_thread(
+    config: &ThreadConfig,
+    agents: Vec<(AgentName, MakeAgent)>,
+    stop: &Arc<Stop>,
+    platform: &SharedPlatform,
+) {
+    if let Some(core) = config.core
+        && !core_affinity::set_for_current(core_affinity::CoreId { id: core as usize })
+    {
+        tracing::warn!(
+            core,
+            "this thread could not be pinned; it runs where the kernel puts it"
+        );
+    }
+    affinity::take_nice(config.nice);
+    // The gateway needs them to attach kernel bypass, and drops them afterwards.
+    if !config.agents.contains(&AgentName::Gateway) {
+        capabilities::restrict(Retain::Nothing);
+    }
+    if let Err(fatal) = run_stages(config.idle, agents, stop, platform) {
+        stop.fail(fatal);
+    }
+}
+
+fn now(platform: &SharedPlatform) -> Now {
+    Now {
+        monotonic_ns: platform.monotonic_ns(),
+    }
+}
+
+fn run_stages(
+    idle: Idle,
+    agents: Vec<(AgentName, MakeAgent)>,
+    stop: &Arc<Stop>,
+    platform: &SharedPlatform,
+) -> Result<(), Fatal> {
+    let mut stages = Vec::with_capacity(agents.len());
+    for (name, make) in agents {
+        stages.push(Stage::new(name, make()?));
+    }
+    let stages = &mut stages[..];
+    let mut idler = Idler::new(idle);
+    while !stop.is_requested() {
+        let work = run_cycle(stages, || now(platform))?;
+        idler.after(work, stages);
+    }
+    drain(stages, stop, platform)
+}
+
+/// A stopping thread without work sleeps for this time. Story: it called only `sched_yield`. On Linux 6.18 with
+/// autogroup, threads that only yield kept the kernel's workers off both cores for up to 25 s. One of these workers
+/// reports the end of a write, for which the stop was waiting.
+const STOP_PAUSE: Duration = Duration::from_micros(50);
+
+/// Runs the clean stop of the agents ([`Stage::stop_work`]).
+fn drain(stages: &mut [Stage], stop: &Arc<Stop>, platform: &SharedPlatform) -> Result<(), Fatal> {
+    while !stop.has_failed() && !stages.iter().all(|stage| stage.is_finished(stop)) {
+        let (at, mut work) = (now(platform), 0);
+        for stage in stages.iter_mut() {
+            work += stage.stop_work(at, stop)?;
+        }
+        if work == 0 {
+            std::thread::sleep(STOP_PAUSE);
+        }
+    }
+    Ok(())
+}
+
+/// Decides what a thread does when a duty cycle found no work.
+#[derive(Debug)]
+struct Idler {
+    idle: Idle,
+    empty: u32,
+}
+
+impl Idler {
+    const BACKOFF_SPINS: u32 = 1_000;
+    const BACKOFF_YIELDS: u32 = 1_100;
+    /// Longest time for which an agent waits for its descriptor. Other events for the thread, such as the end of a
+    /// write or an operator's question, can wait this long.
+    const PARK: Duration = Duration::from_micros(500);
+    /// The same after `CALM_CYCLES` cycles without work, about 50 ms, so that an idle venue uses little processor time.
+    const PARK_CALM: Duration = Duration::from_millis(5);
+    const CALM_CYCLES: u32 = 100;
+
+    fn new(idle: Idle) -> Self {
+        Self { idle, empty: 0 }
+    }
+
+    #[inline]
+    fn after(&mut self, work: usize, stages: &mut [Stage]) {
+        if work != 0 {
+            self.empty = 0;
+            return;
+        }
+        self.empty = self.empty.saturating_add(1);
+        match self.idle {
+            Idle::Spin => std::hint::spin_loop(),
+            Idle::Yield => std::thread::yield_now(),
+            Idle::Backoff if self.empty < Self::BACKOFF_SPINS => std::hint::spin_loop(),
+            Idle::Backoff if self.empty < Self::BACKOFF_YIELDS => std::thread::yield_now(),
+            Idle::Backoff => std::thread::sleep(Duration::from_micros(50)),
+            // Yield a few times first, because passing data between the agents of one thread takes a few cycles.
+            Idle::Park if self.empty < 8 => std::thread::yield_now(),
+            Idle::Park => {
+                let is_calm = self.empty > Self::CALM_CYCLES;
+                let timeout = if is_calm { Self::PARK_CALM } else { Self::PARK };
+                if !stages.iter_mut().any(|s| s.agent.park(timeout)) {
+                    std::thread::sleep(Duration::from_micros(100));
+                }
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_runtime::agent::Agent;
+    use lockstep_runtime::platform::ThisMachine;
+    use std::sync::atomic::AtomicUsize;
+    use std::sync::atomic::Ordering;
+    use std::time::Instant;
+
+    const WAIT_NS: u64 = 100_000_000;
+
+    /// An agent that waits for something outside before it finishes, as the journal does for the disk.
+    struct Waiting {
+        since_ns: Option<u64>,
+        cycles: Arc<AtomicUsize>,
+    }
+
+    impl Agent for Waiting {
+        fn name(&self) -> &'static str {
+            "waiting"
+        }
+        fn do_work(&mut self, _: Now) -> Result<usize, Fatal> {
+            self.cycles.fetch_add(1, Ordering::Relaxed);
+            Ok(0)
+        }
+        fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
+            let since = *self.since_ns.get_or_insert(now.monotonic_ns);
+            Ok(now.monotonic_ns - since >= WAIT_NS)
+        }
+    }
+
+    /// An agent that parks as long as it is told to, and reports the time.
+    struct Parked(std::sync::mpsc::Sender<Duration>);
+
+    impl Agent for Parked {
+        fn name(&self) -> &'static str {
+            "parked"
+        }
+        fn do_work(&mut self, _: Now) -> Result<usize, Fatal> {
+            Ok(0)
+        }
+        fn park(&mut self, timeout: Duration) -> bool {
+            self.0.send(timeout).is_ok()
+        }
+    }
+
+    /// Story: an idle venue woke 2,000 times a second to check for work.
+    #[test]
+    fn a_parked_thread_looks_rarely_once_it_is_calm_and_often_after_any_work() {
+        let (sender, parked) = std::sync::mpsc::channel();
+        let agent = Box::new(Parked(sender));
+        let mut stages = [Stage::new(AgentName::Snapshot, agent)];
+        let mut idler = Idler::new(Idle::Park);
+        let mut last = |cycles: u32, work| {
+            (0..cycles).for_each(|_| idler.after(work, &mut stages));
+            parked.try_iter().last()
+        };
+        assert_eq!(last(Idler::CALM_CYCLES, 0), Some(Idler::PARK));
+        assert_eq!(last(1, 0), Some(Idler::PARK_CALM));
+        assert_eq!(last(1, 1), None);
+        assert_eq!(last(20, 0), Some(Idler::PARK));
+    }
+
+    /// Story: a stop took up to 25 s. Agents that waited for the disk's last write yielded a million times a second,
+    /// which kept the kernel's workers from reporting its end.
+    #[test]
+    fn a_stop_that_waits_leaves_its_core_to_others() {
+        let stop = Arc::new(Stop::default());
+        let cycles = Arc::new(AtomicUsize::new(0));
+        stop.expect(1);
+        stop.request();
+        let counted = Arc::clone(&cycles);
+        let make: MakeAgent = Box::new(|| {
+            Ok(Box::new(Waiting {
+                since_ns: None,
+                cycles: counted,
+            }))
+        });
+        let thread = ThreadConfig {
+            core: None,
+            nice: None,
+            idle: Idle::Yield,
+            agents: Vec::new(),
+        };
+        let begun = Instant::now();
+        run_thread(
+            &thread,
+            vec![(AgentName::Sequencer, make)],
+            &stop,
+            &ThisMachine::shared(),
+        );
+        assert!(!stop.has_failed());
+        // A sleep takes at least the requested time.
+        let most = begun.elapsed().as_nanos() / STOP_PAUSE.as_nanos() + 2;
+        let cycles = cycles.load(Ordering::Relaxed);
+        assert!((2..=most).contains(&(cycles as u128)), "{cycles} cycles");
+    }
+}

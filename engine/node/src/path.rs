@@ -1,0 +1,212 @@
+//! Builds the path of an order: sequencer, journal, consensus and engine, with the rings before and after them.
+//!
+//! A node adds its gateway to it. A bench uses the same path and fills the rings itself.
+
+use lockstep_api::config::{AcknowledgePolicy, AfterOutage, Config};
+use lockstep_core::StateMachine;
+use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::segment::SegmentPreparer;
+use lockstep_journal::storage::{DirectStorage, Storage};
+use lockstep_journal::writer::WriterOptions;
+use lockstep_journal::{Appender, LogBuffer};
+use lockstep_net::Waker;
+use lockstep_pipeline::consensus::Solo;
+use lockstep_pipeline::consensus_agent::ConsensusSeat;
+use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::engine::EngineAgent;
+use lockstep_pipeline::journal::JournalAgent;
+use lockstep_pipeline::leadership::Leadership;
+use lockstep_pipeline::questions::{self, Questions, RecordResultReceiver};
+use lockstep_pipeline::sequencer::{BatchBounds, Sequencer, SequencerAgent};
+use lockstep_pipeline::sink::{EgressSink, FRAME_MAX};
+use lockstep_pipeline::status::{AppliedDigest, Status};
+use lockstep_record::batch::BatchKind;
+use lockstep_record::{Term, Timestamp};
+use lockstep_runtime::clock::BatchClock;
+use lockstep_runtime::counters::{CounterId, Counters};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::ring;
+use lockstep_storage::recovery::{MemberLog, OpenLog};
+use std::sync::Arc;
+
+const OPERATOR_RING_BYTES: usize = 4 << 20;
+
+/// The four agents, the outer ends of their rings, and what helpers need to read the log.
+#[derive(Debug)]
+pub struct OrderPath<S: Storage = DirectStorage> {
+    pub sequencer: SequencerAgent<Appender, SharedPlatform>,
+    pub journal: JournalAgent<S>,
+    pub consensus: ConsensusSeat,
+    /// Takes that seat in a node that runs alone.
+    pub alone: Solo,
+    /// What a member of a group has of its log, and its engine's digests; `None`: the node runs alone.
+    pub member: Option<(MemberLog<S>, Arc<DigestTrail>)>,
+    pub engine: EngineAgent,
+    pub ends: PathEnds,
+    pub log: LogShare<S>,
+}
+
+/// The ends of the path: where records go in and messages come out.
+#[derive(Debug)]
+pub struct PathEnds {
+    /// The gateway puts requests of clients in here.
+    pub ingress: ring::Producer,
+    /// The operator's helper puts records in here. They get their turn however much clients send.
+    pub operator: ring::Producer,
+    /// Each consumer gets every message.
+    pub egress: Vec<ring::Consumer>,
+    /// The results of the operator's records.
+    pub results: RecordResultReceiver,
+    /// For questions about the state.
+    pub questions: Arc<Questions>,
+    pub status: Arc<Status>,
+}
+
+/// Access to the log for helpers.
+#[derive(Debug)]
+pub struct LogShare<S: Storage = DirectStorage> {
+    pub buffer: Arc<LogBuffer>,
+    pub storage: S,
+    /// Where segments are that were removed from `storage`.
+    pub archive: Option<S>,
+    /// The folders of earlier trading days, which a new node of a group gets.
+    pub streams: Option<S>,
+    pub meta: JournalMeta,
+    pub preparer: SegmentPreparer<S>,
+}
+
+impl<S: Storage> OrderPath<S> {
+    /// Builds the path on a recovered log. `egress_readers` is the number of readers of the messages. `waker` belongs
+    /// to a gateway that parks on another thread than the engine.
+    pub fn new(
+        config: &Config,
+        machine: StateMachine,
+        log: OpenLog<S>,
+        egress_readers: usize,
+        waker: Option<Waker>,
+        platform: &SharedPlatform,
+        counters: &Counters,
+    ) -> Result<Self, Fatal> {
+        let new_ring = |bytes, readers, what: &str| {
+            let made = ring::create(bytes, readers);
+            made.map_err(|e| Fatal::new(ExitCode::Setup, format!("{what}: {e}")))
+        };
+        let network = &config.network;
+        let (ingress, from_gateway) =
+            new_ring(network.ingress_ring_bytes as usize, 1, "ingress ring")?;
+        let (operator, from_operator) = new_ring(OPERATOR_RING_BYTES, 1, "operator ring")?;
+        let (to_clients, egress) = new_ring(
+            network.egress_ring_bytes as usize,
+            egress_readers,
+            "egress ring",
+        )?;
+        let (results, results_out, questions) = questions::create().map_err(|e| {
+            Fatal::new(
+                ExitCode::Setup,
+                format!("ring of the operator's answers: {e}"),
+            )
+        })?;
+        let status = status_of(&machine);
+        let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
+        let leadership = Arc::new(match log.member {
+            Some(_) => Leadership::of_group(),
+            None => Leadership::default(),
+        });
+        let policy = config.acknowledge.policy;
+        status.set_may_write_late(policy != AcknowledgePolicy::Durable);
+        let bounds = BatchBounds {
+            records_max: config.journal.batch_records_max,
+            // The journal's segments may be shorter than the present configuration would make them.
+            bytes_max: (config.journal.batch_bytes_max as usize)
+                .min(log.appender.body_length_max()),
+        };
+        let sequencer = Sequencer::new(
+            log.appender,
+            BatchClock::new(Arc::clone(platform), Timestamp(log.tail.timestamp)),
+            from_operator.into_iter().chain(from_gateway).collect(),
+            bounds,
+            Arc::clone(&status),
+            counters,
+        );
+        let writer = log.writer.with_options(WriterOptions {
+            depth: config.journal.writes_in_flight as usize,
+        });
+        let term_start = match config.day.after_outage {
+            AfterOutage::Halt => BatchKind::TermStartAfterOutage,
+            AfterOutage::Trade => BatchKind::TermStart,
+        };
+        let consensus = ConsensusSeat {
+            log: log.consensus_reader,
+            buffer: Arc::clone(&buffer),
+            status: Arc::clone(&status),
+            committed,
+            leadership: Arc::clone(&leadership),
+            begins_with: term_start,
+            commit_index: counters.counter(CounterId::CommitIndex),
+            waker: None,
+        };
+        let sink = EgressSink::new(to_clients, spill_bytes(config, &machine)).with_results(results);
+        let engine = EngineAgent::new(
+            machine,
+            log.engine_reader,
+            Arc::clone(&buffer),
+            sink,
+            Arc::clone(&status),
+            Arc::clone(&questions),
+            counters,
+        )
+        .with_waker(waker)
+        .with_hold(log.hold);
+        let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
+        let timeline = is_forked.then(|| lockstep_pipeline::timeline::start(&**platform));
+        let member = log.member.map(|log| (log, Arc::<DigestTrail>::default()));
+        let digests = member.as_ref().map(|(_, digests)| Arc::clone(digests));
+        let engine = engine.with_digests(digests);
+        Ok(Self {
+            sequencer: SequencerAgent::new(sequencer, leadership),
+            journal: JournalAgent::new(writer, Arc::clone(&buffer), Arc::clone(&status), counters),
+            consensus,
+            alone: Solo::new(Term(log.term), policy, committed).with_timeline(timeline),
+            member,
+            engine,
+            ends: PathEnds {
+                ingress,
+                operator,
+                egress,
+                results: results_out,
+                questions,
+                status,
+            },
+            log: LogShare {
+                buffer,
+                storage: log.storage,
+                archive: None,
+                streams: None,
+                meta: log.meta,
+                preparer: log.preparer,
+            },
+        })
+    }
+}
+
+fn status_of(machine: &StateMachine) -> Arc<Status> {
+    let applied = AppliedDigest {
+        index: machine.last_index(),
+        digest: machine.digest(),
+        feature_set: machine.features().set_version,
+    };
+    let status = Status::new(applied, machine.last_index());
+    status.set_applied(applied, machine.last_sequence(), machine.next_deadline());
+    Arc::new(status)
+}
+
+/// Address space for the messages that one batch can cause: two executions for each order that may rest, and a few
+/// messages for each record.
+fn spill_bytes(config: &Config, machine: &StateMachine) -> usize {
+    let orders = machine
+        .bounds()
+        .open_orders_max
+        .max(config.bounds.open_orders_max) as usize;
+    (2 * orders + 8 * config.journal.batch_records_max as usize) * (FRAME_MAX + 8)
+}

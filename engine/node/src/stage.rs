@@ -1,0 +1,169 @@
+//! An agent with its place in the order in which a node stops. The order is the same on threads and step by step.
+
+use lockstep_api::config::AgentName;
+use lockstep_runtime::agent::{Agent, Now, Stop};
+use lockstep_runtime::fatal::Fatal;
+
+/// Position in the order of stopping: that of the data flow, with the gateway last, because it sends the answers.
+fn stop_order(name: AgentName) -> usize {
+    match name {
+        AgentName::Sequencer => 0,
+        AgentName::Journal => 1,
+        AgentName::Consensus => 2,
+        AgentName::Engine => 3,
+        AgentName::Stream => 4,
+        AgentName::Gateway => 5,
+        AgentName::Snapshot => 6,
+    }
+}
+
+/// How long the engine keeps its thread before the other agents run again.
+const ENGINE_SLICE_NS: u64 = 1_000_000;
+
+/// Runs one duty cycle of each agent of a thread. Returns how much was done.
+///
+/// During a long batch the other agents keep running, exactly as if the engine had a thread of its own: heartbeats, replication and
+/// client connections do not depend on how long a batch takes. An engine that hangs does not yield, so its thread falls silent.
+#[inline]
+pub fn run_cycle(stages: &mut [Stage], mut clock: impl FnMut() -> Now) -> Result<usize, Fatal> {
+    let (mut now, mut work) = (clock(), 0);
+    for at in 0..stages.len() {
+        if stages[at].name != AgentName::Engine {
+            work += stages[at].agent.do_work(now)?;
+            continue;
+        }
+        let (before, rest) = stages.split_at_mut(at);
+        let (engine, after) = rest.split_at_mut(1);
+        let mut result = Ok(());
+        work += engine[0].agent.do_work_yielding(now, &mut || {
+            let later = clock();
+            if result.is_ok() && later.monotonic_ns - now.monotonic_ns >= ENGINE_SLICE_NS {
+                let mut others = after.iter_mut().chain(before.iter_mut());
+                result = others.try_for_each(|stage| stage.agent.do_work(later).map(drop));
+                now = clock();
+            }
+        })?;
+        result?;
+    }
+    Ok(work)
+}
+
+/// An agent together with its progress in stopping.
+pub struct Stage {
+    name: AgentName,
+    pub(super) agent: Box<dyn Agent>,
+    /// Set when this agent has learnt that the node stops.
+    stopping: Option<StopReport>,
+}
+
+impl std::fmt::Debug for Stage {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "Stage({:?})", self.name)
+    }
+}
+
+impl Stage {
+    pub fn new(name: AgentName, agent: Box<dyn Agent>) -> Self {
+        Self {
+            name,
+            agent,
+            stopping: None,
+        }
+    }
+
+    pub fn name(&self) -> AgentName {
+        self.name
+    }
+
+    pub fn is_finished(&self, stop: &Stop) -> bool {
+        stop.is_finished(stop_order(self.name))
+    }
+
+    /// Runs one duty cycle, in normal operation or while stopping. Returns how much was done.
+    pub fn do_work(&mut self, now: Now, stop: &Stop) -> Result<usize, Fatal> {
+        match stop.is_requested() {
+            false => self.agent.do_work(now),
+            true => self.stop_work(now, stop),
+        }
+    }
+
+    /// Runs one duty cycle of the clean stop. Agents finish in the order of the data flow; later ones continue to
+    /// work until their inputs are complete.
+    pub(super) fn stop_work(&mut self, now: Now, stop: &Stop) -> Result<usize, Fatal> {
+        let place = stop_order(self.name);
+        let Some(report) = &mut self.stopping else {
+            self.agent.on_stop_requested();
+            stop.set_notified();
+            self.stopping = Some(StopReport::new(now));
+            return Ok(1);
+        };
+        if stop.is_finished(place) {
+            return Ok(0);
+        }
+        // This must be checked before the work: then the output of earlier, finished agents is already in this agent's
+        // input.
+        let may_finish = stop.may_finish(place);
+        let work = self.agent.do_work(now)?;
+        if may_finish {
+            if self.agent.on_stop(now)? {
+                stop.set_finished(place);
+                return Ok(work + 1);
+            }
+            report.look(now, self.agent.as_ref());
+        }
+        Ok(work)
+    }
+}
+
+/// Reports which agent a long stop waits for, and why. Only one agent at a time may finish, so only one reports.
+#[derive(Debug)]
+struct StopReport {
+    begun: Now,
+    due_ns: u64,
+}
+
+impl StopReport {
+    const PERIOD_NS: u64 = 1_000_000_000;
+
+    fn new(begun: Now) -> Self {
+        Self {
+            begun,
+            due_ns: begun.monotonic_ns + Self::PERIOD_NS,
+        }
+    }
+
+    fn look(&mut self, now: Now, agent: &dyn Agent) {
+        if let Some(seconds) = self.due(now) {
+            let (agent, awaits) = (agent.name(), agent.awaits());
+            tracing::warn!(seconds, agent, "still stopping, waiting for {awaits}");
+        }
+    }
+
+    /// If it is time for another report, returns for how many seconds the stop has lasted.
+    fn due(&mut self, now: Now) -> Option<u64> {
+        if now.monotonic_ns < self.due_ns {
+            return None;
+        }
+        self.due_ns = now.monotonic_ns + Self::PERIOD_NS;
+        Some((now.monotonic_ns - self.begun.monotonic_ns) / Self::PERIOD_NS)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_stop_is_reported_once_a_second() {
+        let at = |ms: u64| Now {
+            monotonic_ns: 5_000_000_000 + ms * 1_000_000,
+        };
+        let mut report = StopReport::new(at(0));
+        let told: Vec<_> = [0, 999, 1_000, 1_500, 1_999, 2_000, 7_300, 7_400]
+            .into_iter()
+            .map(|ms| report.due(at(ms)))
+            .collect();
+        let expected = [None, None, Some(1), None, None, Some(2), Some(7), None];
+        assert_eq!(told, expected);
+    }
+}

@@ -1,0 +1,196 @@
+//! Decides who may log in after the configuration file has changed.
+//!
+//! The file holds the user's password, and the log says which session belongs to the user. A password from the file
+//! becomes valid only together with the definition of its session. If the state machine refuses the definition, the
+//! earlier password stays valid.
+
+use crate::passwords::Credential;
+use lockstep_api::admin::protocol::LoginChange;
+use lockstep_wire::soup::User;
+use std::collections::{HashMap, HashSet};
+
+/// One difference between the credentials in force and those in the file. It contains no hash.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Difference {
+    pub user: User,
+    pub session: u32,
+    pub change: LoginChange,
+}
+
+/// The differences if every credential in the file came into force: changes in the order of the file, then removals.
+pub fn differences(counting: &[Credential], wanted: &[Credential]) -> Vec<Difference> {
+    let before: HashMap<User, &Credential> = counting.iter().map(|c| (c.user, c)).collect();
+    let users: HashSet<User> = wanted.iter().map(|c| c.user).collect();
+    let difference = |credential: &Credential, change| Difference {
+        user: credential.user,
+        session: credential.session,
+        change,
+    };
+    let changed = wanted.iter().filter_map(|credential| {
+        let change = match before.get(&credential.user) {
+            None => LoginChange::Added,
+            Some(before) if before.session != credential.session => LoginChange::SessionChanged,
+            Some(before) if before.password_argon2id != credential.password_argon2id => {
+                LoginChange::PasswordChanged
+            }
+            Some(_) => return None,
+        };
+        Some(difference(credential, change))
+    });
+    let removed = counting.iter().filter(|c| !users.contains(&c.user));
+    let removed = removed.map(|credential| difference(credential, LoginChange::Removed));
+    changed.chain(removed).collect()
+}
+
+/// The credentials in force after the log has accepted the file's definitions, except those of the sessions in
+/// `refused`.
+///
+/// A user or a session that only refused entries name keeps its credential. If no entry names it, it loses the
+/// credential.
+pub fn taken_over(
+    counting: &[Credential],
+    wanted: &[Credential],
+    refused: &HashSet<u32>,
+) -> Vec<Credential> {
+    let (kept_back, mut taken): (Vec<_>, Vec<_>) = wanted
+        .iter()
+        .cloned()
+        .partition(|credential| refused.contains(&credential.session));
+    let taken_users: HashSet<User> = taken.iter().map(|c| c.user).collect();
+    let taken_sessions: HashSet<u32> = taken.iter().map(|c| c.session).collect();
+    let is_free =
+        |c: &Credential| !taken_users.contains(&c.user) && !taken_sessions.contains(&c.session);
+    let users: HashSet<User> = kept_back.iter().map(|c| c.user).collect();
+    let is_named = |c: &Credential| users.contains(&c.user) || refused.contains(&c.session);
+    let stays = counting.iter().filter(|c| is_free(c) && is_named(c));
+    taken.extend(stays.cloned());
+    taken
+}
+
+/// The credentials at a start, before the log has accepted the file's definitions. Sessions and users are those in the
+/// state. A user has the password that the file gives for this name. If the file does not have the name, the user keeps
+/// the password of the session's entry, because the log may refuse the new name.
+pub fn of_start(state: &[(u32, User)], wanted: &[Credential]) -> Vec<Credential> {
+    let by_user: HashMap<User, &Credential> = wanted.iter().map(|c| (c.user, c)).collect();
+    let by_session: HashMap<u32, &Credential> = wanted.iter().map(|c| (c.session, c)).collect();
+    let credential = |(session, user): &(u32, User)| {
+        let found = by_user.get(user).or_else(|| by_session.get(session))?;
+        Some(Credential {
+            user: *user,
+            session: *session,
+            password_argon2id: found.password_argon2id.clone(),
+        })
+    };
+    state.iter().filter_map(credential).collect()
+}
+
+/// The credentials after an operator has given a session another user. The new user has the password that was in force
+/// for the session.
+pub fn renamed(counting: &[Credential], session: u32, user: User) -> Vec<Credential> {
+    let mut credentials = counting.to_vec();
+    for credential in credentials.iter_mut().filter(|c| c.session == session) {
+        credential.user = user;
+    }
+    credentials
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Reads credentials from text: `U1@1=a` is user, session and hash.
+    fn credentials(text: &str) -> Vec<Credential> {
+        let credential = |word: &str| {
+            let (user, rest) = word.split_once('@').unwrap();
+            let (session, hash) = rest.split_once('=').unwrap();
+            Credential {
+                user: User::new(user).unwrap(),
+                session: session.parse().unwrap(),
+                password_argon2id: hash.to_owned(),
+            }
+        };
+        text.split_whitespace().map(credential).collect()
+    }
+
+    fn text(credentials: &[Credential]) -> String {
+        let mut words: Vec<String> = credentials
+            .iter()
+            .map(|c| {
+                let user = String::from_utf8_lossy(c.user.as_bytes()).into_owned();
+                format!("{user}@{}={}", c.session, c.password_argon2id)
+            })
+            .collect();
+        words.sort();
+        words.join(" ")
+    }
+
+    /// Story: an operator mixed up two users in the file. The state machine refused both changes, but the file's
+    /// credentials came into force, and neither member could log in any more.
+    #[test]
+    fn only_accepted_definitions_change_who_may_log_in() {
+        let before = "U1@1=a U2@2=b U3@3=c";
+        let cases: [(&str, &[u32], &str); 9] = [
+            ("U2@1=a U1@2=b U3@3=c", &[1, 2], "U1@1=a U2@2=b U3@3=c"),
+            ("U2@1=a U1@2=b U3@3=new", &[1, 2], "U1@1=a U2@2=b U3@3=new"),
+            ("X@1=a U2@2=b U3@3=c", &[], "U2@2=b U3@3=c X@1=a"),
+            ("X@1=new U2@2=b U3@3=c", &[1], "U1@1=a U2@2=b U3@3=c"),
+            ("U1@9=a U2@2=b U3@3=c", &[9], "U1@1=a U2@2=b U3@3=c"),
+            (
+                "X@1=x U1@9=a U2@2=b U3@3=c",
+                &[],
+                "U1@9=a U2@2=b U3@3=c X@1=x",
+            ),
+            ("U1@1=a U2@2=b", &[], "U1@1=a U2@2=b"),
+            ("U1@1=a U2@2=b U3@3=c U4@4=d", &[4], "U1@1=a U2@2=b U3@3=c"),
+            // Session 1 got the name of session 2, whose own change was refused. No session may have two users.
+            ("U2@1=a X@2=b U3@3=c", &[1], "U1@1=a U3@3=c X@2=b"),
+        ];
+        for (file, refused, after) in cases {
+            let refused = refused.iter().copied().collect();
+            let taken = taken_over(&credentials(before), &credentials(file), &refused);
+            assert_eq!(text(&taken), after, "file {file}, refused {refused:?}");
+        }
+    }
+
+    #[test]
+    fn a_difference_names_user_and_change_but_never_a_hash() {
+        let file = credentials("U1@1=new U2@7=b U4@4=d");
+        let found = differences(&credentials("U1@1=a U2@2=b U3@3=c"), &file);
+        let found: Vec<_> = found.iter().map(|d| (d.session, d.change)).collect();
+        let wanted = [
+            (1, LoginChange::PasswordChanged),
+            (7, LoginChange::SessionChanged),
+            (4, LoginChange::Added),
+            (3, LoginChange::Removed),
+        ];
+        assert_eq!(found, wanted);
+        assert!(differences(&file, &file).is_empty());
+    }
+
+    /// At a start there are no earlier credentials: each user in the log gets the password that the file has for this
+    /// user.
+    #[test]
+    fn a_start_takes_sessions_from_the_log_and_passwords_from_the_file() {
+        let user = |name| User::new(name).unwrap();
+        let state = [(1, user("U1")), (2, user("U2")), (3, user("U3"))];
+        let cases = [
+            ("U1@1=a U2@2=b U3@3=c", "U1@1=a U2@2=b U3@3=c"),
+            ("U2@1=b U1@2=a", "U1@1=a U2@2=b"),
+            ("X@1=a U2@2=b", "U1@1=a U2@2=b"),
+            ("U1@9=a", "U1@1=a"),
+        ];
+        for (file, begins) in cases {
+            assert_eq!(
+                text(&of_start(&state, &credentials(file))),
+                begins,
+                "{file}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_renamed_user_keeps_his_session_s_password() {
+        let after = renamed(&credentials("U1@1=a U2@2=b"), 1, User::new("X").unwrap());
+        assert_eq!(text(&after), "U2@2=b X@1=a");
+    }
+}

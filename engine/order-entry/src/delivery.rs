@@ -1,0 +1,326 @@
+//! Sends numbered messages and controls from the egress ring to connections. Slow clients get their messages from the
+//! stream file.
+
+use super::login::AcceptedLogin;
+use super::{Connection, Gateway, Out, StreamSource};
+use lockstep_net::ConnectionId;
+use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
+use lockstep_record::SessionId;
+use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
+use lockstep_runtime::event_log::{LoginRefusal, Parting};
+use lockstep_runtime::fatal::Fatal;
+use lockstep_wire::soup;
+use std::collections::VecDeque;
+use std::sync::atomic::Ordering;
+
+/// With less room in a send buffer nothing is replayed. This is the longest packet that a stream can have.
+const REPLAY_ROOM_MIN: usize = 4096;
+/// Highest number of stream files read in one duty cycle. After a restart every client lacks messages, and each may
+/// need two files to be opened. Without this bound one cycle took a tenth of a second.
+const REPLAYS_MAX: usize = 4;
+/// Highest number of frames taken from the egress ring in one duty cycle, so that reading from clients also gets its
+/// turn.
+const EGRESS_FRAMES_MAX: usize = 512;
+
+impl<S: StreamSource> Gateway<S> {
+    pub(super) fn take_egress(&mut self, out: &mut impl Out) -> usize {
+        let mut work = 0;
+        while work < EGRESS_FRAMES_MAX {
+            let Some(frame) = self.egress.peek() else {
+                break;
+            };
+            match frame.tag {
+                TAG_MESSAGE => {
+                    if let Some(message) = egress::read_message(frame.payload) {
+                        let sent = deliver(
+                            &mut self.sessions,
+                            &mut self.connections,
+                            &mut self.behind,
+                            self.now_ns,
+                            &message,
+                            out,
+                        );
+                        self.counters.messages_out.add(u64::from(sent));
+                    }
+                }
+                TAG_CONTROL => {
+                    if let Some(control) = egress::read_control(frame.payload) {
+                        self.handle_control(&control, out);
+                    }
+                }
+                other => unreachable!("the engine wrote egress tag {other}"),
+            }
+            self.egress.advance();
+            work += 1;
+        }
+        self.egress.publish();
+        work
+    }
+
+    fn handle_control(&mut self, control: &Control, out: &mut impl Out) {
+        match *control {
+            Control::LoginAccepted {
+                gateway,
+                connection,
+                session,
+                epoch,
+                session_name,
+                first_number,
+                next_number,
+            } if gateway == self.id => self.accept_login(
+                &AcceptedLogin {
+                    id: ConnectionId(connection),
+                    session,
+                    epoch,
+                    first: first_number,
+                    next: next_number,
+                    session_name,
+                },
+                out,
+            ),
+            Control::LoginRejected {
+                gateway,
+                connection,
+                reason: LoginRejectReason::EarlierSession,
+            } if gateway == self.id => self.find_earlier_day(ConnectionId(connection), false, out),
+            Control::LoginRejected {
+                gateway,
+                connection,
+                reason: LoginRejectReason::EarlierTimeline,
+            } if gateway == self.id => self.find_earlier_day(ConnectionId(connection), true, out),
+            Control::LoginRejected {
+                gateway,
+                connection,
+                reason: LoginRejectReason::LostSession,
+            } if gateway == self.id => self.end_lost_session(ConnectionId(connection), out),
+            Control::LoginRejected {
+                gateway,
+                connection,
+                reason,
+            } if gateway == self.id => {
+                let id = ConnectionId(connection);
+                self.tell_refusal(id, LoginRefusal::Session(reason));
+                self.reject_login(id, reason, out);
+            }
+            Control::ConnectionEnded {
+                gateway,
+                connection,
+                why,
+                ..
+            } if gateway == self.id => {
+                let id = ConnectionId(connection);
+                if let Some(ended) = self.connection(id) {
+                    let (session, peer) = (ended.session, ended.peer);
+                    let why = match why {
+                        ConnectionEnd::Superseded => Parting::Superseded,
+                        ConnectionEnd::Operator => Parting::Operator,
+                        ConnectionEnd::Logout => ended.leaving.unwrap_or(Parting::LoggedOut),
+                    };
+                    self.tell_parting(session, peer, why);
+                    if let Some(slow) = self.connection(id)
+                        && why != Parting::Operator
+                        && slow.leaving == Some(Parting::ClientClosed)
+                        && slow.behind
+                    {
+                        // It still reads, and is closed when it has everything.
+                        slow.ending = true;
+                        return;
+                    }
+                }
+                self.end_connection(id, why == ConnectionEnd::Superseded, out);
+            }
+            Control::DayOpened { session_name, .. } => self.open_streams(&session_name, out),
+            Control::DayClosed { .. } => self.close_streams(out),
+            // The connection belongs to another gateway.
+            _ => {}
+        }
+    }
+
+    /// Closes a connection which the state machine has ended, so no Disconnect record is needed. Sends `Z` first unless
+    /// the client asked to log out.
+    pub(super) fn end_connection(
+        &mut self,
+        id: ConnectionId,
+        say_goodbye: bool,
+        out: &mut impl Out,
+    ) {
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let session = std::mem::replace(&mut connection.session, SessionId::NONE);
+        let mut goodbye = [0; soup::END_OF_SESSION.len()];
+        if say_goodbye && connection.soup.end_of_session(&mut goodbye).is_some() {
+            out.send_all(id, &goodbye);
+        }
+        connection.soup.end();
+        if let Some(entry) = self.sessions.get_mut(session.0 as usize)
+            && entry.slot == Some(id.slot())
+        {
+            entry.slot = None;
+        }
+        self.close(id, true, out);
+    }
+
+    /// Begins new streams at number 1. A connection which still reads the last day's stream cannot read further.
+    fn open_streams(&mut self, session_name: &[u8; 10], out: &mut impl Out) {
+        self.streams.begin_day(session_name);
+        self.day_over = false;
+        for slot in 0..self.connections.len() {
+            if let Some(id) = self.connections[slot]
+                .as_ref()
+                .filter(|c| c.ending)
+                .map(|c| c.id)
+            {
+                self.end_connection(id, false, out);
+            }
+        }
+        for entry in &mut self.sessions {
+            *entry = super::SessionEntry {
+                slot: None,
+                next_number: 1,
+            };
+        }
+    }
+
+    /// Ends the day's streams. A connection which has the last message gets `Z`; the others get it when they have that
+    /// message.
+    fn close_streams(&mut self, out: &mut impl Out) {
+        self.day_over = true;
+        for slot in 0..self.connections.len() {
+            let Some(connection) = self.connections[slot].as_mut() else {
+                continue;
+            };
+            if connection.session == SessionId::NONE {
+                continue;
+            }
+            connection.ending = true;
+            let (id, behind) = (connection.id, connection.behind);
+            self.pause(id, out);
+            if !behind {
+                self.end_connection(id, true, out);
+            }
+        }
+    }
+
+    /// Sends stored messages to connections that lack some, as far as their buffers have room.
+    pub(super) fn serve_behind(&mut self, out: &mut impl Out) -> Result<usize, Fatal> {
+        if self.behind.is_empty() {
+            return Ok(0);
+        }
+        let mut work = 0;
+        for _ in 0..REPLAYS_MAX.min(self.behind.len()) {
+            let Some(slot) = self.behind.pop_front() else {
+                break;
+            };
+            match self.replay_to(slot as usize, out)? {
+                Replay::Done => work += 1,
+                Replay::Sent => {
+                    work += 1;
+                    self.behind.push_back(slot);
+                }
+                Replay::NotWritten => self.behind.push_back(slot),
+                Replay::NoRoom => self.behind_without_room += 1,
+            }
+        }
+        let behind = self.behind.len() + self.behind_without_room;
+        self.counters.behind.set(behind as u64);
+        Ok(work)
+    }
+
+    /// Called when half of a connection's send buffer is free again.
+    pub fn handle_sendable(&mut self, id: ConnectionId) {
+        if let Some(connection) = self.connection(id)
+            && connection.awaits_room
+        {
+            connection.awaits_room = false;
+            self.behind_without_room -= 1;
+            self.behind.push_back(id.slot());
+        }
+    }
+
+    fn replay_to(&mut self, slot: usize, out: &mut impl Out) -> Result<Replay, Fatal> {
+        let now_ns = self.now_ns;
+        // A slot is in the queue twice if the connection before it in this slot also lacked messages.
+        let has_turn = |c: &&mut Connection| c.behind && !c.awaits_room;
+        let Some(connection) = self.connections[slot].as_mut().filter(has_turn) else {
+            return Ok(Replay::Done);
+        };
+        let (id, session) = (connection.id, connection.session);
+        let Some(entry) = self.sessions.get(session.0 as usize) else {
+            return Ok(Replay::Done);
+        };
+        if session == SessionId::NONE {
+            return Ok(Replay::Done);
+        }
+        if connection.next_to_send >= entry.next_number {
+            connection.behind = false;
+            if connection.ending {
+                self.end_connection(id, true, out);
+            }
+            return Ok(Replay::Done);
+        }
+        let room = out.send_room(id).min(self.scratch.len());
+        if room < REPLAY_ROOM_MIN {
+            // The connection costs nothing until its client reads again, however many such clients there are.
+            connection.awaits_room = true;
+            out.await_room(id);
+            return Ok(Replay::NoRoom);
+        }
+        let from = connection.next_to_send;
+        let (bytes, packets) = self
+            .streams
+            .read(session, from, &mut self.scratch[..room])?;
+        if packets == 0 {
+            self.flush_wanted.store(true, Ordering::Release);
+            return Ok(Replay::NotWritten);
+        }
+        let sent = out.send_all(id, &self.scratch[..bytes]);
+        assert!(sent, "the driver took less than the room it stated");
+        connection.next_to_send += packets;
+        connection.soup.handle_sent(now_ns);
+        self.counters.replayed.add(bytes as u64);
+        Ok(Replay::Sent)
+    }
+}
+
+/// Result of one replay step.
+enum Replay {
+    /// The connection has all messages, or is closed.
+    Done,
+    Sent,
+    /// The stream store has not written the messages yet.
+    NotWritten,
+    /// The client does not read.
+    NoRoom,
+}
+
+/// Sends a new message to its session's connection. Returns whether it was sent.
+#[inline]
+fn deliver(
+    sessions: &mut [super::SessionEntry],
+    connections: &mut [Option<Connection>],
+    behind: &mut VecDeque<u32>,
+    now_ns: u64,
+    message: &Message<'_>,
+    out: &mut impl Out,
+) -> bool {
+    let Some(entry) = sessions.get_mut(message.session.0 as usize) else {
+        return false;
+    };
+    entry.next_number = message.number.0 + 1;
+    let Some(slot) = entry.slot else { return false };
+    let Some(connection) = connections[slot as usize].as_mut() else {
+        return false;
+    };
+    if connection.behind || connection.next_to_send != message.number.0 {
+        return false;
+    }
+    if out.send_all(connection.id, message.packet) {
+        connection.next_to_send += 1;
+        connection.soup.handle_sent(now_ns);
+        return true;
+    }
+    connection.behind = true;
+    behind.push_back(slot);
+    false
+}

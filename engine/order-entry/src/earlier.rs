@@ -1,0 +1,283 @@
+//! Serves clients that read the stream of an earlier trading day.
+//!
+//! Such a connection only reads: its input is ignored, and it does not affect the session's other connection. A helper
+//! thread reads the files ([`EarlierStreams`]), with one buffer for each reader. The packet `Z` is sent only after the
+//! last message of that day; without it the stream is incomplete.
+
+use super::{Gateway, Out, PendingLogin, StreamSource, reason};
+use lockstep_net::ConnectionId;
+use lockstep_record::event::LoginRejectReason;
+use lockstep_record::{SessionId, StreamNumber};
+use lockstep_runtime::event_log::LoginRefusal;
+use lockstep_storage::streams::{Answer, EarlierStreams, StreamPlace};
+use lockstep_wire::soup;
+use std::collections::VecDeque;
+
+/// Bytes sent in one step.
+const CHUNK_LENGTH: usize = 32 << 10;
+/// With less room in a send buffer nothing is sent. This is the longest packet that a stream can have.
+const ROOM_MIN: usize = 4096;
+/// Room that is kept free for heartbeats and `Z`.
+const ROOM_KEPT: usize = 256;
+
+#[derive(Debug)]
+struct Reader {
+    id: ConnectionId,
+    session: SessionId,
+    day: [u8; 10],
+    /// `None` until the stream was found.
+    place: Option<StreamPlace>,
+    /// `None` while the helper thread has it.
+    buffer: Option<Box<[u8]>>,
+    /// When the client last read something.
+    moved_ns: u64,
+}
+
+/// All connections that read earlier days.
+#[derive(Debug)]
+pub(super) struct Readers {
+    streams: EarlierStreams,
+    readers: Vec<Reader>,
+    readers_max: usize,
+    /// Logins that wait for a free reader, at most one for each connection, and whether their session is of an earlier timeline.
+    /// After an outage all clients come at once, and one that is refused would continue without the rest of its stream.
+    waiting: VecDeque<(ConnectionId, bool)>,
+}
+
+impl Readers {
+    pub fn new(streams: EarlierStreams, readers_max: usize) -> Self {
+        Self {
+            streams,
+            readers: Vec::with_capacity(readers_max),
+            readers_max,
+            waiting: VecDeque::new(),
+        }
+    }
+
+    fn of(&mut self, connection: u64) -> Option<&mut Reader> {
+        self.readers.iter_mut().find(|r| r.id.0 == connection)
+    }
+
+    fn forget(&mut self, id: ConnectionId) {
+        self.readers.retain(|reader| reader.id != id);
+    }
+}
+
+impl<S: StreamSource> Gateway<S> {
+    /// Handles the state machine's answer that a login names an earlier day of this user. `is_forked`: it is of an earlier
+    /// timeline.
+    pub(super) fn find_earlier_day(
+        &mut self,
+        id: ConnectionId,
+        is_forked: bool,
+        out: &mut impl Out,
+    ) {
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let Some(PendingLogin { body: login, .. }) = connection.login else {
+            return;
+        };
+        let (session, day) = (connection.verified, login.requested_session);
+        // The newest login for a day wins, because the earlier connection may have failed without notice.
+        let same = |reader: &Reader| reader.session == session && reader.day == day;
+        if let Some(older) = self.earlier.readers.iter().find(|r| same(r)).map(|r| r.id) {
+            self.earlier.forget(older);
+            self.drop_connection(older, reason::PEER_CLOSED, false, out);
+        }
+        let earlier = &mut self.earlier;
+        let has_room = earlier.readers.len() < earlier.readers_max;
+        let number = login.requested_number;
+        if !has_room
+            || !earlier
+                .streams
+                .find(id.0, day, session.0, number, is_forked)
+        {
+            // An earlier connection in the same slot is closed.
+            earlier
+                .waiting
+                .retain(|(other, _)| other.slot() != id.slot());
+            earlier.waiting.push_back((id, is_forked));
+            return;
+        }
+        earlier.readers.push(Reader {
+            id,
+            session,
+            day,
+            place: None,
+            buffer: Some(vec![0; CHUNK_LENGTH].into_boxed_slice()),
+            moved_ns: self.now_ns,
+        });
+    }
+
+    /// Answers a login to a session that only the lost part of the log had: its stream is empty and has ended.
+    pub(super) fn end_lost_session(&mut self, id: ConnectionId, out: &mut impl Out) {
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let Some(PendingLogin { body: login, .. }) = connection.login else {
+            return;
+        };
+        let place = StreamPlace {
+            day: login.requested_session,
+            session: connection.verified.0,
+            number: 1,
+            offset: 0,
+            end: 0,
+        };
+        self.begin_earlier_day(id, place, out);
+        self.end_connection(id, true, out);
+    }
+
+    /// Sends what the helper thread has read, and asks for more if the client has room.
+    pub(super) fn serve_earlier_days(&mut self, out: &mut impl Out) -> usize {
+        let mut work = 0;
+        while let Some(answer) = self.earlier.streams.poll() {
+            work += 1;
+            match answer {
+                Answer::Found { reader, place } => {
+                    self.begin_earlier_day(ConnectionId(reader), place, out);
+                }
+                Answer::NotThere { reader } => {
+                    let id = ConnectionId(reader);
+                    self.earlier.forget(id);
+                    self.refuse_earlier_day(id, out);
+                }
+                Answer::Packets {
+                    reader,
+                    length,
+                    next,
+                    buffer,
+                } => self.send_earlier(reader, length, next, buffer, out),
+            }
+        }
+        let mut at = 0;
+        while at < self.earlier.readers.len() {
+            if self.continue_reader(at, out) {
+                at += 1;
+            } else {
+                self.earlier.readers.swap_remove(at);
+            }
+        }
+        if !self.earlier.waiting.is_empty()
+            && self.earlier.readers.len() < self.earlier.readers_max
+            && let Some((id, is_forked)) = self.earlier.waiting.pop_front()
+        {
+            self.find_earlier_day(id, is_forked, out);
+        }
+        self.counters.earlier.set(self.earlier.readers.len() as u64);
+        work
+    }
+
+    fn refuse_earlier_day(&mut self, id: ConnectionId, out: &mut impl Out) {
+        let why = LoginRejectReason::SessionNotAvailable;
+        self.tell_refusal(id, LoginRefusal::Session(why));
+        self.reject_login(id, why, out);
+    }
+
+    fn begin_earlier_day(&mut self, id: ConnectionId, place: StreamPlace, out: &mut impl Out) {
+        if self.reject_if_revoked(id, out) {
+            self.earlier.forget(id);
+            return;
+        }
+        let now_ns = self.now_ns;
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let mut answer = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
+        let first = StreamNumber(place.number);
+        let accepted = connection
+            .soup
+            .login_accepted(&place.day, first, now_ns, &mut answer);
+        let (peer, session) = (connection.peer, connection.verified);
+        let login = connection.login.take();
+        if accepted.is_none() {
+            return;
+        }
+        if let Some(login) = login {
+            let user = *login.user.padded();
+            self.tell_login(user, session, peer, first.0, Some(place.day));
+        }
+        self.counters.logins_accepted.add(1);
+        out.welcome();
+        out.send_all(id, &answer);
+        // From now on read the client's heartbeats and its logout.
+        self.resume(id, out);
+        if let Some(reader) = self.earlier.of(id.0) {
+            reader.place = Some(place);
+            reader.moved_ns = now_ns;
+        }
+    }
+
+    fn send_earlier(
+        &mut self,
+        id: u64,
+        length: usize,
+        next: StreamPlace,
+        buffer: Box<[u8]>,
+        out: &mut impl Out,
+    ) {
+        let now_ns = self.now_ns;
+        let Some(reader) = self.earlier.of(id) else {
+            return;
+        };
+        let (id, Some(place)) = (reader.id, &mut reader.place) else {
+            return;
+        };
+        if length == 0 {
+            self.earlier.forget(id);
+            self.drop_connection(id, reason::IO_ERROR, true, out);
+            return;
+        }
+        // There was no room after all, so this part is read again later.
+        if out.send_all(id, &buffer[..length]) {
+            *place = next;
+            reader.moved_ns = now_ns;
+            self.counters.replayed.add(length as u64);
+            if let Some(connection) = self.connection(id) {
+                connection.soup.handle_sent(now_ns);
+            }
+        }
+        if let Some(reader) = self.earlier.of(id.0) {
+            reader.buffer = Some(buffer);
+        }
+    }
+
+    /// Continues one reader. Returns false if it is complete or closed.
+    fn continue_reader(&mut self, at: usize, out: &mut impl Out) -> bool {
+        let id = self.earlier.readers[at].id;
+        if self.connection(id).is_none() {
+            return false;
+        }
+        let (now_ns, patience_ns) = (self.now_ns, self.timing.idle_timeout_ns);
+        let reader = &mut self.earlier.readers[at];
+        let Some(place) = reader.place else {
+            return true;
+        };
+        let room = out.send_room(id);
+        if reader.buffer.is_none() {
+            return true;
+        }
+        if room < ROOM_MIN + ROOM_KEPT {
+            let stands_still = now_ns.saturating_sub(reader.moved_ns) > patience_ns;
+            if stands_still {
+                self.counters.timed_out.add(1);
+                self.drop_connection(id, reason::TIMED_OUT, false, out);
+            }
+            return !stands_still;
+        }
+        if place.offset == place.end {
+            self.end_connection(id, true, out);
+            return false;
+        }
+        let room = (room - ROOM_KEPT).min(CHUNK_LENGTH);
+        let Readers {
+            streams, readers, ..
+        } = &mut self.earlier;
+        if !streams.read(id.0, place, room, &mut readers[at].buffer) {
+            self.drop_connection(id, reason::IO_ERROR, false, out);
+            return false;
+        }
+        true
+    }
+}

@@ -1,0 +1,253 @@
+//! Turns the bytes of a connection into command records.
+
+use super::proxy::Prelude;
+use super::{Connection, Gateway, Out, StreamSource, Waiting, reason};
+use lockstep_net::ConnectionId;
+use lockstep_record::command::Logout;
+use lockstep_record::{ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source};
+use lockstep_runtime::event_log::Parting;
+use lockstep_wire::ouch::Inbound;
+use lockstep_wire::soup::{self, Input, State};
+
+/// A waiting connection continues only with this much room in the ingress ring. It is half of the smallest ring that
+/// the configuration allows, and more than the records from one turn of the driver (2 KiB of the shortest messages).
+pub(super) const TURN_ROOM_BYTES: u64 = 32 << 10;
+
+impl<S: StreamSource> Gateway<S> {
+    /// Takes whole packets from the front of `bytes`. Returns the number of consumed bytes. The driver offers the
+    /// others again: a part of a packet, or everything while the connection is paused.
+    pub fn handle_received(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
+        let has_prelude = |c: &mut Connection| c.prelude != Prelude::Nothing;
+        let (passed, has_packets) = if self.connection(id).is_some_and(has_prelude) {
+            self.take_prelude(id, bytes, out)
+        } else {
+            (0, true)
+        };
+        if !has_packets {
+            return passed;
+        }
+        let consumed = passed + self.take_packets(id, &bytes[passed..], out);
+        if let Some(connection) = self.connection(id) {
+            connection.has_turn = false;
+        }
+        consumed
+    }
+
+    fn take_packets(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
+        let mut consumed = 0;
+        loop {
+            let now_ns = self.now_ns;
+            let accepting = self.accepting;
+            let Some(connection) = self.connection(id) else {
+                return bytes.len();
+            };
+            if !accepting || connection.paused {
+                self.pause(id, out);
+                return consumed;
+            }
+            let before = connection.soup.state();
+            let taken = match connection.soup.handle_bytes(&bytes[consumed..], now_ns) {
+                Ok(taken) => taken,
+                Err(violation) => {
+                    let mut answer = [0; soup::DEBUG_PACKET_LENGTH_MAX];
+                    let length = violation.encode_answer(&mut answer);
+                    self.violate(id, &answer[..length], out);
+                    return bytes.len();
+                }
+            };
+            let passed = match taken.input {
+                None => true,
+                Some(Input::Data(payload)) => match self.take_message(id, payload, out) {
+                    Some(passed) => passed,
+                    None => return bytes.len(),
+                },
+                Some(Input::Login(request)) => {
+                    self.begin_login(id, &request, out);
+                    true
+                }
+                Some(Input::Logout) => {
+                    self.log_out(id, before, out);
+                    return bytes.len();
+                }
+            };
+            if !passed {
+                return consumed;
+            }
+            if taken.consumed == 0 {
+                return consumed;
+            }
+            consumed += taken.consumed;
+        }
+    }
+
+    /// Writes an order-entry message as a record. `Some(false)`: there is no room now, try again. `None`: the message
+    /// was illegal, and the connection ends.
+    #[inline]
+    fn take_message(
+        &mut self,
+        id: ConnectionId,
+        payload: &[u8],
+        out: &mut impl Out,
+    ) -> Option<bool> {
+        let message = match Inbound::parse(payload) {
+            Ok(message) => message,
+            Err(error) => {
+                let mut answer = [0; soup::DEBUG_PACKET_LENGTH_MAX];
+                let length = soup::encode_debug(&error, &mut answer);
+                self.violate(id, &answer[..length], out);
+                return None;
+            }
+        };
+        let now_ns = self.now_ns;
+        let connection = self.connections[id.slot() as usize].as_mut()?;
+        if connection.session == SessionId::NONE {
+            // The connection reads an earlier day, so its input is ignored.
+            return Some(true);
+        }
+        let source = Source {
+            session: connection.session,
+            epoch: connection.epoch,
+            gateway: self.id,
+        };
+        if self.pace.is_exceeded(connection, now_ns) {
+            self.slow_down(id, out);
+            return Some(false);
+        }
+        // Room that becomes free belongs to the connection that has waited longest.
+        let must_wait = !self.stalled.is_empty() && !connection.has_turn;
+        let space = if must_wait {
+            None
+        } else {
+            self.ingress.claim(RECORD_LENGTH_MAX)
+        };
+        let Some(space) = space else {
+            self.counters.ingress_full.add(1);
+            self.stalled.push_back(id);
+            self.pause(id, out);
+            return Some(false);
+        };
+        self.pace.count(connection, now_ns);
+        let length = message.write_record(source, space);
+        self.ingress.commit(self.term_tag, length);
+        self.counters.messages_in.add(1);
+        Some(true)
+    }
+
+    /// Ends the connection of a client that broke the protocol: sends the reason, writes the disconnect to the log, and
+    /// closes.
+    #[cold]
+    pub(super) fn violate(&mut self, id: ConnectionId, answer: &[u8], out: &mut impl Out) {
+        self.counters.violations.add(1);
+        if !answer.is_empty() {
+            out.send_all(id, answer);
+        }
+        self.drop_connection(id, reason::VIOLATION, true, out);
+    }
+
+    fn log_out(&mut self, id: ConnectionId, before: State, out: &mut impl Out) {
+        if before != State::LoggedIn {
+            self.drop_connection(id, reason::PEER_CLOSED, false, out);
+            return;
+        }
+        self.leave(id, Parting::LoggedOut, out);
+    }
+
+    /// Called when a client has shut down its sending side, and everything that it had sent was read. It may still wait for answers,
+    /// so the connection ends like that of a client which logs out: after the answers to its last orders.
+    pub fn handle_finished(&mut self, id: ConnectionId, out: &mut impl Out) {
+        match self.connection(id) {
+            // It is closed when it has the rest of a past day.
+            Some(connection) if connection.ending => {}
+            Some(connection) if connection.session != SessionId::NONE => {
+                self.leave(id, Parting::ClientClosed, out);
+            }
+            _ => self.close(id, true, out),
+        }
+    }
+
+    fn leave(&mut self, id: ConnectionId, why: Parting, out: &mut impl Out) {
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let (session, epoch) = (connection.session, connection.epoch);
+        if session == SessionId::NONE {
+            // The connection reads an earlier day, so it is not the session's connection.
+            self.drop_connection(id, reason::PEER_CLOSED, true, out);
+            return;
+        }
+        if connection.leaving.is_some() {
+            // The client has closed after its logout.
+            return;
+        }
+        connection.leaving = Some(why);
+        // The logout must come after the records that already wait. The state machine answers with ConnectionEnded, and
+        // then the connection is closed.
+        if !self.waiting.is_empty() || !self.write_logout(id, session, epoch) {
+            self.wait(Waiting::Logout(id, session, epoch));
+        }
+    }
+
+    /// Writes a logout to the ingress ring. Returns false if the ring is full.
+    pub(super) fn write_logout(
+        &mut self,
+        id: ConnectionId,
+        session: SessionId,
+        epoch: ConnectionEpoch,
+    ) -> bool {
+        let source = Source {
+            session,
+            epoch,
+            gateway: self.id,
+        };
+        let Some(space) = self.ingress.claim(64) else {
+            return false;
+        };
+        let length = RecordWriter::new(space, source, &Logout { connection: id.0 }).finish();
+        self.ingress.commit(self.term_tag, length);
+        true
+    }
+
+    pub(super) fn pause(&mut self, id: ConnectionId, out: &mut impl Out) {
+        if let Some(connection) = self.connection(id)
+            && !connection.paused
+        {
+            connection.paused = true;
+            connection.soup.handle_reading_paused();
+            out.pause(id);
+        }
+    }
+
+    pub(super) fn resume(&mut self, id: ConnectionId, out: &mut impl Out) {
+        let now_ns = self.now_ns;
+        if let Some(connection) = self.connection(id)
+            && connection.paused
+        {
+            connection.paused = false;
+            connection.soup.handle_reading_resumed(now_ns);
+            out.resume(id);
+        }
+    }
+
+    /// Lets connections continue which waited for the ingress ring, longest wait first. Only as many continue as the
+    /// ring has room for, each with a whole turn, so that none must stop at once.
+    pub(super) fn resume_stalled(&mut self, out: &mut impl Out) {
+        if self.stalled.is_empty() {
+            return;
+        }
+        let mut room = self.ingress.room_bytes();
+        while room >= TURN_ROOM_BYTES
+            && let Some(id) = self.stalled.pop_front()
+        {
+            if let Some(connection) = self.connection(id).filter(|c| !c.ending) {
+                room -= TURN_ROOM_BYTES;
+                connection.has_turn = true;
+                self.resume(id, out);
+            }
+        }
+    }
+
+    /// Queues a retry. Each connection can have at most three entries in this queue.
+    pub(super) fn wait(&mut self, waiting: Waiting) {
+        self.waiting.push_back(waiting);
+    }
+}

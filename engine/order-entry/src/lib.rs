@@ -1,0 +1,649 @@
+//! The gateway: turns client connections into command records, and sends the numbered messages back.
+//!
+//! It decides nothing about trading. By itself it sends only messages without a number: login answers, heartbeats, end
+//! of session and debug text. Input that it cannot pass on stays unread, so TCP slows the client down. Messages that a
+//! client does not read wait in its stream file. `Gateway` is a plain state machine over [`Out`]; the agent in `shell`
+//! owns the network driver.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod credentials;
+mod delivery;
+mod earlier;
+mod elsewhere;
+mod intake;
+mod limits;
+mod login;
+mod network;
+mod pace;
+pub mod passwords;
+mod proxy;
+mod room;
+mod shell;
+#[cfg(test)]
+mod tests;
+mod told;
+
+pub use elsewhere::Elsewhere;
+use lockstep_api::config::{LoginsConfig, SPARE_CONNECTIONS};
+use lockstep_storage::streams::StreamSource;
+pub use network::{MemoryHost, Network, Sockets};
+pub use shell::{GatewayAgent, GatewaySetup};
+
+use crate::passwords::Verifier;
+use earlier::Readers;
+use limits::LoginLimits;
+use lockstep_api::config::AddressRange;
+use lockstep_net::ConnectionId;
+use lockstep_record::command::{Disconnect, Login};
+use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::event_log::Parting;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::keyed_hash::KeyedHash;
+use lockstep_runtime::ring;
+use lockstep_storage::streams::EarlierStreams;
+use lockstep_wire::soup::{Password, ServerSession, TimerAction, Timing, User};
+use pace::Pace;
+use proxy::Prelude;
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use told::Telling;
+
+/// What the gateway can do with a connection. The driver implements it.
+pub trait Out {
+    /// Sends all of `bytes`, or nothing if they do not fit into the connection's send buffer.
+    fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool;
+    fn send_room(&self, connection: ConnectionId) -> usize;
+    /// Number of bytes in the send buffer which the kernel has not taken yet.
+    fn send_pending(&self, connection: ConnectionId) -> usize;
+    fn pause(&mut self, connection: ConnectionId);
+    /// Stops reading, but calls [`Gateway::handle_left`] if the client disconnects.
+    fn hold(&mut self, connection: ConnectionId);
+    /// Reads again. Bytes that were not consumed are offered again.
+    fn resume(&mut self, connection: ConnectionId);
+    /// Asks for a call of [`Gateway::handle_sendable`] when half of the send buffer is free.
+    fn await_room(&mut self, connection: ConnectionId);
+    /// Closes the connection when everything in the send buffer has been sent.
+    fn close_after_flush(&mut self, connection: ConnectionId);
+    fn close_now(&mut self, connection: ConnectionId);
+    /// Reports that a connection has logged in, so that it does not count as part of a flood.
+    fn welcome(&mut self);
+    /// Takes no new connection while `is_held`. Clients wait in the kernel's queue.
+    fn hold_newcomers(&mut self, is_held: bool);
+    /// Allows kernel bypass for a connection of this session. Does nothing if the bypass is off.
+    fn let_bypass(&mut self, connection: ConnectionId, session: SessionId);
+}
+
+fn slot_of(id: ConnectionId) -> usize {
+    id.slot() as usize
+}
+
+/// One connection, by the driver's slot.
+#[derive(Debug)]
+struct Connection {
+    id: ConnectionId,
+    /// Rises with each new connection.
+    number: u64,
+    accepted_ns: u64,
+    /// The client's address: from a proxy's header, or from the socket.
+    peer: SocketAddr,
+    prelude: Prelude,
+    soup: ServerSession,
+    /// Set when the login was accepted.
+    session: SessionId,
+    epoch: ConnectionEpoch,
+    /// Number of the next message to send to this client.
+    next_to_send: u64,
+    /// True if `next_to_send` is older than the messages in the egress ring. Then the client gets messages from the
+    /// stream file.
+    behind: bool,
+    /// True if it lacks messages and its send buffer is full. It is checked again when there is room.
+    awaits_room: bool,
+    /// True if the day is over. The client gets `Z` when everything has been sent.
+    ending: bool,
+    closing: Closing,
+    /// Set when the client sends nothing more. Its logout is on the way to the log, after all its orders.
+    leaving: Option<Parting>,
+    paused: bool,
+    /// Its requests so far have used up its rate until this time (monotonic ns, see `pace.rs`).
+    paid_until_ns: u64,
+    /// True if it is this connection's turn to continue. It may write although others wait.
+    has_turn: bool,
+    /// The login while it is being verified and committed.
+    login: Option<PendingLogin>,
+    /// The session of the user, known as soon as the password was correct.
+    verified: SessionId,
+}
+
+/// How the driver was told to close a connection.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Closing {
+    No,
+    /// When everything has been sent and the client has shut down its side, or after a time limit.
+    AfterFlush,
+    Now,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct PendingLogin {
+    /// The record that is written if the password is correct.
+    body: Login,
+    user: User,
+    password: Password,
+    /// True if there were too many failures before this login.
+    is_limited: bool,
+    /// Generation of the credentials before the password was verified.
+    generation: u64,
+}
+
+/// What the gateway knows about a session.
+#[derive(Clone, Copy, Debug, Default)]
+struct SessionEntry {
+    /// Slot of the logged-in connection.
+    slot: Option<u32>,
+    /// Number after the newest message on the egress ring.
+    next_number: u64,
+}
+
+/// A step that found no room in the ring or in the password queue. These steps are tried again in order.
+#[derive(Clone, Copy, Debug)]
+enum Waiting {
+    Login(ConnectionId, SessionId),
+    Logout(ConnectionId, SessionId, ConnectionEpoch),
+    Disconnect(ConnectionId, SessionId, ConnectionEpoch, u8),
+}
+
+/// Reasons of a Disconnect record (journal-format.md).
+mod reason {
+    pub const PEER_CLOSED: u8 = 1;
+    pub const TIMED_OUT: u8 = 2;
+    pub const VIOLATION: u8 = 3;
+    pub const IO_ERROR: u8 = 4;
+}
+
+#[derive(Debug)]
+struct GatewayCounters {
+    accepted: Counter,
+    open: Counter,
+    logins_accepted: Counter,
+    logins_rejected: Counter,
+    logins_limited: Counter,
+    hashed: Counter,
+    violations: Counter,
+    messages_in: Counter,
+    messages_out: Counter,
+    replayed: Counter,
+    ingress_full: Counter,
+    behind: Counter,
+    heartbeats: Counter,
+    timed_out: Counter,
+    earlier: Counter,
+    made_way: Counter,
+    refused: Counter,
+    slowed: Counter,
+}
+
+impl GatewayCounters {
+    fn new(counters: &Counters) -> Self {
+        Self {
+            accepted: counters.counter(CounterId::ConnectionsAccepted),
+            open: counters.counter(CounterId::ConnectionsOpen),
+            logins_accepted: counters.counter(CounterId::LoginsAccepted),
+            logins_rejected: counters.counter(CounterId::LoginsRejected),
+            logins_limited: counters.counter(CounterId::LoginsLimited),
+            hashed: counters.counter(CounterId::PasswordsHashed),
+            violations: counters.counter(CounterId::Violations),
+            messages_in: counters.counter(CounterId::MessagesIn),
+            messages_out: counters.counter(CounterId::MessagesOut),
+            replayed: counters.counter(CounterId::MessagesReplayed),
+            ingress_full: counters.counter(CounterId::IngressFull),
+            behind: counters.counter(CounterId::SessionsBehind),
+            heartbeats: counters.counter(CounterId::HeartbeatsOut),
+            timed_out: counters.counter(CounterId::PeersTimedOut),
+            earlier: counters.counter(CounterId::EarlierDayReaders),
+            made_way: counters.counter(CounterId::ConnectionsMadeWay),
+            refused: counters.counter(CounterId::ConnectionsRefused),
+            slowed: counters.counter(CounterId::ConnectionsSlowed),
+        }
+    }
+}
+
+/// Highest number of bytes copied from a stream file in one step for one connection.
+const REPLAY_CHUNK: usize = 32 << 10;
+/// Number of connections whose timers are checked in one step.
+const TIMER_SCAN: usize = 32;
+/// Every connection's timers are checked once in this period.
+const TIMER_PERIOD_NS: u64 = 100_000_000;
+
+#[derive(Debug)]
+pub struct Gateway<S> {
+    id: GatewayId,
+    timing: Timing,
+    now_ns: u64,
+    /// Start of the previous duty cycle. Everything that clients had sent by then has been read, so their silence is
+    /// judged by this time: no client is closed for something which the venue has not read yet.
+    read_ns: u64,
+    /// [`Status::term_tag`](lockstep_pipeline::status::Status::term_tag) in this duty cycle.
+    term_tag: u32,
+    connections: Vec<Option<Connection>>,
+    /// Above this number, connections that have not logged in are closed, or new ones are refused.
+    connections_max: usize,
+    /// When to look for room again, if a new connection waits for it.
+    room_due_ns: Option<u64>,
+    open: usize,
+    accepted: u64,
+    proxies: Vec<AddressRange>,
+    /// Keyed hash that groups networks when connections must be closed to make room.
+    hash: KeyedHash,
+    sessions: Vec<SessionEntry>,
+    ingress: ring::Producer,
+    egress: ring::Consumer,
+    verifier: Verifier,
+    limits: LoginLimits,
+    telling: Telling,
+    waiting: VecDeque<Waiting>,
+    /// Logins which the helper threads have not received yet. They have their own queue, so that a flood of them delays
+    /// nothing else.
+    unverified: VecDeque<ConnectionId>,
+    /// Logins that wait until the group has a leader, and how long each may wait (monotonic ns).
+    undecided: VecDeque<(ConnectionId, u64)>,
+    /// Connections paused because the ingress ring was full, or because others waited for it. They continue in this
+    /// order.
+    stalled: VecDeque<ConnectionId>,
+    pace: Pace,
+    /// Slots of connections which lack messages and do not wait for room, in the order of their turns.
+    behind: VecDeque<u32>,
+    /// Number of connections which lack messages and wait for room.
+    behind_without_room: usize,
+    streams: S,
+    earlier: Readers,
+    /// Set if a session waits for messages which the stream store still has only in memory.
+    flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
+    scratch: Box<[u8]>,
+    timer_slot: usize,
+    timer_due_ns: u64,
+    accepting: bool,
+    /// True if the day's streams have had their last message.
+    day_over: bool,
+    /// Where clients are sent while another node leads; `None`: this node runs alone.
+    elsewhere: Option<Elsewhere>,
+    counters: GatewayCounters,
+}
+
+/// The parts from which a gateway is built.
+#[derive(Debug)]
+pub struct GatewayParts<S> {
+    pub timing: Timing,
+    /// The driver accepts [`SPARE_CONNECTIONS`] more.
+    pub connections_max: usize,
+    /// Number of requests that are taken from one connection in a second. 0: no bound.
+    pub requests_max: u32,
+    /// Trusted proxies, whose connections begin with a header of the PROXY protocol.
+    pub proxies: Vec<AddressRange>,
+    /// Next number of each session's stream by session id, as recovered. Index 0 is not used.
+    pub next_numbers: Vec<u64>,
+    /// True if no day is open. The last day's streams can still be read.
+    pub day_over: bool,
+    pub ingress: ring::Producer,
+    pub egress: ring::Consumer,
+    pub verifier: Verifier,
+    pub logins: LoginsConfig,
+    pub streams: S,
+    pub earlier_streams: EarlierStreams,
+    /// Number of connections that may read earlier days at the same time.
+    pub earlier_readers_max: usize,
+    pub flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
+    /// Keyed hash for addresses and networks in tables of fixed size.
+    pub hash: KeyedHash,
+    /// `None`: this node runs alone.
+    pub elsewhere: Option<Elsewhere>,
+}
+
+/// The gateway's name in the records that it writes. It follows from the term in which the node leads, so that no other
+/// node, and no later start of this one, takes the connection of a record for its own.
+fn gateway_id(term_tag: u32) -> GatewayId {
+    match term_tag {
+        0 => GatewayId(0),
+        tag => GatewayId((1 + (tag - 1) % u32::from(u16::MAX)) as u16),
+    }
+}
+
+impl<S: StreamSource> Gateway<S> {
+    pub fn new(parts: GatewayParts<S>, counters: &Counters) -> Self {
+        let entry = |&next_number: &u64| SessionEntry {
+            slot: None,
+            next_number,
+        };
+        let users_max = parts.next_numbers.len();
+        let slots = parts.connections_max + SPARE_CONNECTIONS as usize;
+        Self {
+            id: gateway_id(0),
+            timing: parts.timing,
+            now_ns: 0,
+            read_ns: 0,
+            term_tag: 0,
+            connections: (0..slots).map(|_| None).collect(),
+            connections_max: parts.connections_max,
+            room_due_ns: None,
+            open: 0,
+            accepted: 0,
+            proxies: parts.proxies,
+            hash: parts.hash,
+            sessions: parts.next_numbers.iter().map(entry).collect(),
+            ingress: parts.ingress,
+            egress: parts.egress,
+            verifier: parts.verifier,
+            limits: LoginLimits::new(parts.logins, users_max, parts.hash),
+            telling: Telling::new(),
+            waiting: VecDeque::with_capacity(3 * slots),
+            unverified: VecDeque::with_capacity(2 * slots),
+            undecided: VecDeque::with_capacity(match parts.elsewhere {
+                Some(_) => 2 * slots,
+                None => 0,
+            }),
+            stalled: VecDeque::with_capacity(2 * slots),
+            pace: Pace::new(parts.requests_max, slots),
+            behind: VecDeque::with_capacity(2 * slots),
+            behind_without_room: 0,
+            streams: parts.streams,
+            earlier: Readers::new(parts.earlier_streams, parts.earlier_readers_max),
+            flush_wanted: parts.flush_wanted,
+            scratch: vec![0; REPLAY_CHUNK].into_boxed_slice(),
+            timer_slot: 0,
+            timer_due_ns: 0,
+            accepting: true,
+            day_over: parts.day_over,
+            elsewhere: parts.elsewhere,
+            counters: GatewayCounters::new(counters),
+        }
+    }
+
+    /// One duty cycle without the driver's part: answers of the password helpers, retries, egress ring, replays,
+    /// timers.
+    pub fn do_work(&mut self, now_ns: u64, out: &mut impl Out) -> Result<usize, Fatal> {
+        self.read_ns = std::mem::replace(&mut self.now_ns, now_ns);
+        let mut work = self.poll_verdicts(out) + self.decide_logins(out);
+        if self.room_due_ns.is_some_and(|due_ns| now_ns >= due_ns) {
+            self.make_room(out);
+        }
+        work += self.retry_waiting();
+        work += self.take_egress(out);
+        work += self.serve_behind(out)?;
+        work += self.serve_earlier_days(out);
+        self.resume_stalled(out);
+        self.resume_slowed(out);
+        self.poll_timers(out);
+        Ok(work)
+    }
+
+    /// Sets the term for which records are written from now on; 0 = this node does not lead.
+    #[inline]
+    pub fn set_term_tag(&mut self, term_tag: u32, out: &mut impl Out) {
+        if term_tag != self.term_tag {
+            self.change_term(term_tag, out);
+        }
+    }
+
+    /// Closes the connections of a term that has ended. Requests without an answer may never get into the log. The log
+    /// needs no record of this, because the start of the next term ends these connections there.
+    #[cold]
+    fn change_term(&mut self, term_tag: u32, out: &mut impl Out) {
+        let had_led = std::mem::replace(&mut self.term_tag, term_tag) != 0;
+        self.id = gateway_id(term_tag);
+        let open = self.connections.iter().flatten().filter(|_| had_led);
+        let open: Vec<ConnectionId> = open.map(|connection| connection.id).collect();
+        for id in open {
+            self.drop_connection(id, reason::IO_ERROR, false, out);
+        }
+        self.waiting.clear();
+    }
+
+    /// Stops taking input, because the node stops. Messages are still delivered.
+    pub fn close_intake(&mut self) {
+        self.accepting = false;
+    }
+
+    /// Returns whether everything that was accepted has been written to the ingress ring.
+    pub fn intake_is_closed(&self) -> bool {
+        !self.accepting && self.waiting.is_empty()
+    }
+
+    /// Returns whether every message of the engine has been given to its connection or to the stream files.
+    pub fn egress_is_drained(&mut self) -> bool {
+        self.egress.peek().is_none()
+    }
+
+    /// Returns whether other threads have left nothing to do.
+    pub fn is_calm(&mut self) -> bool {
+        self.egress_is_drained() && !self.verifier.has_verdict()
+    }
+
+    /// Returns whether a connection has bytes that the kernel has not taken.
+    pub fn has_unsent(&self, out: &impl Out) -> bool {
+        self.connections
+            .iter()
+            .flatten()
+            .any(|c| out.send_pending(c.id) != 0)
+    }
+
+    fn connection(&mut self, id: ConnectionId) -> Option<&mut Connection> {
+        self.connections
+            .get_mut(slot_of(id))?
+            .as_mut()
+            .filter(|c| c.id == id)
+    }
+
+    pub fn handle_accepted(&mut self, id: ConnectionId, peer: SocketAddr, out: &mut impl Out) {
+        self.counters.accepted.add(1);
+        let slot = slot_of(id);
+        if !self.accepting || slot >= self.connections.len() {
+            out.close_now(id);
+            return;
+        }
+        self.open += 1;
+        self.accepted += 1;
+        self.counters.open.set(self.open as u64);
+        let is_proxy = self.proxies.iter().any(|range| range.contains(peer.ip()));
+        self.connections[slot] = Some(Connection {
+            id,
+            number: self.accepted,
+            accepted_ns: self.now_ns,
+            peer,
+            prelude: if is_proxy {
+                Prelude::Header
+            } else {
+                Prelude::Nothing
+            },
+            soup: ServerSession::new(self.now_ns, self.timing),
+            session: SessionId::NONE,
+            epoch: ConnectionEpoch(0),
+            next_to_send: 0,
+            behind: false,
+            awaits_room: false,
+            ending: false,
+            closing: Closing::No,
+            leaving: None,
+            paused: false,
+            paid_until_ns: 0,
+            has_turn: false,
+            login: None,
+            verified: SessionId::NONE,
+        });
+        if self.open > self.connections_max {
+            self.make_room(out);
+        }
+    }
+
+    /// Called when the driver has closed the connection. Its slot may be reused afterwards.
+    pub fn handle_closed(&mut self, id: ConnectionId, by_error: bool) {
+        let Some(connection) = self
+            .connections
+            .get_mut(slot_of(id))
+            .and_then(|c| c.take_if(|c| c.id == id))
+        else {
+            return;
+        };
+        self.verifier.forget(id);
+        self.behind_without_room -= usize::from(connection.awaits_room);
+        self.open -= 1;
+        self.counters.open.set(self.open as u64);
+        let why = if by_error {
+            reason::IO_ERROR
+        } else {
+            reason::PEER_CLOSED
+        };
+        self.end_session(&connection, why);
+    }
+
+    /// Writes the disconnect of a logged-in connection to the log, and removes the connection from its session.
+    fn end_session(&mut self, connection: &Connection, why: u8) {
+        if connection.session == SessionId::NONE {
+            return;
+        }
+        let slot = connection.id.slot();
+        if let Some(entry) = self.sessions.get_mut(connection.session.0 as usize)
+            && entry.slot == Some(slot)
+        {
+            entry.slot = None;
+            if let Some(leaving) = connection.leaving {
+                // Its logout does the same.
+                self.tell_parting(connection.session, connection.peer, leaving);
+                return;
+            }
+            self.tell_disconnect(connection.session, connection.peer, why);
+            self.waiting.push_back(Waiting::Disconnect(
+                connection.id,
+                connection.session,
+                connection.epoch,
+                why,
+            ));
+        }
+    }
+
+    /// Closes a connection from the venue's side. The disconnect is written to the log; the slot becomes free when the
+    /// driver reports the close.
+    fn drop_connection(&mut self, id: ConnectionId, why: u8, flush: bool, out: &mut impl Out) {
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        connection.soup.end();
+        let (session, epoch) = (connection.session, connection.epoch);
+        let peer = connection.peer;
+        connection.session = SessionId::NONE;
+        connection.login = None;
+        if session == SessionId::NONE {
+            self.tell_stranger(peer, why);
+        }
+        self.verifier.forget(id);
+        if session != SessionId::NONE
+            && let Some(entry) = self.sessions.get_mut(session.0 as usize)
+            && entry.slot == Some(id.slot())
+        {
+            entry.slot = None;
+            self.tell_disconnect(session, peer, why);
+            self.waiting
+                .push_back(Waiting::Disconnect(id, session, epoch, why));
+        }
+        self.close(id, flush, out);
+    }
+
+    fn close(&mut self, id: ConnectionId, flush: bool, out: &mut impl Out) {
+        if let Some(connection) = self.connection(id) {
+            connection.closing = if flush {
+                Closing::AfterFlush
+            } else {
+                Closing::Now
+            };
+        }
+        if flush {
+            out.close_after_flush(id);
+        } else {
+            out.close_now(id);
+        }
+    }
+
+    fn write_disconnect(
+        &mut self,
+        id: ConnectionId,
+        session: SessionId,
+        epoch: ConnectionEpoch,
+        why: u8,
+    ) -> bool {
+        let source = Source {
+            session,
+            epoch,
+            gateway: self.id,
+        };
+        let body = Disconnect {
+            connection: id.0,
+            reason: why,
+            _reserved: [0; 7],
+        };
+        let Some(space) = self.ingress.claim(64) else {
+            return false;
+        };
+        let length = RecordWriter::new(space, source, &body).finish();
+        self.ingress.commit(self.term_tag, length);
+        true
+    }
+
+    /// Tries again, in order, the steps that found no room before.
+    fn retry_waiting(&mut self) -> usize {
+        let mut work = 0;
+        while let Some(id) = self.unverified.front().copied() {
+            if !self.request_verdict(id) {
+                break;
+            }
+            self.unverified.pop_front();
+            work += 1;
+        }
+        while let Some(waiting) = self.waiting.front().copied() {
+            let done = match waiting {
+                Waiting::Login(id, session) => self.write_login(id, session),
+                Waiting::Logout(id, session, epoch) => self.write_logout(id, session, epoch),
+                Waiting::Disconnect(id, session, epoch, why) => {
+                    self.write_disconnect(id, session, epoch, why)
+                }
+            };
+            if !done {
+                break;
+            }
+            self.waiting.pop_front();
+            work += 1;
+        }
+        work
+    }
+
+    fn poll_timers(&mut self, out: &mut impl Out) {
+        if self.now_ns < self.timer_due_ns {
+            return;
+        }
+        let steps = self.connections.len().div_ceil(TIMER_SCAN) as u64;
+        self.timer_due_ns = self.now_ns + TIMER_PERIOD_NS / steps;
+        for _ in 0..TIMER_SCAN.min(self.connections.len()) {
+            let slot = self.timer_slot;
+            self.timer_slot = (slot + 1) % self.connections.len();
+            let now_ns = self.now_ns;
+            let Some(connection) = self.connections[slot].as_mut() else {
+                continue;
+            };
+            let Some(action) = connection.soup.poll_timer(now_ns, self.read_ns) else {
+                continue;
+            };
+            let id = connection.id;
+            match action {
+                TimerAction::SendHeartbeat => {
+                    // If there is no room, the client has other bytes to read, which also show that the venue is alive.
+                    if out.send_all(id, &lockstep_wire::soup::SERVER_HEARTBEAT) {
+                        self.counters.heartbeats.add(1);
+                    }
+                    connection.soup.handle_sent(now_ns);
+                }
+                TimerAction::LoginTimedOut | TimerAction::PeerTimedOut => {
+                    self.counters.timed_out.add(1);
+                    self.drop_connection(id, reason::TIMED_OUT, false, out);
+                }
+            }
+        }
+    }
+}

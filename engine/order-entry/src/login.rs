@@ -1,0 +1,277 @@
+//! Handles logins: a helper checks the password, a record goes to the log, and the client gets its answer after the
+//! commit.
+
+use super::elsewhere::Taker;
+use super::limits::Allowance;
+use super::{Connection, Gateway, Out, PendingLogin, StreamSource, Waiting, reason};
+use crate::passwords;
+use crate::passwords::{Finding, Verdict};
+use lockstep_net::ConnectionId;
+use lockstep_record::command::Login;
+use lockstep_record::event::LoginRejectReason;
+use lockstep_record::{
+    ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source, StreamNumber,
+};
+use lockstep_runtime::event_log::LoginRefusal;
+use lockstep_wire::soup::{self, LoginRequest};
+
+impl<S: StreamSource> Gateway<S> {
+    pub(super) fn begin_login(
+        &mut self,
+        id: ConnectionId,
+        request: &LoginRequest<'_>,
+        out: &mut impl Out,
+    ) {
+        let taker = self.taker();
+        if taker == Taker::Another {
+            return self.send_elsewhere(id, out);
+        }
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let (peer, user) = (connection.peer, request.user());
+        let allowance = self.limits.allowance(user.padded(), peer.ip(), self.now_ns);
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        connection.login = Some(PendingLogin {
+            body: request.to_command(id.0, peer),
+            user,
+            password: request.password(),
+            is_limited: allowance == Allowance::ProofOnly,
+            generation: 0,
+        });
+        // Reads on only to notice when the client disconnects: a hash for a client that is gone would keep others
+        // waiting.
+        self.pause(id, out);
+        out.hold(id);
+        if allowance == Allowance::Nothing {
+            self.counters.logins_limited.add(1);
+            self.tell_refusal(id, LoginRefusal::TooMany);
+            self.reject_login(id, LoginRejectReason::NotAuthorized, out);
+        } else if taker == Taker::Undecided {
+            self.await_leader(id);
+        } else {
+            self.unverified.push_back(id);
+        }
+    }
+
+    /// Drops a login whose client has shut down its sending side before the answer: the client has given up.
+    pub fn handle_left(&mut self, id: ConnectionId, out: &mut impl Out) {
+        if self.connection(id).is_some_and(|c| c.login.is_some()) {
+            self.drop_connection(id, reason::PEER_CLOSED, false, out);
+        }
+    }
+
+    /// Passes the password to the threads that verify it. Returns false if there is no room.
+    pub(super) fn request_verdict(&mut self, id: ConnectionId) -> bool {
+        let generation = self.verifier.passwords().generation();
+        let Some(connection) = self.connection(id) else {
+            return true;
+        };
+        let Some(login) = &mut connection.login else {
+            return true;
+        };
+        login.generation = generation;
+        let request = passwords::Request {
+            connection: id.0,
+            address: connection.peer.ip(),
+            user: login.user,
+            password: login.password,
+            is_limited: login.is_limited,
+        };
+        self.verifier.request(request)
+    }
+
+    pub(super) fn poll_verdicts(&mut self, out: &mut impl Out) -> usize {
+        let mut work = 0;
+        while let Some(verdict) = self.verifier.poll() {
+            work += 1;
+            let id = ConnectionId(verdict.connection);
+            self.note_verdict(&verdict);
+            match verdict.finding {
+                Finding::Right(session) | Finding::Proven(session) => {
+                    if let Some(connection) = self.connection(id) {
+                        connection.verified = SessionId(session);
+                    }
+                    self.wait(Waiting::Login(id, SessionId(session)));
+                }
+                Finding::Wrong | Finding::Unseen => {
+                    self.tell_refusal(id, refusal(&verdict));
+                    self.reject_login(id, LoginRejectReason::NotAuthorized, out);
+                }
+            }
+        }
+        work
+    }
+
+    fn note_verdict(&mut self, verdict: &Verdict) {
+        let now_ns = self.now_ns;
+        let (user, ip) = (verdict.user.padded(), verdict.address);
+        match verdict.finding {
+            Finding::Right(_) | Finding::Proven(_) => self.limits.note_success(user, ip, now_ns),
+            Finding::Wrong => (self.limits).note_failure(user, verdict.is_known, ip, now_ns),
+            Finding::Unseen => self.counters.logins_limited.add(1),
+        }
+        let is_hashed = matches!(verdict.finding, Finding::Right(_) | Finding::Wrong);
+        self.counters.hashed.add(u64::from(is_hashed));
+    }
+
+    /// Writes a verified login to the ingress ring. Returns false if the ring is full.
+    pub(super) fn write_login(&mut self, id: ConnectionId, session: SessionId) -> bool {
+        let gateway = self.id;
+        let Some(connection) = self.connection(id) else {
+            return true;
+        };
+        let Some(PendingLogin { body, .. }) = connection.login else {
+            return true;
+        };
+        let source = Source {
+            session,
+            epoch: ConnectionEpoch(0),
+            gateway,
+        };
+        let Some(space) = self.ingress.claim(RECORD_LENGTH_MAX) else {
+            return false;
+        };
+        let length = RecordWriter::new::<Login>(space, source, &body).finish();
+        self.ingress.commit(self.term_tag, length);
+        true
+    }
+
+    pub(super) fn reject_login(
+        &mut self,
+        id: ConnectionId,
+        why: LoginRejectReason,
+        out: &mut impl Out,
+    ) {
+        self.counters.logins_rejected.add(1);
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let mut answer = [0; soup::LOGIN_REJECTED_FRAME_LENGTH];
+        if connection.soup.login_rejected(why, &mut answer).is_some() {
+            out.send_all(id, &answer);
+        }
+        self.drop_connection(id, reason::PEER_CLOSED, true, out);
+    }
+
+    /// Rejects a login whose credential was removed or changed after its verification, and returns whether it did. Such a login
+    /// can reach the log after the record that disconnects its session, or wait for a reader meanwhile.
+    pub(super) fn reject_if_revoked(&mut self, id: ConnectionId, out: &mut impl Out) -> bool {
+        let login = self.connection(id).and_then(|c| c.login);
+        let passwords = self.verifier.passwords();
+        let is_revoked = login.is_some_and(|l| passwords.is_revoked(&l.user, l.generation));
+        if is_revoked {
+            self.tell_refusal(id, LoginRefusal::WrongPassword);
+            self.reject_login(id, LoginRejectReason::NotAuthorized, out);
+        }
+        is_revoked
+    }
+
+    /// Answers a committed login, replays the messages that the client lacks, and continues to read.
+    pub(super) fn accept_login(&mut self, accepted: &AcceptedLogin, out: &mut impl Out) {
+        let AcceptedLogin {
+            id,
+            session,
+            epoch,
+            first,
+            next,
+            ref session_name,
+        } = *accepted;
+        if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
+            entry.next_number = next.0;
+        }
+        if self.reject_if_revoked(id, out) {
+            self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
+            return;
+        }
+        let now_ns = self.now_ns;
+        let Some(connection) = self.connection(id) else {
+            // The connection closed while its login was on the way to the log, so the state machine still believes that
+            // it is connected.
+            self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
+            return;
+        };
+        let mut answer = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
+        if connection
+            .soup
+            .login_accepted(session_name, first, now_ns, &mut answer)
+            .is_none()
+        {
+            self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
+            return;
+        }
+        out.welcome();
+        connection.session = session;
+        connection.epoch = epoch;
+        let (peer, login) = (connection.peer, connection.login.take());
+        connection.next_to_send = first.0;
+        connection.behind = first < next;
+        let behind = connection.behind;
+        if let Some(login) = login {
+            self.tell_login(*login.user.padded(), session, peer, first.0, None);
+        }
+        if behind {
+            self.behind.push_back(id.slot());
+        }
+        if self.day_over {
+            self.read_closed_day(id, behind, &answer, out);
+            return;
+        }
+        if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
+            entry.slot = Some(id.slot());
+        }
+        self.counters.logins_accepted.add(1);
+        out.send_all(id, &answer);
+        self.resume(id, out);
+        out.let_bypass(id, session);
+    }
+}
+
+impl<S: StreamSource> Gateway<S> {
+    /// Handles a login after the end of the day: sends the rest of the stream, then `Z`. The state machine does not
+    /// know this connection, so nothing is read from it, and its end is not written to the log. A session can have only
+    /// one such connection, the newest. Otherwise a member who does not read could use up all places.
+    fn read_closed_day(
+        &mut self,
+        id: ConnectionId,
+        behind: bool,
+        answer: &[u8],
+        out: &mut impl Out,
+    ) {
+        self.counters.logins_accepted.add(1);
+        out.send_all(id, answer);
+        let session = self.connection(id).map(|connection| {
+            connection.ending = true;
+            connection.session
+        });
+        let is_older = |c: &&Connection| Some(c.session) == session && c.id != id;
+        if let Some(older) = self.connections.iter().flatten().find(is_older) {
+            self.drop_connection(older.id, reason::PEER_CLOSED, false, out);
+        }
+        if !behind {
+            self.end_connection(id, true, out);
+        }
+    }
+}
+
+/// The reason for the event log. The client is not told which one it was.
+fn refusal(verdict: &Verdict) -> LoginRefusal {
+    match (verdict.finding, verdict.is_known) {
+        (Finding::Unseen, _) => LoginRefusal::TooMany,
+        (_, true) => LoginRefusal::WrongPassword,
+        (_, false) => LoginRefusal::UnknownUser,
+    }
+}
+
+/// The content of `Control::LoginAccepted` for this gateway.
+#[derive(Debug)]
+pub(super) struct AcceptedLogin {
+    pub id: ConnectionId,
+    pub session: SessionId,
+    pub epoch: ConnectionEpoch,
+    pub first: StreamNumber,
+    pub next: StreamNumber,
+    pub session_name: [u8; 10],
+}

@@ -1,0 +1,308 @@
+//! The source of a node's connections: the machine's sockets, or a network in memory.
+
+use lockstep_api::config::{BypassChoice, DriverChoice, NetworkConfig};
+use lockstep_net::{
+    AnyDriver, BypassRequests, BypassSetup, BypassStats, Driver, DriverKind, Limits, MemoryDriver,
+    MemoryNetwork, NetError, ReservedAddress, XdpMode, card_of, require_bypass,
+};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use std::fmt::Debug;
+use std::net::{IpAddr, SocketAddr};
+use std::time::Duration;
+
+/// Creates the network driver of a node.
+pub trait Network: Send + Debug {
+    type Driver: Driver;
+
+    /// Reserves `address` for this node until its driver listens there. This is called before anything is written,
+    /// because a venue which clients cannot reach must not open a day.
+    ///
+    /// # Errors
+    /// The reason why the address cannot be used.
+    fn reserve(&mut self, address: SocketAddr) -> Result<(), NetError>;
+
+    /// Ends the reservation, because the driver listens now.
+    fn release(&mut self);
+
+    /// The same network, for connections between nodes. It has no kernel bypass.
+    #[must_use]
+    fn for_nodes(&self) -> Self;
+
+    /// Creates the driver, on the thread that will poll it.
+    ///
+    /// # Errors
+    /// What the driver needs and this machine does not have.
+    fn driver(&mut self, limits: &Limits) -> Result<Self::Driver, NetError>;
+
+    /// Where an operator can ask about kernel bypass. `None` if it is off.
+    fn bypass(&self) -> Option<BypassRequests> {
+        None
+    }
+
+    /// Counts and logs the driver's failed kernel fallbacks. Called in every duty cycle.
+    fn report_failures(&mut self, _driver: &Self::Driver, _now_ns: u64) {}
+
+    /// Moves bypassed connections to the kernel before the driver is dropped, so that a failure is still reported.
+    fn stop(&mut self, _driver: &mut Self::Driver) {}
+}
+
+/// Shortest time between two warnings about failed fallbacks. Each affected connection tries ten times a second.
+const FALLBACK_WARNING_INTERVAL_NS: u64 = 10_000_000_000;
+
+/// Reports failed kernel fallbacks to the counters file and the event log.
+#[derive(Debug, Default)]
+struct FallbackFailures {
+    counter: Option<Counter>,
+    /// Number of failures that the warnings so far cover.
+    logged: u64,
+    next_warning_ns: u64,
+}
+
+impl FallbackFailures {
+    #[cold]
+    fn report(&mut self, stats: &BypassStats, now_ns: u64) {
+        if let Some(counter) = &self.counter {
+            counter.set(stats.fallbacks_failed);
+        }
+        if now_ns >= self.next_warning_ns
+            && let Some((session, error)) = stats.last_failure
+        {
+            tracing::warn!(
+                session,
+                errno = error.errno,
+                %error,
+                failures = stats.fallbacks_failed - self.logged,
+                "a bypassed connection cannot fall back to the kernel; it stays in user space and retries every 100 ms"
+            );
+            self.logged = stats.fallbacks_failed;
+            self.next_warning_ns = now_ns.saturating_add(FALLBACK_WARNING_INTERVAL_NS);
+        }
+    }
+}
+
+/// The machine's sockets.
+#[derive(Debug)]
+pub struct Sockets {
+    kind: DriverKind,
+    busy_poll: Duration,
+    bypass: BypassChoice,
+    /// The network card for the bypass. `None`: the one that has the address on which the node listens.
+    interface: Option<String>,
+    bypass_sessions_max: u32,
+    requests: BypassRequests,
+    /// Counts starts on which the bypass was wanted and not possible.
+    refused: Option<Counter>,
+    fallback_failures: FallbackFailures,
+    address: Option<SocketAddr>,
+    reserved: Option<ReservedAddress>,
+}
+
+impl Sockets {
+    pub fn new(config: &NetworkConfig) -> Self {
+        Self {
+            busy_poll: Duration::from_micros(config.busy_poll_us.into()),
+            bypass: config.bypass,
+            interface: config.interface.clone(),
+            bypass_sessions_max: config.bypass_sessions_max,
+            ..Self::of_kernel(driver_kind(config.driver))
+        }
+    }
+
+    /// Sockets without kernel bypass.
+    fn of_kernel(kind: DriverKind) -> Self {
+        Self {
+            kind,
+            busy_poll: Duration::ZERO,
+            bypass: BypassChoice::Off,
+            interface: None,
+            bypass_sessions_max: 0,
+            requests: BypassRequests::default(),
+            refused: None,
+            fallback_failures: FallbackFailures::default(),
+            address: None,
+            reserved: None,
+        }
+    }
+
+    pub fn count(&mut self, counters: &Counters) {
+        self.refused = Some(counters.counter(CounterId::BypassRefused));
+        self.fallback_failures.counter = Some(counters.counter(CounterId::BypassFallbacksFailed));
+    }
+
+    /// The network card for the bypass.
+    fn card(&self) -> Result<String, NetError> {
+        match &self.interface {
+            Some(name) => Ok(name.clone()),
+            None => card_of(self.address.map(|address| address.ip())),
+        }
+    }
+
+    fn with_bypass(&self, limits: &Limits) -> Result<AnyDriver, NetError> {
+        let setup = BypassSetup {
+            card: self.card()?,
+            listen: self.address,
+            carries_everyone: false,
+            carried_max: self.bypass_sessions_max,
+            requests: self.requests.clone(),
+        };
+        let driver = AnyDriver::with_bypass(self.kind, limits, &setup)?;
+        if let Some(report) = driver.bypass_report() {
+            tracing::info!(
+                interface = report.card.name,
+                native = report.mode == XdpMode::Native,
+                zero_copy = report.is_zero_copy,
+                "kernel bypass is on"
+            );
+            if let Some(error) = &report.native_refused {
+                let interface = &report.card.name;
+                tracing::warn!(
+                    interface,
+                    error,
+                    "the card's driver refuses native XDP, so kernel bypass gains less"
+                );
+            }
+        }
+        Ok(driver)
+    }
+}
+
+fn driver_kind(choice: DriverChoice) -> DriverKind {
+    match choice {
+        DriverChoice::Auto => DriverKind::Auto,
+        DriverChoice::IoUring => DriverKind::IoUring,
+        DriverChoice::Epoll => DriverKind::Epoll,
+    }
+}
+
+impl Network for Sockets {
+    type Driver = AnyDriver;
+
+    fn reserve(&mut self, address: SocketAddr) -> Result<(), NetError> {
+        self.reserved = Some(ReservedAddress::new(address)?);
+        self.address = Some(address);
+        if self.bypass == BypassChoice::Required {
+            require_bypass(&self.card()?, Some(address))?;
+        }
+        Ok(())
+    }
+
+    fn release(&mut self) {
+        self.reserved = None;
+    }
+
+    /// Always epoll: when a process is killed, the kernel closes sockets of an io_uring only after 15 to 20 ms, and the others
+    /// would elect the next leader so much later.
+    fn for_nodes(&self) -> Self {
+        Self::of_kernel(DriverKind::Epoll)
+    }
+
+    fn driver(&mut self, limits: &Limits) -> Result<AnyDriver, NetError> {
+        let mut driver = self.any_driver(limits)?;
+        if !self.busy_poll.is_zero()
+            && let Err(error) = driver.busy_poll(self.busy_poll)
+        {
+            tracing::warn!(%error, "network.busy_poll has no effect");
+        }
+        Ok(driver)
+    }
+
+    fn bypass(&self) -> Option<BypassRequests> {
+        (self.bypass != BypassChoice::Off).then(|| self.requests.clone())
+    }
+
+    #[inline]
+    fn report_failures(&mut self, driver: &AnyDriver, now_ns: u64) {
+        if let Some(stats) = driver.bypass_stats()
+            && stats.fallbacks_failed != self.fallback_failures.logged
+        {
+            self.fallback_failures.report(stats, now_ns);
+        }
+    }
+
+    fn stop(&mut self, driver: &mut AnyDriver) {
+        driver.give_back(None);
+        // The last warning is exempt from the rate limit.
+        self.report_failures(driver, u64::MAX);
+    }
+}
+
+impl Sockets {
+    fn any_driver(&self, limits: &Limits) -> Result<AnyDriver, NetError> {
+        if self.bypass == BypassChoice::Off {
+            return AnyDriver::new(self.kind, limits);
+        }
+        match self.with_bypass(limits) {
+            Err(error) if self.bypass == BypassChoice::Auto => {
+                tracing::warn!(%error, "no kernel bypass: the kernel carries every connection");
+                if let Some(refused) = &self.refused {
+                    refused.add(1);
+                }
+                AnyDriver::new(self.kind, limits)
+            }
+            driver => driver,
+        }
+    }
+}
+
+/// A host of a network in memory, for tests and the simulator.
+#[derive(Clone, Debug)]
+pub struct MemoryHost {
+    pub network: MemoryNetwork,
+    pub address: IpAddr,
+}
+
+impl Network for MemoryHost {
+    type Driver = MemoryDriver;
+
+    /// Nothing to do: each host belongs to one node only.
+    fn reserve(&mut self, _: SocketAddr) -> Result<(), NetError> {
+        Ok(())
+    }
+
+    fn release(&mut self) {}
+
+    fn for_nodes(&self) -> Self {
+        self.clone()
+    }
+
+    fn driver(&mut self, limits: &Limits) -> Result<MemoryDriver, NetError> {
+        self.network.driver(self.address, limits)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_api::config::Config;
+
+    /// No host has this card, so the bypass is impossible also as root.
+    fn sockets(bypass: &str) -> Sockets {
+        let text = format!(
+            "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"\n\
+             bypass = \"{bypass}\"\ninterface = \"lockstep-none\""
+        );
+        Sockets::new(&Config::parse(&text).unwrap().network)
+    }
+
+    #[test]
+    fn without_the_card_auto_uses_the_kernel_and_required_refuses_before_anything_is_written() {
+        let address = "127.0.0.1:0".parse().unwrap();
+        let folder = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&folder.path().join("counters")).unwrap();
+        let mut auto = sockets("auto");
+        auto.count(&counters);
+        auto.reserve(address).unwrap();
+        assert!(
+            auto.driver(&Limits::default())
+                .unwrap()
+                .bypass_report()
+                .is_none()
+        );
+        assert_eq!(counters.counter(CounterId::BypassRefused).get(), 1);
+
+        let mut required = sockets("required");
+        let error = required.reserve(address).unwrap_err().to_string();
+        assert!(error.contains("lockstep-none"), "{error}");
+        assert!(required.driver(&Limits::default()).is_err());
+    }
+}

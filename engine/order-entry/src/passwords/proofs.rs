@@ -1,0 +1,527 @@
+//! Remembers that a password was correct, so that the next login needs no slow hash.
+//!
+//! A proof is the HMAC of the user, the password and the configured hash, with a random key. Key and proofs are in a
+//! file in memory (`/dev/shm`, mode 0600), which survives the process but not a restart of the machine; they are never
+//! on a disk. A new hash in the configuration makes old proofs invalid, and a proof expires when it is not used for
+//! [`AGE_MAX_S`]. Anybody who can read the file can try passwords quickly. Only the node's own user can read it, and
+//! this user can read the process's memory, too.
+//!
+//! There is one proof for each session, so the size of the file is limited:
+//!
+//! ```text
+//! header block, 4096 bytes: magic "LKSPROOF" · u32 version 0 · 4 zeros · key, 32 bytes · u16 length · data folder
+//! session N at 4096 + 64 N: HMAC-SHA-256, 32 bytes · u64 network · u64 last used, s since 1970 · zeros
+//! ```
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the login cache is a file in `Platform::memory_folder`, not on the disk"
+)]
+
+use super::{Credential, network_of};
+use lockstep_journal::seal::SealKey;
+use lockstep_journal::storage::Volatility;
+use lockstep_pipeline::logins::{self, SharedLogins};
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_wire::soup::Password;
+use std::fs::{File, Metadata, OpenOptions};
+use std::io::{self, ErrorKind};
+use std::net::IpAddr;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard};
+
+const MAGIC: &[u8; 8] = b"LKSPROOF";
+const HEADER: usize = 4_096;
+const KEY_AT: usize = 16;
+const FOLDER_AT: usize = 50;
+const ENTRY: usize = 64;
+const KEY: usize = 32;
+/// With this value, a member who logs in once a week keeps the proof.
+const AGE_MAX_S: u64 = 8 * 86_400;
+const SUFFIX: &str = ".logins";
+
+#[derive(Clone, Copy, Debug)]
+struct Proof {
+    mac: [u8; 32],
+    /// The network of the user's last login.
+    network: u64,
+    used_s: u64,
+}
+
+/// The proofs of all sessions. The threads that verify passwords share them; no agent ever takes this lock.
+#[derive(Debug)]
+pub struct Proofs {
+    platform: SharedPlatform,
+    key: SealKey,
+    /// By session.
+    table: Mutex<Table>,
+    group: Option<OfGroup>,
+}
+
+/// What the nodes of a group know together.
+#[derive(Debug)]
+struct OfGroup {
+    key: SealKey,
+    logins: Arc<SharedLogins>,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    proofs: Vec<Option<Proof>>,
+    file: Option<File>,
+}
+
+/// The result of looking for a proof.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(super) enum Proven {
+    No,
+    /// The password is correct.
+    Right,
+    /// The password is correct, and the user's last login was from the same network.
+    RightAtHome,
+}
+
+impl Proofs {
+    /// Creates proofs that end with the process.
+    pub fn of_process(sessions_max: u32, platform: SharedPlatform) -> io::Result<Self> {
+        Ok(Self::new(
+            &new_key(&platform)?,
+            sessions_max,
+            None,
+            platform,
+        ))
+    }
+
+    /// Opens the proofs of the data folder `folder`, as the last process since the machine's start left them.
+    ///
+    /// `journal` is the journal's id as text. Because of it, a copy of the folder has its own proofs.
+    pub fn of_folder(
+        folder: &Path,
+        journal: &str,
+        sessions_max: u32,
+        platform: SharedPlatform,
+    ) -> io::Result<Self> {
+        let memory = platform.memory_folder().to_owned();
+        remove_orphans(&memory);
+        let folder = folder.canonicalize()?;
+        let name = format!("lockstep-{journal}{}", ending(&folder.metadata()?));
+        Self::in_file(&memory.join(name), &folder, sessions_max, platform)
+    }
+
+    fn in_file(
+        path: &Path,
+        folder: &Path,
+        sessions_max: u32,
+        platform: SharedPlatform,
+    ) -> io::Result<Self> {
+        let file = open_private(path)?;
+        let mut bytes = vec![0; HEADER + (sessions_max as usize + 1) * ENTRY];
+        let length = read_up_to(&file, &mut bytes)?;
+        if length >= HEADER && bytes.starts_with(MAGIC) && bytes[8..KEY_AT] == [0; 8] {
+            let key = &bytes[KEY_AT..KEY_AT + KEY];
+            let proofs = Self::new(key, sessions_max, Some(file), platform);
+            for (session, entry) in bytes[HEADER..length].chunks_exact(ENTRY).enumerate() {
+                proofs.table().proofs[session] = decode(entry);
+            }
+            return Ok(proofs);
+        }
+        let key = new_key(&platform)?;
+        file.set_len(0)?;
+        file.write_all_at(&header(&key, folder), 0)?;
+        Ok(Self::new(&key, sessions_max, Some(file), platform))
+    }
+
+    fn new(key: &[u8], sessions_max: u32, file: Option<File>, platform: SharedPlatform) -> Self {
+        let proofs = vec![None; sessions_max as usize + 1];
+        Self {
+            platform,
+            key: SealKey::new(key).unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}")),
+            table: Mutex::new(Table { proofs, file }),
+            group: None,
+        }
+    }
+
+    /// Shares the proofs with the other nodes of a group. `key` is the group's.
+    pub fn share(mut self, key: &SealKey, logins: Arc<SharedLogins>) -> Self {
+        let key = SealKey::new(&key.mac(b"logins that were right"));
+        let key = key.unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}"));
+        self.group = Some(OfGroup { key, logins });
+        self
+    }
+
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    /// Seconds since 1970.
+    fn now_s(&self) -> u64 {
+        self.platform.wall_ns() / 1_000_000_000
+    }
+
+    fn mac(&self, credential: &Credential, password: &Password) -> [u8; 32] {
+        mac(&self.key, credential, password)
+    }
+
+    /// Whether another node of the group has found this password to be right.
+    fn check_group(&self, credential: &Credential, password: &Password, network: u64) -> Proven {
+        let known = self.group.as_ref().and_then(|group| {
+            let proof = group.logins.get(credential.session)?;
+            Some((proof, mac(&group.key, credential, password)))
+        });
+        match known {
+            Some((proof, mac))
+                if equal(&proof.mac, &mac) && self.now_s().abs_diff(proof.used_s) < AGE_MAX_S =>
+            {
+                match proof.network == network {
+                    true => Proven::RightAtHome,
+                    false => Proven::Right,
+                }
+            }
+            _ => Proven::No,
+        }
+    }
+
+    /// Returns whether this password was correct before. Using a proof prevents its expiry.
+    pub(super) fn check(
+        &self,
+        credential: &Credential,
+        password: &Password,
+        address: IpAddr,
+    ) -> Proven {
+        let (mac, now_s) = (self.mac(credential, password), self.now_s());
+        let proof = self
+            .table()
+            .proofs
+            .get(credential.session as usize)
+            .copied();
+        match proof.flatten() {
+            Some(proof) if equal(&proof.mac, &mac) && now_s.abs_diff(proof.used_s) < AGE_MAX_S => {
+                if proof.network == network_of(address) {
+                    Proven::RightAtHome
+                } else {
+                    Proven::Right
+                }
+            }
+            _ => self.check_group(credential, password, network_of(address)),
+        }
+    }
+
+    /// Stores that the password was correct, by a hash or by a proof.
+    pub(super) fn keep(&self, credential: &Credential, password: &Password, address: IpAddr) {
+        let proof = Proof {
+            mac: self.mac(credential, password),
+            network: network_of(address),
+            used_s: self.now_s(),
+        };
+        if let Some(group) = &self.group {
+            group.logins.note(logins::Proof {
+                session: credential.session,
+                mac: mac(&group.key, credential, password),
+                network: proof.network,
+                used_s: proof.used_s,
+            });
+        }
+        let mut table = self.table();
+        let Table { proofs, file } = &mut *table;
+        let session = credential.session as usize;
+        let Some(kept) = proofs.get_mut(session) else {
+            return;
+        };
+        *kept = Some(proof);
+        let at = (HEADER + session * ENTRY) as u64;
+        let written = file
+            .as_ref()
+            .map(|file| file.write_all_at(&encode(&proof), at));
+        if let Some(Err(error)) = written {
+            tracing::warn!(%error, "proofs of logins end with this process: their memory cannot be written");
+            *file = None;
+        }
+    }
+}
+
+fn mac(key: &SealKey, credential: &Credential, password: &Password) -> [u8; 32] {
+    let password = password.as_bytes();
+    let hash = credential.password_argon2id.as_bytes();
+    let mut message = Vec::with_capacity(7 + password.len() + hash.len());
+    message.extend_from_slice(credential.user.padded());
+    message.push(password.len() as u8);
+    message.extend_from_slice(password);
+    message.extend_from_slice(hash);
+    key.mac(&message)
+}
+
+fn new_key(platform: &SharedPlatform) -> io::Result<[u8; KEY]> {
+    let mut key = [0; KEY];
+    key[..16].copy_from_slice(&platform.random_id()?);
+    key[16..].copy_from_slice(&platform.random_id()?);
+    Ok(key)
+}
+
+/// Compares in the same time wherever the two differ.
+fn equal(a: &[u8; 32], b: &[u8; 32]) -> bool {
+    let differences = a.iter().zip(b).fold(0, |sum, (a, b)| sum | (a ^ b));
+    std::hint::black_box(differences) == 0
+}
+
+fn header(key: &[u8; KEY], folder: &Path) -> Vec<u8> {
+    let mut header = vec![0; HEADER];
+    header[..8].copy_from_slice(MAGIC);
+    header[KEY_AT..KEY_AT + KEY].copy_from_slice(key);
+    let folder = folder.as_os_str().as_bytes();
+    let length = folder.len().min(HEADER - FOLDER_AT);
+    header[FOLDER_AT - 2..FOLDER_AT].copy_from_slice(&(length as u16).to_le_bytes());
+    header[FOLDER_AT..FOLDER_AT + length].copy_from_slice(&folder[..length]);
+    header
+}
+
+fn encode(proof: &Proof) -> [u8; ENTRY] {
+    let mut entry = [0; ENTRY];
+    entry[..32].copy_from_slice(&proof.mac);
+    entry[32..40].copy_from_slice(&proof.network.to_le_bytes());
+    entry[40..48].copy_from_slice(&proof.used_s.to_le_bytes());
+    entry
+}
+
+fn decode(entry: &[u8]) -> Option<Proof> {
+    let (mac, rest) = entry.split_first_chunk()?;
+    let (network, rest) = rest.split_first_chunk()?;
+    let (used_s, _) = rest.split_first_chunk()?;
+    (*mac != [0; 32]).then(|| Proof {
+        mac: *mac,
+        network: u64::from_le_bytes(*network),
+        used_s: u64::from_le_bytes(*used_s),
+    })
+}
+
+/// Opens or creates a file which only this user can read. It must be on a file system in memory.
+fn open_private(path: &Path) -> io::Result<File> {
+    let refused = |why: &str| io::Error::other(format!("{}: {why}", path.display()));
+    let folder = path.parent().unwrap_or(path);
+    if Volatility::of(folder)? == Volatility::Durable {
+        return Err(refused("is not in memory"));
+    }
+    let file = OpenOptions::new()
+        .read(true)
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .custom_flags(libc::O_NOFOLLOW)
+        .open(path)?;
+    let status = file.metadata()?;
+    let own = std::fs::metadata("/proc/self")?.uid();
+    if !status.is_file() || status.uid() != own || status.mode() & 0o077 != 0 || status.nlink() != 1
+    {
+        return Err(refused(
+            "is not a file of this user's alone (mode 0600); remove it",
+        ));
+    }
+    Ok(file)
+}
+
+fn read_up_to(file: &File, target: &mut [u8]) -> io::Result<usize> {
+    let mut length = 0;
+    while length < target.len() {
+        match file.read_at(&mut target[length..], length as u64) {
+            Ok(0) => break,
+            Ok(count) => length += count,
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(length)
+}
+
+/// Removes the proofs of data folders that do not exist any more. If a file is removed by mistake, this costs only
+/// hashes.
+fn remove_orphans(memory: &Path) {
+    for file in ProofsFile::list(memory) {
+        if !file.is_wanted() {
+            let _ = std::fs::remove_file(&file.path);
+        }
+    }
+}
+
+/// A file of proofs, described by its name and header.
+#[derive(Clone, Debug)]
+pub struct ProofsFile {
+    pub path: PathBuf,
+    /// The data folder to which it belongs.
+    pub folder: PathBuf,
+}
+
+impl ProofsFile {
+    /// All files of proofs in a folder, by name.
+    pub fn list(memory: &Path) -> Vec<Self> {
+        let entries = std::fs::read_dir(memory).into_iter().flatten().flatten();
+        let proofs = entries.filter_map(|entry| {
+            let name = entry.file_name();
+            let name = name.to_string_lossy();
+            let path = entry.path();
+            let named = name.starts_with("lockstep-") && name.ends_with(SUFFIX);
+            let folder = named.then(|| folder_named_in(&path)).flatten()?;
+            Some(Self { path, folder })
+        });
+        let mut proofs: Vec<Self> = proofs.collect();
+        proofs.sort_by(|a, b| a.path.cmp(&b.path));
+        proofs
+    }
+
+    /// Returns whether its data folder exists. It must be the same folder, not another one at the same path.
+    pub fn is_wanted(&self) -> bool {
+        let name = self.path.to_string_lossy();
+        let status = self.folder.metadata();
+        status.is_ok_and(|status| name.ends_with(&ending(&status)))
+    }
+}
+
+/// The end of the file name for a data folder.
+fn ending(status: &Metadata) -> String {
+    format!("-{:x}-{:x}{SUFFIX}", status.dev(), status.ino())
+}
+
+fn folder_named_in(path: &Path) -> Option<PathBuf> {
+    let file = OpenOptions::new()
+        .read(true)
+        .custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK)
+        .open(path)
+        .ok()?;
+    let mut header = vec![0; HEADER];
+    file.read_exact_at(&mut header, 0).ok()?;
+    let length = usize::from(u16::from_le_bytes([
+        header[FOLDER_AT - 2],
+        header[FOLDER_AT - 1],
+    ]));
+    let folder = header.get(FOLDER_AT..FOLDER_AT + length)?;
+    header
+        .starts_with(MAGIC)
+        .then(|| PathBuf::from(std::ffi::OsStr::from_bytes(folder)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_runtime::platform::ThisMachine;
+    use lockstep_wire::soup::User;
+
+    const FOLDER_OF_FILES: &str = "/dev/shm";
+
+    const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    const ELSEWHERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+
+    fn credential(user: &str, session: u32, hash: &str) -> Credential {
+        Credential {
+            user: User::new(user).unwrap(),
+            session,
+            password_argon2id: hash.to_owned(),
+        }
+    }
+
+    fn password(text: &str) -> Password {
+        Password::new(text).unwrap()
+    }
+
+    #[test]
+    fn a_proof_is_of_one_user_one_password_and_one_configured_hash() {
+        let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
+        let alice = credential("ALICE", 3, "hash 1");
+        assert_eq!(proofs.check(&alice, &password("secret"), HOME), Proven::No);
+        proofs.keep(&alice, &password("secret"), HOME);
+        let check = |c: &Credential, p: &str, at| proofs.check(c, &password(p), at);
+        assert_eq!(check(&alice, "secret", HOME), Proven::RightAtHome);
+        assert_eq!(check(&alice, "secret", ELSEWHERE), Proven::Right);
+        assert_eq!(check(&alice, "secreT2", HOME), Proven::No);
+        assert_eq!(
+            check(&credential("ALICE", 3, "hash 2"), "secret", HOME),
+            Proven::No
+        );
+        assert_eq!(
+            check(&credential("BOB", 3, "hash 1"), "secret", HOME),
+            Proven::No
+        );
+        // A session beyond the table has no proof, and gets none.
+        let beyond = credential("ZOE", 11, "hash");
+        proofs.keep(&beyond, &password("secret"), HOME);
+        assert_eq!(check(&beyond, "secret", HOME), Proven::No);
+    }
+
+    /// D8: after a failover a thousand members logged in at a node that had hashed nobody's password, 50 ms each.
+    #[test]
+    fn what_one_node_of_a_group_has_hashed_the_others_need_not() {
+        let key = SealKey::new(b"the key of the group").unwrap();
+        let logins = [(); 2].map(|()| Arc::new(SharedLogins::new(10)));
+        let [one, two] = logins.each_ref().map(|logins| {
+            let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
+            proofs.share(&key, Arc::clone(logins))
+        });
+        let alice = credential("ALICE", 3, "hash");
+        one.keep(&alice, &password("secret"), HOME);
+        let news = logins[0].take_news();
+        news.into_iter().for_each(|proof| logins[1].handle(proof));
+        let check = |p: &str, at| two.check(&alice, &password(p), at);
+        assert_eq!(check("secret", HOME), Proven::RightAtHome);
+        assert_eq!(check("secret", ELSEWHERE), Proven::Right);
+        assert_eq!(check("wrong", HOME), Proven::No);
+        // It is of no use to somebody who has only seen it pass.
+        let other = SealKey::new(b"the key of another group").unwrap();
+        let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
+        let other = proofs.share(&other, Arc::clone(&logins[1]));
+        assert_eq!(other.check(&alice, &password("secret"), HOME), Proven::No);
+    }
+
+    /// Story: after a restart every member needed a hash again, which took minutes.
+    #[test]
+    fn proofs_outlive_the_process_and_are_not_a_copied_folder_s() {
+        let folder = tempfile::tempdir().unwrap();
+        let other = tempfile::tempdir().unwrap();
+        let journal = format!("test-{}", std::process::id());
+        let alice = credential("ALICE", 3, "hash");
+        let of =
+            |folder: &Path| Proofs::of_folder(folder, &journal, 10, ThisMachine::shared()).unwrap();
+        of(folder.path()).keep(&alice, &password("secret"), HOME);
+        let again = of(folder.path());
+        assert_eq!(
+            again.check(&alice, &password("secret"), HOME),
+            Proven::RightAtHome
+        );
+        let copy = of(other.path());
+        assert_eq!(copy.check(&alice, &password("secret"), HOME), Proven::No);
+        let files = || {
+            let entries = std::fs::read_dir(FOLDER_OF_FILES).unwrap().flatten();
+            let names = entries.map(|entry| entry.file_name().into_string().unwrap());
+            names.filter(|name| name.contains(&journal)).count()
+        };
+        assert_eq!(files(), 2);
+        drop((folder, other));
+        remove_orphans(Path::new(FOLDER_OF_FILES));
+        assert_eq!(
+            files(),
+            0,
+            "the proofs of folders that are gone are removed"
+        );
+    }
+
+    #[test]
+    fn a_file_that_others_can_read_is_refused() {
+        use std::os::unix::fs::PermissionsExt;
+        let path = Path::new(FOLDER_OF_FILES).join(format!("lockstep-open-{}", std::process::id()));
+        std::fs::write(&path, "").unwrap();
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
+        let refused =
+            Proofs::in_file(&path, Path::new("/"), 10, ThisMachine::shared()).unwrap_err();
+        std::fs::remove_file(&path).unwrap();
+        assert!(refused.to_string().contains("mode 0600"), "{refused}");
+    }
+
+    #[test]
+    fn a_proof_that_was_not_used_for_long_counts_no_longer() {
+        let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
+        let alice = credential("ALICE", 3, "hash");
+        proofs.keep(&alice, &password("secret"), HOME);
+        if let Some(proof) = &mut proofs.table().proofs[3] {
+            proof.used_s -= AGE_MAX_S;
+        }
+        assert_eq!(proofs.check(&alice, &password("secret"), HOME), Proven::No);
+    }
+}

@@ -1,0 +1,27 @@
+//! Tests of password networks, and helpers on threads for other tests.
+
+use super::*;
+use lockstep_runtime::helper::start_helper;
+use lockstep_runtime::platform::ThisMachine;
+
+/// Runs a verifier's helpers on threads, as in a venue. The threads end with the verifier.
+pub(crate) fn on_threads(parts: VerifierParts) -> Verifier {
+    let (verifier, proving, hashing) = Verifier::new(parts);
+    let platform = ThisMachine::shared();
+    start_helper(proving, &platform, &Arc::default()).unwrap();
+    for helper in hashing {
+        start_helper(helper, &platform, &Arc::default()).unwrap();
+    }
+    verifier
+}
+
+#[test]
+fn an_ipv6_network_is_one_and_a_mapped_address_is_ipv4() {
+    use std::net::{Ipv4Addr, Ipv6Addr};
+    let v6 = |low: u16| IpAddr::from(Ipv6Addr::new(0x2001, 0xdb8, 1, 2, 0, 0, 0, low));
+    let v4 = |last: u8| Ipv4Addr::new(10, 0, 0, last);
+    assert_eq!(network_of(v6(1)), network_of(v6(2)));
+    let mapped = IpAddr::from(v4(1).to_ipv6_mapped());
+    assert_eq!(network_of(mapped), network_of(v4(1).into()));
+    assert_ne!(network_of(v4(1).into()), network_of(v4(2).into()));
+}

@@ -1,0 +1,515 @@
+//! The helpers that check passwords: one looks for proofs and answers at once, the others calculate hashes.
+//!
+//! The gateway never blocks and takes no lock. If the queue to the helpers is full, only new logins wait.
+
+use super::queue::{HashQueue, Taken};
+use super::{Passwords, Proofs, Request, is_right};
+use crate::passwords::proofs::Proven;
+use lockstep_api::config::{HashCost, hash_password};
+use lockstep_net::{ConnectionId, Waker};
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_wire::soup::{Password, User};
+use std::collections::VecDeque;
+use std::net::IpAddr;
+use std::sync::atomic::{AtomicU32, AtomicUsize, Ordering};
+use std::sync::mpsc::{Receiver, Sender, SyncSender, TryRecvError, channel, sync_channel};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard};
+use std::time::Duration;
+
+/// Highest number of logins on the way to the helper that looks for proofs. Logins that wait for a hash are bounded by
+/// the number of connections.
+const ON_THE_WAY_MAX: usize = 256;
+
+/// The answer to one request.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Verdict {
+    pub connection: u64,
+    pub address: IpAddr,
+    pub user: User,
+    /// True if the user exists.
+    pub is_known: bool,
+    pub finding: Finding,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Finding {
+    /// The password is correct according to a proof. Has the user's session.
+    Proven(u32),
+    /// The password is correct according to a hash. Has the user's session.
+    Right(u32),
+    /// The password is wrong, or the user does not exist. A hash was calculated in both cases.
+    Wrong,
+    /// There were too many failures and there is no proof, so no hash was calculated.
+    Unseen,
+}
+
+/// The parts from which a verifier is built.
+#[derive(Debug)]
+pub struct VerifierParts {
+    pub passwords: Passwords,
+    pub proofs: Proofs,
+    pub connections_max: usize,
+    /// Number of helpers that hash, at least one.
+    pub hash_threads: usize,
+    /// Wakes the gateway's thread, if it may sleep.
+    pub waker: Option<Waker>,
+}
+
+/// The data that the helpers share.
+#[derive(Debug)]
+struct Shared {
+    passwords: Passwords,
+    proofs: Proofs,
+    unhashed: Mutex<Unhashed>,
+    /// Signals that there is something to hash, or that the helpers must end.
+    changed: Condvar,
+    live: Arc<[AtomicU32]>,
+    unproven: Arc<[AtomicU32]>,
+    unread: Arc<AtomicUsize>,
+    answers: Sender<Verdict>,
+    waker: Option<Waker>,
+}
+
+#[derive(Debug, Default)]
+struct Unhashed {
+    queue: HashQueue,
+    /// Other logins of a user whose password was just found correct. A proof answers them.
+    proven: VecDeque<Request>,
+    is_closed: bool,
+}
+
+/// The gateway's access to the helpers. Dropping it ends them.
+#[derive(Debug)]
+pub struct Verifier {
+    passwords: Passwords,
+    requests: SyncSender<Request>,
+    verdicts: Receiver<Verdict>,
+    /// By slot: generation of the connection whose login is being verified; 0 = none.
+    live: Arc<[AtomicU32]>,
+    /// By slot: generation of the last connection whose login had no proof.
+    unproven: Arc<[AtomicU32]>,
+    /// Number of verdicts that the gateway has not read yet.
+    unread: Arc<AtomicUsize>,
+}
+
+/// The helper that looks for proofs.
+#[derive(Debug)]
+pub struct ProofHelper {
+    shared: Arc<Shared>,
+    incoming: Receiver<Request>,
+    /// A login that arrived while the helper slept.
+    next: Option<Request>,
+}
+
+/// A helper that hashes passwords, which takes about 50 ms each.
+#[derive(Debug)]
+pub struct HashHelper {
+    shared: Arc<Shared>,
+    /// Hash for users that do not exist, so that they take the same time as a wrong password. Created when it is first
+    /// needed.
+    decoy: Option<String>,
+}
+
+impl Verifier {
+    /// Creates the gateway's part and the helpers that do the work.
+    pub fn new(parts: VerifierParts) -> (Self, ProofHelper, Vec<HashHelper>) {
+        let by_slot = || -> Arc<[AtomicU32]> {
+            let slots = 0..parts.connections_max;
+            slots.map(|_| AtomicU32::new(0)).collect()
+        };
+        let (live, unproven) = (by_slot(), by_slot());
+        let unread = Arc::default();
+        let (requests, incoming) = sync_channel(ON_THE_WAY_MAX);
+        let hash_threads = parts.hash_threads.max(1);
+        // This channel needs no bound: there is at most one answer for each login, and the gateway reads all of them in
+        // each duty cycle.
+        let (answers, verdicts) = channel();
+        let shared = Arc::new(Shared {
+            passwords: parts.passwords.clone(),
+            proofs: parts.proofs,
+            unhashed: Mutex::default(),
+            changed: Condvar::new(),
+            live: Arc::clone(&live),
+            unproven: Arc::clone(&unproven),
+            unread: Arc::clone(&unread),
+            answers,
+            waker: parts.waker,
+        });
+        let hashing = || HashHelper {
+            shared: Arc::clone(&shared),
+            decoy: None,
+        };
+        let hashing = (0..hash_threads).map(|_| hashing()).collect();
+        let proving = ProofHelper {
+            shared,
+            incoming,
+            next: None,
+        };
+        let verifier = Self {
+            passwords: parts.passwords,
+            requests,
+            verdicts,
+            live,
+            unproven,
+            unread,
+        };
+        (verifier, proving, hashing)
+    }
+
+    pub fn passwords(&self) -> &Passwords {
+        &self.passwords
+    }
+
+    /// Asks for a verdict. Returns false if there is no room; then ask again later.
+    pub fn request(&mut self, request: Request) -> bool {
+        let id = ConnectionId(request.connection);
+        if let Some(live) = self.live.get(id.slot() as usize) {
+            live.store(id.generation(), Ordering::Release);
+        }
+        self.requests.try_send(request).is_ok()
+    }
+
+    /// Reports that a connection is closed, so that no hash is calculated for its login.
+    pub fn forget(&self, connection: ConnectionId) {
+        if let Some(live) = self.live.get(connection.slot() as usize) {
+            live.store(0, Ordering::Release);
+        }
+    }
+
+    /// Returns whether the connection's login has no proof, so that it waits or has waited for a hash.
+    pub fn is_unproven(&self, connection: ConnectionId) -> bool {
+        let unproven = self.unproven.get(connection.slot() as usize);
+        unproven.is_some_and(|u| u.load(Ordering::Acquire) == connection.generation())
+    }
+
+    /// Whether [`Self::poll`] would return something.
+    pub fn has_verdict(&self) -> bool {
+        self.unread.load(Ordering::Acquire) != 0
+    }
+
+    /// The next verdict, if there is one. It may be for a connection that was closed while the hash was calculated.
+    #[inline]
+    pub fn poll(&mut self) -> Option<Verdict> {
+        if self.unread.load(Ordering::Acquire) == 0 {
+            return None;
+        }
+        let verdict = self.verdicts.try_recv().ok()?;
+        self.unread.fetch_sub(1, Ordering::AcqRel);
+        Some(verdict)
+    }
+}
+
+impl Shared {
+    fn unhashed(&self) -> MutexGuard<'_, Unhashed> {
+        self.unhashed.lock().unwrap_or_else(|e| e.into_inner())
+    }
+
+    fn is_live(&self, connection: u64) -> bool {
+        let id = ConnectionId(connection);
+        let live = self.live.get(id.slot() as usize);
+        live.is_some_and(|live| live.load(Ordering::Acquire) == id.generation())
+    }
+
+    /// Answers a login that has a proof. Others are queued for a hash.
+    fn receive(&self, request: Request) {
+        let credential = self.passwords.find(&request.user);
+        if let Some(credential) = &credential {
+            let (password, address) = (&request.password, request.address);
+            let proven = self.proofs.check(credential, password, address);
+            if proven == Proven::RightAtHome || proven == Proven::Right && !request.is_limited {
+                self.proofs.keep(credential, password, address);
+                return self.answer(&request, true, Finding::Proven(credential.session));
+            }
+        }
+        if request.is_limited {
+            return self.answer(&request, credential.is_some(), Finding::Unseen);
+        }
+        let id = ConnectionId(request.connection);
+        if let Some(unproven) = self.unproven.get(id.slot() as usize) {
+            unproven.store(id.generation(), Ordering::Release);
+        }
+        self.unhashed().queue.push(request, credential.is_some());
+        self.changed.notify_one();
+    }
+
+    fn answer(&self, request: &Request, is_known: bool, finding: Finding) {
+        let verdict = Verdict {
+            connection: request.connection,
+            address: request.address,
+            user: request.user,
+            is_known,
+            finding,
+        };
+        // The count must rise first, because the gateway reads no more verdicts than it counts. Sending fails only when
+        // the gateway has ended.
+        self.unread.fetch_add(1, Ordering::AcqRel);
+        let _ = self.answers.send(verdict);
+        if let Some(waker) = &self.waker {
+            waker.wake();
+        }
+    }
+
+    fn hash(&self, taken: &Taken, decoy: &mut Option<String>) {
+        let request = &taken.request;
+        let known = self.passwords.find(&request.user);
+        let phc = match &known {
+            Some(credential) => &credential.password_argon2id,
+            None => decoy.get_or_insert_with(decoy_hash),
+        };
+        let is_right = is_right(&request.password, phc);
+        let right = known.as_ref().filter(|_| is_right);
+        if let Some(credential) = right {
+            // Stored before the answer, even if the connection is closed: the next login then needs no hash.
+            self.proofs
+                .keep(credential, &request.password, request.address);
+        }
+        let mut unhashed = self.unhashed();
+        let others = unhashed.queue.finish(taken, right.is_some());
+        unhashed.proven.extend(others);
+        drop(unhashed);
+        let finding = right.map_or(Finding::Wrong, |c| Finding::Right(c.session));
+        self.answer(request, known.is_some(), finding);
+    }
+}
+
+fn decoy_hash() -> String {
+    let decoy = Password::new("decoy").ok();
+    let hash = decoy.and_then(|password| hash_password(&password, HashCost::DEFAULT).ok());
+    hash.unwrap_or_default()
+}
+
+/// Ends the helpers that hash, however this one ends. Story: a stop waited for them for ever.
+impl Drop for ProofHelper {
+    fn drop(&mut self) {
+        self.shared.unhashed().is_closed = true;
+        self.shared.changed.notify_all();
+    }
+}
+
+impl Helper for ProofHelper {
+    fn name(&self) -> &'static str {
+        "logins"
+    }
+
+    fn do_work(&mut self, _: Now) -> Turn {
+        match self
+            .next
+            .take()
+            .map_or_else(|| self.incoming.try_recv(), Ok)
+        {
+            Ok(request) => {
+                self.shared.receive(request);
+                Turn::AtOnce
+            }
+            Err(TryRecvError::Empty) => Turn::WhenCalled,
+            Err(TryRecvError::Disconnected) => Turn::Over,
+        }
+    }
+
+    /// A new login ends the sleep.
+    fn sleep(&mut self, timeout: Duration) {
+        if self.next.is_none() {
+            self.next = self.incoming.recv_timeout(timeout).ok();
+        }
+    }
+}
+
+impl Helper for HashHelper {
+    fn name(&self) -> &'static str {
+        "passwords"
+    }
+
+    fn do_work(&mut self, _: Now) -> Turn {
+        let mut unhashed = self.shared.unhashed();
+        if unhashed.is_closed {
+            return Turn::Over;
+        }
+        if let Some(request) = unhashed.proven.pop_front() {
+            drop(unhashed);
+            self.shared.receive(request);
+            return Turn::AtOnce;
+        }
+        let is_live = |connection| self.shared.is_live(connection);
+        let Some(taken) = unhashed.queue.take(is_live) else {
+            return Turn::WhenCalled;
+        };
+        drop(unhashed);
+        self.shared.hash(&taken, &mut self.decoy);
+        Turn::AtOnce
+    }
+
+    /// A login that waits for a hash ends the sleep, unless another login of the same user is being hashed.
+    fn sleep(&mut self, timeout: Duration) {
+        let unhashed = self.shared.unhashed();
+        let has_nothing = |u: &mut Unhashed| {
+            !u.is_closed && u.proven.is_empty() && !u.queue.has_free(|c| self.shared.is_live(c))
+        };
+        let woken = (self.shared.changed).wait_timeout_while(unhashed, timeout, has_nothing);
+        drop(woken);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::passwords::Credential;
+    use crate::passwords::tests::on_threads;
+    use lockstep_runtime::platform::ThisMachine;
+
+    const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
+    const ELSEWHERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+
+    fn credential(user: &str, password: &str, session: u32) -> Credential {
+        let password = Password::new(password).unwrap();
+        Credential {
+            user: User::new(user).unwrap(),
+            session,
+            password_argon2id: hash_password(&password, HashCost::CHEAP).unwrap(),
+        }
+    }
+
+    fn start(passwords: &Passwords) -> Verifier {
+        let parts = VerifierParts {
+            passwords: passwords.clone(),
+            proofs: Proofs::of_process(100, ThisMachine::shared()).unwrap(),
+            connections_max: 100,
+            hash_threads: 1,
+            waker: None,
+        };
+        on_threads(parts)
+    }
+
+    fn request(slot: u64, user: &str, password: &str) -> Request {
+        Request {
+            connection: 1 << 32 | slot,
+            address: HERE,
+            user: User::new(user).unwrap(),
+            password: Password::new(password).unwrap(),
+            is_limited: false,
+        }
+    }
+
+    fn verdict(verifier: &mut Verifier) -> Verdict {
+        loop {
+            if let Some(verdict) = verifier.poll() {
+                return verdict;
+            }
+            std::thread::yield_now();
+        }
+    }
+
+    fn finding(verifier: &mut Verifier, user: &str, password: &str) -> Finding {
+        assert!(verifier.request(request(9, user, password)));
+        let verdict = verdict(verifier);
+        assert_eq!(verdict.connection, 1 << 32 | 9);
+        verdict.finding
+    }
+
+    #[test]
+    fn right_wrong_and_unknown() {
+        let mut verifier = start(&Passwords::new(vec![credential("ALICE", "Secret1", 5)]));
+        for expected in [Finding::Right(5), Finding::Proven(5)] {
+            let right = finding(&mut verifier, "alice", "sECRET1");
+            assert_eq!(right, expected, "case does not matter");
+            assert_eq!(finding(&mut verifier, "ALICE", "Secret2"), Finding::Wrong);
+            assert_eq!(finding(&mut verifier, "BOB", "Secret1"), Finding::Wrong);
+        }
+    }
+
+    /// A reload can replace passwords while the node runs.
+    #[test]
+    fn replaced_passwords_count_at_once() {
+        let passwords = Passwords::new(vec![credential("ALICE", "first", 1)]);
+        let mut verifier = start(&passwords);
+        let mut find = |password: &str| finding(&mut verifier, "alice", password);
+        assert_eq!(find("first"), Finding::Right(1));
+        passwords.replace(vec![credential("ALICE", "second", 2)]);
+        assert_eq!(find("first"), Finding::Wrong);
+        assert_eq!(find("second"), Finding::Right(2));
+    }
+
+    /// Many members log in at once, without sockets. Each client gives up before its turn and tries again. Every hash
+    /// must let one member in.
+    #[test]
+    fn no_hash_is_wasted_on_clients_who_give_up() {
+        const CLIENTS: u64 = 60;
+        let user = |client: u64| format!("M{client}");
+        let all = (0..CLIENTS).map(|c| credential(&user(c), "x", c as u32 + 1));
+        let mut verifier = start(&Passwords::new(all.collect()));
+        let mut is_in = [false; CLIENTS as usize];
+        let mut rounds = 0;
+        while is_in.contains(&false) {
+            rounds += 1;
+            assert!(rounds <= 2 * CLIENTS, "the storm does not end: {is_in:?}");
+            let mut waiting = Vec::new();
+            for client in (0..CLIENTS).filter(|c| !is_in[*c as usize]) {
+                let mut request = request(client, &user(client), "x");
+                request.connection = rounds << 32 | client;
+                while !verifier.request(request) {
+                    std::thread::yield_now();
+                }
+                waiting.push(request.connection);
+            }
+            // One login is answered, and all other clients give up. If that answer was for a client of the last round, the others wait a
+            // little longer: on a busy machine, the helper that knows the password by then may not have run yet.
+            let mut next = Some(verdict(&mut verifier));
+            let mut may_wait = true;
+            while let Some(verdict) = next {
+                assert_ne!(verdict.finding, Finding::Wrong);
+                if waiting.contains(&verdict.connection) {
+                    is_in[verdict.connection as u32 as usize] = true;
+                    may_wait = false;
+                }
+                next = verifier.poll();
+                if next.is_none() && std::mem::take(&mut may_wait) {
+                    std::thread::sleep(Duration::from_millis(1));
+                    next = verifier.poll();
+                }
+            }
+            for connection in waiting {
+                verifier.forget(ConnectionId(connection));
+            }
+        }
+    }
+
+    /// Story: a venue that was stopped at the wrong moment did not end, because the sleeping helper that hashes was not
+    /// told.
+    #[test]
+    fn the_hashing_helper_ends_with_the_proving_helper() {
+        let parts = VerifierParts {
+            passwords: Passwords::new(Vec::new()),
+            proofs: Proofs::of_process(1, ThisMachine::shared()).unwrap(),
+            connections_max: 1,
+            hash_threads: 1,
+            waker: None,
+        };
+        let (_verifier, proving, mut hashing) = Verifier::new(parts);
+        let mut hashing = hashing.remove(0);
+        let now = Now { monotonic_ns: 0 };
+        assert_eq!(hashing.do_work(now), Turn::WhenCalled);
+        let sleeping = std::thread::spawn(move || {
+            hashing.sleep(Duration::from_secs(3_600));
+            hashing.do_work(now)
+        });
+        drop(proving);
+        assert_eq!(sleeping.join().unwrap(), Turn::Over);
+    }
+
+    /// Story: a stranger's wrong passwords locked out a member with the same address.
+    #[test]
+    fn a_limited_login_needs_a_proof_at_its_usual_network() {
+        let mut verifier = start(&Passwords::new(vec![credential("ALICE", "right", 5)]));
+        let limited = |verifier: &mut Verifier, password: &str, address| {
+            let mut request = request(3, "ALICE", password);
+            (request.address, request.is_limited) = (address, true);
+            assert!(verifier.request(request));
+            verdict(verifier).finding
+        };
+        assert_eq!(limited(&mut verifier, "right", HERE), Finding::Unseen);
+        assert_eq!(finding(&mut verifier, "ALICE", "right"), Finding::Right(5));
+        assert_eq!(limited(&mut verifier, "right", HERE), Finding::Proven(5));
+        assert_eq!(limited(&mut verifier, "wrong", HERE), Finding::Unseen);
+        assert_eq!(limited(&mut verifier, "right", ELSEWHERE), Finding::Unseen);
+    }
+}

@@ -1,0 +1,247 @@
+//! The agent that runs the gateway. It owns the network driver, which must be created on the thread that uses it.
+
+use super::{Gateway, Network, Out, StreamSource};
+use lockstep_net::{
+    Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId, Waker,
+};
+use lockstep_pipeline::status::Status;
+use lockstep_record::{Sequence, SessionId};
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::fmt::Debug;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a stopping gateway waits until clients have read their last messages.
+const STOP_FLUSH_NS_MAX: u64 = 1_000_000_000;
+/// Smallest number of connections that the kernel may queue until they are accepted.
+const BACKLOG_MIN: u32 = 1_024;
+
+/// What the agent needs in addition to the gateway.
+#[derive(Debug)]
+pub struct GatewaySetup<N> {
+    pub network: N,
+    pub limits: Limits,
+    pub listen: SocketAddr,
+    /// The gateway listens when this record has been applied (the last definition, or the opening of the day).
+    pub ready: Sequence,
+    pub status: Arc<Status>,
+    /// Wakes the gateway when the engine has messages. Needed only if the gateway's thread parks and the engine is on
+    /// another thread.
+    pub waker: Option<Waker>,
+}
+
+pub struct GatewayAgent<S, N: Network> {
+    gateway: Gateway<S>,
+    setup: GatewaySetup<N>,
+    driver: N::Driver,
+    listening: bool,
+    stop_began_ns: Option<u64>,
+}
+
+impl<S, N: Network> Debug for GatewayAgent<S, N> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("GatewayAgent")
+            .field("setup", &self.setup)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<S: StreamSource, N: Network> GatewayAgent<S, N> {
+    /// Creates the driver. Call this on the thread that will run the agent.
+    pub fn new(gateway: Gateway<S>, mut setup: GatewaySetup<N>) -> Result<Self, Fatal> {
+        let mut driver = (setup.network)
+            .driver(&setup.limits)
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+        if let Some(waker) = &setup.waker {
+            driver.set_waker(waker);
+        }
+        Ok(Self {
+            gateway,
+            setup,
+            driver,
+            listening: false,
+            stop_began_ns: None,
+        })
+    }
+
+    #[cold]
+    fn listen_when_ready(&mut self) -> Result<(), Fatal> {
+        let status = &self.setup.status;
+        if status.applied_sequence() < self.setup.ready || !status.are_logins_settled() {
+            return Ok(());
+        }
+        // After a start, all members may connect at once.
+        let backlog = self.setup.limits.connections_max.max(BACKLOG_MIN);
+        let (_, bound) = self
+            .driver
+            .listen(self.setup.listen, backlog)
+            .map_err(|e| Fatal::new(ExitCode::Bind, format!("network.listen: {e}")))?;
+        self.listening = true;
+        self.setup.network.release();
+        self.setup.status.set_listening(bound, self.driver.name());
+        Ok(())
+    }
+}
+
+impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
+    fn name(&self) -> &'static str {
+        "gateway"
+    }
+
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        if !self.listening {
+            self.listen_when_ready()?;
+        }
+        // Answers are sent before requests are read, so that a client which waits for an answer does not also wait for
+        // new requests of others.
+        let connections = self.driver.connections();
+        let term_tag = self.setup.status.client_tag();
+        self.gateway.set_term_tag(term_tag, connections);
+        self.gateway.look_who_leads(&self.setup.status);
+        let mut work = self.gateway.do_work(now.monotonic_ns, connections)?;
+        self.driver.flush();
+        work += self.driver.poll(&mut Callbacks {
+            gateway: &mut self.gateway,
+        });
+        let network = &mut self.setup.network;
+        network.report_failures(&self.driver, now.monotonic_ns);
+        Ok(work)
+    }
+
+    fn park(&mut self, timeout: Duration) -> bool {
+        let Some(waker) = &self.setup.waker else {
+            self.driver.wait(timeout);
+            return true;
+        };
+        waker.announce();
+        // Messages that came after the last check, but before the gateway announced that it will park, wake nobody. So
+        // check again.
+        if self.gateway.is_calm() {
+            self.driver.wait(timeout);
+        }
+        waker.retract();
+        true
+    }
+
+    fn on_stop_requested(&mut self) {
+        self.gateway.close_intake();
+    }
+
+    /// The gateway stops last. Everything is in the egress ring; clients get a short time to read it.
+    fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
+        let began = *self.stop_began_ns.get_or_insert(now.monotonic_ns);
+        let is_done = now.monotonic_ns - began > STOP_FLUSH_NS_MAX
+            || self.gateway.egress_is_drained()
+                && !self.gateway.has_unsent(self.driver.connections());
+        if is_done {
+            self.setup.network.stop(&mut self.driver);
+        }
+        Ok(is_done)
+    }
+
+    fn awaits(&self) -> String {
+        "clients to take their last messages".to_owned()
+    }
+}
+
+struct Callbacks<'a, S> {
+    gateway: &'a mut Gateway<S>,
+}
+
+impl<S: StreamSource> Handler for Callbacks<'_, S> {
+    fn accepted(
+        &mut self,
+        connections: &mut Connections,
+        _: ListenerId,
+        connection: ConnectionId,
+        peer: SocketAddr,
+    ) {
+        self.gateway.handle_accepted(connection, peer, connections);
+    }
+
+    fn connected(
+        &mut self,
+        _: &mut Connections,
+        _: ConnectionId,
+        _: Result<(), std::io::ErrorKind>,
+    ) {
+        unreachable!("the gateway connects to nobody");
+    }
+
+    fn received(&mut self, connections: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
+        self.gateway.handle_received(id, bytes, connections)
+    }
+
+    fn sendable(&mut self, _: &mut Connections, id: ConnectionId) {
+        self.gateway.handle_sendable(id);
+    }
+
+    fn peer_finished(&mut self, connections: &mut Connections, id: ConnectionId) {
+        self.gateway.handle_finished(id, connections);
+    }
+
+    fn left(&mut self, connections: &mut Connections, id: ConnectionId) {
+        self.gateway.handle_left(id, connections);
+    }
+
+    fn closed(&mut self, _: &mut Connections, id: ConnectionId, why: CloseReason) {
+        let by_error = !matches!(why, CloseReason::PeerClosed | CloseReason::Local);
+        self.gateway.handle_closed(id, by_error);
+    }
+}
+
+impl Out for Connections {
+    #[inline]
+    fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool {
+        if Connections::send_room(self, connection) < bytes.len() {
+            return false;
+        }
+        self.send(connection, bytes) == bytes.len()
+    }
+
+    fn send_room(&self, connection: ConnectionId) -> usize {
+        Connections::send_room(self, connection)
+    }
+
+    fn send_pending(&self, connection: ConnectionId) -> usize {
+        Connections::send_pending(self, connection)
+    }
+
+    fn pause(&mut self, connection: ConnectionId) {
+        Connections::pause(self, connection);
+    }
+
+    fn hold(&mut self, connection: ConnectionId) {
+        Connections::hold(self, connection);
+    }
+
+    fn resume(&mut self, connection: ConnectionId) {
+        Connections::resume(self, connection);
+    }
+
+    fn await_room(&mut self, connection: ConnectionId) {
+        Connections::await_room(self, connection);
+    }
+
+    fn close_after_flush(&mut self, connection: ConnectionId) {
+        self.close(connection, Close::AfterFlush);
+    }
+
+    fn close_now(&mut self, connection: ConnectionId) {
+        self.close(connection, Close::Now);
+    }
+
+    fn welcome(&mut self) {
+        Connections::welcome(self);
+    }
+
+    fn hold_newcomers(&mut self, is_held: bool) {
+        Connections::hold_newcomers(self, is_held);
+    }
+
+    fn let_bypass(&mut self, connection: ConnectionId, session: SessionId) {
+        Connections::let_bypass(self, connection, session.0);
+    }
+}

@@ -1,0 +1,230 @@
+//! Clients that send or ask for too much must not hold up the others or take all places. The tests count steps, not time.
+
+use super::*;
+use lockstep_runtime::counters::read_counter;
+
+impl Bed {
+    /// Logs the connection in as this session, whatever user was verified.
+    pub(super) fn log_in_as(&mut self, slot: u64, session: u32) {
+        self.accept(slot);
+        self.feed(slot, &login_packet("alice", "secret", 1));
+        assert_eq!(self.wait_record().0, Kind::LOGIN);
+        let mut control = accepted(slot, 1, 1, 1);
+        if let Control::LoginAccepted { session: s, .. } = &mut control {
+            *s = SessionId(session);
+        }
+        self.control(&control);
+    }
+
+    fn is_paused(&self, slot: u64) -> bool {
+        self.out.paused.get(&id(slot).0) == Some(&true)
+    }
+}
+
+/// Story: two clients which sent as fast as possible used the ring each time it had room, because the driver asked them
+/// first. The others were never read again. Now the connection that has waited longest continues first.
+#[test]
+fn no_session_starves_while_others_flood_the_ring() {
+    const FLOODERS: [u64; 2] = [0, 1];
+    const MODEST: [u64; 3] = [2, 3, 4];
+    const CYCLES: usize = 3_000;
+    const DRAINED: usize = 25;
+    let mut bed = Bed::new();
+    for slot in FLOODERS.into_iter().chain(MODEST) {
+        bed.log_in_as(slot, slot as u32 + 1);
+    }
+    let flood = QUERY.repeat(2048 / QUERY.len());
+    let mut waits_since = [None; 5];
+    let (mut drained, mut longest_wait) = (0usize, 0);
+    let mut served = [0usize; 5];
+    for _ in 0..CYCLES {
+        // Like the driver: each connection that is not paused gets one turn, in the order of slots.
+        for slot in FLOODERS {
+            if !bed.is_paused(slot) {
+                bed.feed(slot, &flood);
+            }
+        }
+        for slot in MODEST {
+            let since: &mut Option<(usize, bool)> = &mut waits_since[slot as usize];
+            let (begun, taken) = since.unwrap_or((drained, false));
+            let taken = taken || !bed.is_paused(slot) && bed.feed(slot, QUERY) != 0;
+            *since = Some((begun, taken));
+        }
+        for _ in 0..DRAINED {
+            let Some((_, session, _)) = bed.next_record() else {
+                break;
+            };
+            let slot = session as usize - 1;
+            drained += 1;
+            served[slot] += 1;
+            if let Some((begun, _)) = waits_since[slot].take() {
+                longest_wait = longest_wait.max(drained - begun);
+            }
+        }
+        bed.work();
+    }
+    // A ring full of others' records, and one turn of each of the others.
+    let bound = (64 << 10) / 40 + 4 * (2048 / QUERY.len());
+    assert!(
+        longest_wait <= bound,
+        "waited {longest_wait} records, at most {bound}"
+    );
+    for slot in MODEST {
+        assert!(
+            served[slot as usize] > CYCLES * DRAINED / bound,
+            "{served:?}"
+        );
+    }
+    assert_eq!(drained, CYCLES * DRAINED, "the ring was never empty");
+}
+
+/// Story: a logout which found the ring full became a disconnect, which means something else in the log.
+#[test]
+fn a_logout_that_finds_the_ring_full_stays_a_logout() {
+    let mut bed = Bed::new();
+    bed.log_in_as(0, 1);
+    bed.log_in_as(1, 2);
+    let flood = QUERY.repeat(5_000);
+    bed.feed(1, &flood);
+    assert!(bed.is_paused(1), "the ring is full");
+    assert_eq!(bed.feed(0, b"\0\x01O"), 3);
+    bed.work();
+    assert!(
+        !bed.out.closed.contains_key(&id(0).0),
+        "not before it is in order"
+    );
+    let mut of_session_1 = Vec::new();
+    for _ in 0..10 {
+        while let Some((kind, session, epoch)) = bed.next_record() {
+            if session == 1 {
+                of_session_1.push((kind, epoch));
+            }
+        }
+        bed.work();
+    }
+    assert_eq!(of_session_1, [(Kind::LOGOUT, 1)]);
+    // The logout has ended the connection in the log, so its end there needs no second record.
+    bed.gateway.handle_finished(id(0), &mut bed.out);
+    bed.gateway.handle_closed(id(0), false);
+    bed.work();
+    assert_eq!(bed.next_record(), None);
+}
+
+#[test]
+fn too_many_wrong_passwords_are_refused_without_a_look() {
+    let mut bed = Bed::new();
+    let max = LoginsConfig::default().user_failures_max;
+    let counters = bed._folder.path().join("counters");
+    let rejected = |bed: &mut Bed, slot: u64, password: &str| {
+        bed.accept(slot);
+        bed.feed(slot, &login_packet("alice", password, 1));
+        while !bed.out.closed.contains_key(&id(slot).0) {
+            bed.work();
+            std::thread::yield_now();
+        }
+        bed.out.closed.clear();
+        bed.gateway.handle_closed(id(slot), false);
+        let answer = bed.sent(slot);
+        assert_eq!(answer, b"\0\x02JA");
+    };
+    let limited = || read_counter(&counters, CounterId::LoginsLimited).unwrap();
+    for _ in 0..max {
+        rejected(&mut bed, 0, "wrong");
+    }
+    assert_eq!(limited(), 0);
+    // Even the correct password is refused, so that a stranger cannot learn that a guess was right.
+    rejected(&mut bed, 0, "secret");
+    assert_eq!(limited(), 1);
+    bed.now_ns += 3_600_000_000_000;
+    bed.work();
+    bed.log_in(0, 1, 1);
+    assert_eq!(bed.sent(0)[2], b'A');
+}
+
+/// After the end of the day a client can read its stream. It is told that the day is over, and nothing that it sends
+/// becomes a record.
+#[test]
+fn a_closed_day_is_read_to_its_end() {
+    let mut bed = Bed::new();
+    let mut expected = Vec::new();
+    for _ in 0..5 {
+        expected.extend(bed.emit(60, true));
+    }
+    bed.control(&Control::DayClosed { session_name: NAME });
+    bed.log_in(0, 1, 2);
+    bed.work();
+    let said = bed.sent(0);
+    assert_eq!(said[2], b'A');
+    assert_eq!(said[33..33 + 240], expected[60..]);
+    assert_eq!(said[33 + 240..], *b"\0\x01Z");
+    assert_eq!(bed.out.closed[&id(0).0], "flush");
+    bed.feed(0, QUERY);
+    bed.gateway.handle_closed(id(0), false);
+    bed.work();
+    assert_eq!(bed.next_record(), None);
+    // Nothing is left to read, so the connection ends at once.
+    bed.log_in(1, 1, 6);
+    assert_eq!(bed.sent(1)[33..], *b"\0\x01Z");
+}
+
+/// Story: a member who asked for the closed day again and again, and read nothing, used one place for each connection
+/// until the next day opened, and in the end all places.
+#[test]
+fn a_session_has_one_connection_that_reads_the_closed_day() {
+    let mut bed = Bed::new();
+    bed.emit(60, true);
+    bed.control(&Control::DayClosed { session_name: NAME });
+    for slot in 0..3 {
+        bed.out.room.insert(id(slot).0, 100);
+        bed.log_in(slot, 1, 1);
+    }
+    assert_eq!(bed.out.closed.len(), 2, "{:?}", bed.out.closed);
+    assert!(!bed.out.closed.contains_key(&id(2).0), "the newest stays");
+}
+
+/// Story: a connection which lacked messages ended, and the next one in its slot lacked messages, too. The counter
+/// never returned to 0.
+#[test]
+fn a_slot_that_is_behind_twice_is_counted_once() {
+    let mut bed = Bed::new();
+    for epoch in 1..=2 {
+        bed.accept(0);
+        bed.feed(0, &login_packet("alice", "secret", 1));
+        while bed.wait_record().0 != Kind::LOGIN {}
+        // One message which the stream store has not written yet.
+        bed.control(&accepted(0, epoch, 1, 2));
+        if epoch == 1 {
+            bed.gateway.handle_closed(id(0), false);
+        }
+    }
+    bed.out.room.insert(id(0).0, 10);
+    bed.work();
+    bed.out.room.remove(&id(0).0);
+    bed.stored.lock().unwrap().push(b"\0\x02SA".to_vec());
+    for _ in 0..3 {
+        bed.work();
+    }
+    assert!(bed.sent(0).ends_with(b"\0\x02SA"));
+    let behind = read_counter(
+        &bed._folder.path().join("counters"),
+        CounterId::SessionsBehind,
+    );
+    assert_eq!(behind.unwrap(), 0);
+}
+
+/// Many logins at once delay nothing else: requests of other clients are taken however many verifications wait.
+#[test]
+fn a_flood_of_logins_does_not_delay_other_clients() {
+    let mut bed = Bed::new();
+    bed.log_in_as(0, 1);
+    for slot in 1..8 {
+        bed.accept(slot);
+        assert_ne!(bed.feed(slot, &login_packet("nobody", "wrong", 1)), 0);
+    }
+    for _ in 0..100 {
+        assert_eq!(bed.feed(0, QUERY), QUERY.len());
+        bed.work();
+        let record = bed.next_record().map(|(kind, session, _)| (kind, session));
+        assert_eq!(record, Some((Kind::ACCOUNT_QUERY, 1)));
+    }
+}

@@ -1,0 +1,292 @@
+//! How much room strangers can take, and which connections are closed for others; proxies; clients that leave or do not
+//! read.
+
+use super::*;
+use lockstep_record::command::Login;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::counters::read_counter;
+use lockstep_runtime::helper::{Helper, Turn};
+
+const STRANGER: &str = "192.0.2.66:9";
+/// This address is in `network.proxies` of the test bed.
+const PROXY: &str = "10.9.0.1:9";
+
+impl Bed {
+    fn closed(&self) -> Vec<u64> {
+        let mut closed: Vec<_> = self.out.closed.keys().map(|id| id & 0xFFFF_FFFF).collect();
+        closed.sort_unstable();
+        closed
+    }
+
+    fn counter(&self, id: CounterId) -> u64 {
+        read_counter(&self._folder.path().join("counters"), id).unwrap()
+    }
+
+    /// The address in the next login record.
+    fn login_address(&mut self) -> [u8; 16] {
+        loop {
+            self.work();
+            if let Some(frame) = self.records.peek() {
+                let (record, _) = Record::parse(frame.payload).unwrap();
+                let address = record.body::<Login>().unwrap().peer_address;
+                self.records.advance();
+                self.records.publish();
+                return address;
+            }
+            std::thread::yield_now();
+        }
+    }
+}
+
+/// Story: a stranger with as many silent connections as there are places kept everybody out for half a minute.
+#[test]
+fn silent_connections_are_closed_for_new_ones_and_sessions_are_not() {
+    let mut bed = Bed::new();
+    bed.log_in(0, 1, 1);
+    bed.accept_from(1, "192.0.2.1:1");
+    for slot in 2..8 {
+        bed.accept_from(slot, STRANGER);
+    }
+    assert!(bed.closed().is_empty(), "there are eight places");
+    bed.accept_from(8, "192.0.2.2:1");
+    assert_eq!(bed.closed(), [2], "the oldest of whoever has most");
+    // It is as silent as the others, but comes from a network with few connections.
+    bed.accept_from(9, STRANGER);
+    assert_eq!(bed.closed(), [2, 3]);
+    assert_eq!(bed.counter(CounterId::ConnectionsMadeWay), 2);
+    assert_eq!(bed.feed(0, QUERY), QUERY.len(), "the session goes on");
+}
+
+/// Logins that wait for a hash keep their places only while others do not need them more.
+#[test]
+fn a_stranger_who_fills_all_places_with_logins_keeps_no_member_out() {
+    let mut bed = Bed::new();
+    for slot in 0..8 {
+        bed.accept_from(slot, STRANGER);
+        bed.feed(slot, &login_packet("nobody", "wrong", 1));
+    }
+    bed.accept_from(8, "192.0.2.2:1");
+    while bed.out.holds_newcomers {
+        bed.now_ns += 1_000_000;
+        bed.work();
+        std::thread::yield_now();
+    }
+    assert_eq!(bed.closed(), [0]);
+    bed.feed(8, &login_packet("alice", "secret", 1));
+    assert_eq!(bed.wait_record().0, Kind::LOGIN);
+    // A connection with a correct password keeps its place while its login is on the way to the log.
+    bed.accept_from(9, "192.0.2.3:1");
+    assert!(!bed.closed().contains(&8), "{:?}", bed.closed());
+}
+
+impl Bed {
+    /// Accepts a connection with a login for a user that does not exist, from its own address. The login waits for a
+    /// hash.
+    fn accept_unproven(&mut self, slot: u64) {
+        self.accept_from(slot, &format!("192.0.2.{slot}:1"));
+        self.feed(slot, &login_packet("nobody", "wrong", 1));
+        while !self.gateway.verifier.is_unproven(id(slot)) {
+            self.work();
+            std::thread::yield_now();
+        }
+    }
+}
+
+/// Story: a stranger sent 200 logins a second for users that do not exist, from many addresses. Each took the place of
+/// a member who had connected some milliseconds before and whose login was still on its way. Only 1 of 46 members could
+/// log in.
+#[test]
+fn logins_without_a_proof_do_not_replace_a_member_whose_login_is_on_its_way() {
+    let mut bed = Bed::new();
+    for slot in 0..8 {
+        bed.accept_unproven(slot);
+    }
+    bed.accept_from(8, "198.51.100.1:1");
+    for slot in 9..16 {
+        bed.accept_unproven(slot);
+    }
+    assert!(!bed.closed().contains(&8), "{:?}", bed.closed());
+    assert_eq!(bed.counter(CounterId::ConnectionsMadeWay), 8);
+    bed.feed(8, &login_packet("alice", "secret", 1));
+    assert_eq!(bed.wait_record().0, Kind::LOGIN);
+}
+
+/// On a busy host the helper that looks for proofs had no core for some milliseconds. Until it had looked, strangers'
+/// logins counted as members', and the next stranger took the place of a member whose login was still on its way.
+#[test]
+fn a_newcomer_waits_until_the_logins_before_it_were_looked_at() {
+    let mut helpers = None;
+    let mut bed = Bed::with(|parts| {
+        let (verifier, proving, hashing) = Verifier::new(parts);
+        helpers = Some((proving, hashing));
+        verifier
+    });
+    let (mut proving, _hashing) = helpers.expect("made with the bed");
+    bed.accept_from(0, "198.51.100.1:1");
+    for slot in 1..8 {
+        bed.accept_from(slot, STRANGER);
+        bed.feed(slot, &login_packet("nobody", "wrong", 1));
+    }
+    bed.accept_from(8, STRANGER);
+    for _ in 0..3 {
+        bed.now_ns += 1_000_000;
+        bed.work();
+        assert!(bed.closed().is_empty() && bed.out.holds_newcomers);
+    }
+    let now = Now {
+        monotonic_ns: bed.now_ns,
+    };
+    assert_eq!(proving.do_work(now), Turn::AtOnce);
+    bed.now_ns += 1_000_000;
+    bed.work();
+    assert_eq!(bed.closed(), [1], "the login without a proof");
+    assert!(!bed.out.holds_newcomers);
+}
+
+/// The same with a venue that had no core itself: it closed a member for his silence whose login it had not read yet.
+#[test]
+fn a_venue_that_stood_still_reads_before_it_calls_anybody_silent() {
+    let mut bed = Bed::new();
+    bed.accept_from(0, "198.51.100.1:1");
+    bed.now_ns = 2_000_000_000;
+    bed.work();
+    for slot in 1..9 {
+        bed.accept_from(slot, STRANGER);
+    }
+    assert_eq!(bed.closed(), [1]);
+    bed.work();
+    bed.accept_from(9, STRANGER);
+    assert_eq!(bed.closed(), [0, 1], "by now it would have been heard");
+}
+
+/// Members who share an address have just connected, and a stranger has been silent for two seconds. The stranger's
+/// connection is closed first.
+#[test]
+fn a_silent_connection_is_closed_before_those_that_have_just_connected() {
+    let mut bed = Bed::new();
+    bed.accept_from(0, "198.51.100.1:1");
+    bed.now_ns = 2_000_000_000;
+    bed.work();
+    bed.work();
+    for slot in 1..8 {
+        bed.accept_from(slot, "198.51.100.2:1");
+    }
+    bed.accept_from(8, "198.51.100.2:1");
+    assert_eq!(bed.closed(), [0]);
+}
+
+#[test]
+fn with_every_place_logged_in_a_newcomer_is_refused() {
+    let mut bed = Bed::new();
+    for slot in 0..8 {
+        bed.log_in_as(slot, 1 + slot as u32 % 7);
+    }
+    bed.accept_from(8, STRANGER);
+    assert_eq!(bed.closed(), [8]);
+    assert_eq!(bed.counter(CounterId::ConnectionsRefused), 1);
+}
+
+/// C5a. Story: the password was hashed although the client had given up.
+#[test]
+fn a_client_who_leaves_before_the_answer_is_not_logged_in() {
+    let mut bed = Bed::new();
+    bed.accept(0);
+    bed.feed(0, &login_packet("alice", "secret", 1));
+    bed.gateway.handle_left(id(0), &mut bed.out);
+    assert_eq!(bed.out.closed[&id(0).0], "now");
+    bed.gateway.handle_closed(id(0), false);
+    bed.accept(1);
+    bed.feed(1, &login_packet("alice", "secret", 1));
+    assert_eq!(bed.wait_record().0, Kind::LOGIN);
+    bed.work();
+    assert_eq!(bed.next_record(), None, "one login, of the one who waits");
+}
+
+fn proxy_header(rest: &[u8]) -> Vec<u8> {
+    let length = (rest.len() as u16).to_be_bytes();
+    [b"\r\n\r\n\0\r\nQUIT\n\x21\x11", &length[..], rest].concat()
+}
+
+const CLIENT: [u8; 12] = [192, 0, 2, 7, 10, 0, 0, 1, 0x30, 0x39, 0, 80];
+
+/// X1 and X2, with the bytes split in any way.
+#[test]
+fn a_proxy_says_where_its_client_is() {
+    let login = login_packet("alice", "secret", 1);
+    let mapped = |v4: [u8; 4]| std::net::Ipv4Addr::from(v4).to_ipv6_mapped().octets();
+    let header = proxy_header(&[&CLIENT[..], &[0x04, 0, 200], &[7; 200]].concat());
+    let own = b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0".to_vec();
+    for (header, address) in [(header, [192, 0, 2, 7]), (own, [10, 9, 0, 1])] {
+        let bytes = [&header[..], &login[..]].concat();
+        for piece in [1, 7, 50, 400] {
+            let mut bed = Bed::new();
+            bed.accept_from(0, PROXY);
+            let (mut begin, mut end) = (0, 0);
+            while begin < bytes.len() {
+                end = (end + piece).min(bytes.len());
+                begin += bed.feed(0, &bytes[begin..end]);
+            }
+            assert_eq!(bed.login_address(), mapped(address), "pieces of {piece}");
+        }
+    }
+}
+
+/// X3 and X4: a client that is no proxy cannot choose its address, and a proxy must send a header.
+#[test]
+fn headers_are_required_from_proxies_and_refused_from_others() {
+    let login = login_packet("alice", "secret", 1);
+    for (peer, bytes) in [
+        (PROXY, login.clone()),
+        (PROXY, proxy_header(&[0; 3_000])),
+        (STRANGER, [proxy_header(&CLIENT), login].concat()),
+    ] {
+        let mut bed = Bed::new();
+        bed.accept_from(0, peer);
+        bed.feed(0, &bytes);
+        assert_eq!(bed.closed(), [0], "{peer}");
+        assert_eq!(bed.counter(CounterId::Violations), 1);
+    }
+}
+
+/// Story: each client that had stopped reading was checked in every duty cycle.
+#[test]
+fn a_client_who_does_not_read_costs_nothing() {
+    let mut bed = Bed::new();
+    bed.log_in(0, 1, 1);
+    bed.out.room.insert(id(0).0, 10);
+    bed.emit(60, true);
+    bed.work();
+    let before = bed.out.looks.get();
+    for _ in 0..100 {
+        bed.work();
+    }
+    assert_eq!(bed.out.looks.get(), before);
+    assert_eq!(bed.counter(CounterId::SessionsBehind), 1);
+    bed.out.room.remove(&id(0).0);
+    bed.work();
+    assert!(bed.sent(0).len() >= 60, "it is served when it reads");
+}
+
+/// Story: after a restart a thousand members lacked messages, and one duty cycle read all their files.
+#[test]
+fn few_stream_files_are_read_in_one_duty_cycle() {
+    let mut bed = Bed::new();
+    for slot in 0..7 {
+        bed.accept(slot);
+        bed.feed(slot, &login_packet("alice", "secret", 1));
+        bed.wait_record();
+        let mut control = accepted(slot, 1, 1, 9);
+        if let Control::LoginAccepted { session, .. } = &mut control {
+            *session = SessionId([1, 2, 4, 5, 6, 7, 0][slot as usize]);
+        }
+        bed.control(&control);
+    }
+    let reads = || bed.other_reads.load(Ordering::Relaxed);
+    let before = reads();
+    bed.gateway.do_work(1, &mut bed.out).unwrap();
+    assert!(
+        (1..=4).contains(&(reads() - before)),
+        "{}",
+        reads() - before
+    );
+}

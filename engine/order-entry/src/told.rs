@@ -1,0 +1,111 @@
+//! Reports events of clients to the event log. The number of lines that strangers can cause is limited over time.
+
+use super::{Gateway, StreamSource, reason};
+use lockstep_net::ConnectionId;
+use lockstep_record::SessionId;
+use lockstep_runtime::event_log::{Bucket, Happening, LoginRefusal, Parting, tell};
+use std::net::SocketAddr;
+
+const SECOND_NS: u64 = 1_000_000_000;
+
+/// Limits for lines: one for strangers, one for members.
+#[derive(Debug)]
+pub(super) struct Telling {
+    strangers: Bucket,
+    members: Bucket,
+}
+
+impl Telling {
+    pub fn new() -> Self {
+        Self {
+            strangers: Bucket::new(50, SECOND_NS),
+            // After a restart all sessions may log in at once.
+            members: Bucket::new(2_000, SECOND_NS / 10),
+        }
+    }
+}
+
+fn parting(why: u8) -> Parting {
+    match why {
+        reason::TIMED_OUT => Parting::Silent,
+        reason::VIOLATION => Parting::Violation,
+        reason::IO_ERROR => Parting::NetworkError,
+        _ => Parting::ClientClosed,
+    }
+}
+
+impl<S: StreamSource> Gateway<S> {
+    pub(super) fn tell_login(
+        &mut self,
+        user: [u8; 6],
+        session: SessionId,
+        address: SocketAddr,
+        first_number: u64,
+        earlier: Option<[u8; 10]>,
+    ) {
+        if let Some(unsaid) = self.telling.members.take(self.now_ns) {
+            tell(Happening::LoggedIn {
+                user,
+                session: session.0,
+                address,
+                first_number,
+                earlier,
+                unsaid,
+            });
+        }
+    }
+
+    /// Logs a refused login. Call it before the client is answered.
+    pub(super) fn tell_refusal(&mut self, id: ConnectionId, why: LoginRefusal) {
+        let Some(connection) = self.connection(id) else {
+            return;
+        };
+        let address = connection.peer;
+        let Some(login) = &connection.login else {
+            return;
+        };
+        let user = *login.user.padded();
+        let bucket = match why {
+            LoginRefusal::UnknownUser | LoginRefusal::TooMany => &mut self.telling.strangers,
+            LoginRefusal::WrongPassword | LoginRefusal::Session(_) => &mut self.telling.members,
+        };
+        if let Some(unsaid) = bucket.take(self.now_ns) {
+            tell(Happening::LoginRefused {
+                user,
+                address,
+                why,
+                unsaid,
+            });
+        }
+    }
+
+    /// Logs the end of a logged-in connection. `why` is a reason of a Disconnect record.
+    pub(super) fn tell_disconnect(&mut self, session: SessionId, address: SocketAddr, why: u8) {
+        self.tell_parting(session, address, parting(why));
+    }
+
+    pub(super) fn tell_parting(&mut self, session: SessionId, address: SocketAddr, why: Parting) {
+        if let Some(unsaid) = self.telling.members.take(self.now_ns) {
+            tell(Happening::Disconnected {
+                session: session.0,
+                address,
+                why,
+                unsaid,
+            });
+        }
+    }
+
+    /// Logs that the venue closed a connection which had not logged in.
+    pub(super) fn tell_stranger(&mut self, address: SocketAddr, why: u8) {
+        if ![reason::TIMED_OUT, reason::VIOLATION].contains(&why) {
+            return;
+        }
+        if let Some(unsaid) = self.telling.strangers.take(self.now_ns) {
+            tell(Happening::StrangerClosed {
+                address,
+                why: parting(why),
+                unsaid,
+            });
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! Connects the sequencer and consensus to the log buffer.
+
+use crate::consensus::{Consensus, LogEnd, LogEntry};
+use crate::leadership::{Lead, Leadership};
+use crate::sequencer::{BatchLog, BatchSeal, LogTail};
+use crate::status::Status;
+use lockstep_journal::{Appender, LogBuffer, LogBufferReader, LogPosition, SealFields};
+use lockstep_net::Waker;
+use lockstep_record::batch::BatchKind;
+use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::counters::Counter;
+use lockstep_runtime::fatal::Fatal;
+use std::sync::Arc;
+use std::time::Duration;
+
+impl BatchLog for Appender {
+    fn begin(&mut self, body_max: usize) -> bool {
+        Self::begin(self, body_max).is_ok()
+    }
+
+    #[inline]
+    fn push(&mut self, record: &[u8]) -> bool {
+        Self::push(self, record).is_ok()
+    }
+
+    fn seal(&mut self, seal: &BatchSeal) {
+        Self::seal(
+            self,
+            &SealFields {
+                kind: seal.kind as u8,
+                term: seal.term.0,
+                index: seal.index.0,
+                first_sequence: seal.first_sequence.0,
+                timestamp: seal.timestamp.0,
+                commit_index: seal.commit_index.0,
+                digest_index: seal.applied.index.0,
+                digest: seal.applied.digest,
+                feature_set_version: seal.feature_set_version,
+            },
+        );
+    }
+
+    fn erase(&mut self) {
+        Self::erase(self);
+    }
+
+    fn rest(&mut self) {
+        Self::rest(self);
+    }
+
+    fn resume_at(&mut self, end: LogEnd) -> LogTail {
+        let tail = Self::resume_at(self, end.index.0, LogPosition(end.position));
+        let tail =
+            tail.unwrap_or_else(|error| unreachable!("consensus named the log's end: {error}"));
+        LogTail {
+            next_index: LogIndex(tail.index + 1),
+            next_sequence: Sequence(tail.next_sequence),
+            timestamp: Timestamp(tail.timestamp),
+        }
+    }
+}
+
+/// Reports to consensus what was appended and stored, publishes what is committed, and tells the sequencer when to
+/// lead.
+#[derive(Debug)]
+pub struct ConsensusAgent<C> {
+    consensus: C,
+    log: LogBufferReader,
+    buffer: Arc<LogBuffer>,
+    status: Arc<Status>,
+    committed: LogEnd,
+    persisted: LogPosition,
+    leadership: Arc<Leadership>,
+    /// Whether consensus was asked yet who leads.
+    has_decided: bool,
+    /// The term in which the sequencer may append, as it was told.
+    leading: Option<Term>,
+    /// Whether the sequencer was told to stop leading, but may not have seen this yet.
+    is_stopping: bool,
+    /// Kind of a term's first batch after an outage.
+    begins_with: BatchKind,
+    /// The end of the last batch that was reported to consensus.
+    end: LogEnd,
+    /// Whether the node stops.
+    is_ending: bool,
+    commit_index: Counter,
+    waker: Option<Waker>,
+}
+
+/// The most batches that are reported in one duty cycle.
+const BATCHES_MAX: usize = 256;
+
+/// Everything that the agent needs except consensus, which may be created later, on the agent's thread.
+#[derive(Debug)]
+pub struct ConsensusSeat {
+    pub log: LogBufferReader,
+    pub buffer: Arc<LogBuffer>,
+    pub status: Arc<Status>,
+    pub committed: LogEnd,
+    pub leadership: Arc<Leadership>,
+    /// Kind of a term's first batch if the venue was down before. A node alone has no others.
+    pub begins_with: BatchKind,
+    pub commit_index: Counter,
+    /// Wakes the thread of sequencer and engine, if it is another one and may sleep.
+    pub waker: Option<Waker>,
+}
+
+impl ConsensusSeat {
+    pub fn take<C: Consensus>(self, consensus: C) -> ConsensusAgent<C> {
+        ConsensusAgent {
+            consensus,
+            persisted: LogPosition(self.committed.position),
+            log: self.log,
+            buffer: self.buffer,
+            status: self.status,
+            committed: self.committed,
+            leadership: self.leadership,
+            has_decided: false,
+            leading: None,
+            is_stopping: false,
+            begins_with: self.begins_with,
+            end: self.committed,
+            is_ending: false,
+            commit_index: self.commit_index,
+            waker: self.waker,
+        }
+    }
+}
+
+impl<C: Consensus> ConsensusAgent<C> {
+    /// Reports new batches to consensus. Returns how many.
+    fn tell_appended(&mut self, batches_max: usize) -> usize {
+        let mut work = 0;
+        while work < batches_max {
+            let Some(batch) = self.log.next_published() else {
+                break;
+            };
+            self.end = LogEnd {
+                index: LogIndex(batch.header.index),
+                position: batch.end().0,
+            };
+            let term = Term(batch.header.term);
+            let end = self.end;
+            self.consensus.handle_batch(&batch);
+            self.consensus.handle_appended(LogEntry { term, end });
+            work += 1;
+        }
+        work
+    }
+
+    #[inline]
+    fn wake_others(&self) {
+        if let Some(waker) = &self.waker {
+            waker.wake();
+        }
+    }
+
+    /// Makes the sequencer follow consensus, one step in each call. `term`: the term in which this node leads, if any. Returns
+    /// false if it waits for the sequencer, which wakes this thread.
+    #[cold]
+    fn change_leader(&mut self, term: Option<Term>, now: Now) -> bool {
+        if self.leading.take().is_some() {
+            self.leadership.decide(None);
+            self.wake_others();
+            self.is_stopping = true;
+        } else if self.is_stopping {
+            // Until the sequencer has seen the decision, it may still add a batch of its term.
+            if !self.leadership.is_followed() {
+                return false;
+            }
+            self.tell_appended(usize::MAX);
+            self.consensus.handle_sequencer_stopped();
+            self.is_stopping = false;
+        } else {
+            // Nobody appends now, so the end of the log does not change.
+            self.tell_appended(usize::MAX);
+            let succession = &self.status.succession;
+            let is_outage = term.is_some() && succession.begin_term(now.monotonic_ns);
+            let begins_with = match is_outage {
+                true => self.begins_with,
+                false => BatchKind::TermStart,
+            };
+            let end = self.consensus.log_end(self.end);
+            let lead = |term| Lead {
+                term,
+                end,
+                begins_with,
+                timeline: self.consensus.poll_timeline(),
+            };
+            self.leadership.decide(term.map(lead));
+            self.wake_others();
+            self.leading = term;
+            self.has_decided = true;
+        }
+        true
+    }
+}
+
+impl<C: Consensus> Agent for ConsensusAgent<C> {
+    fn name(&self) -> &'static str {
+        "consensus"
+    }
+
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        let mut work = self.tell_appended(BATCHES_MAX);
+        work += self.consensus.do_work(now)?;
+        let mut term = self.consensus.poll_leadership();
+        if self.is_ending && self.consensus.gives_up() {
+            term = None;
+        }
+        if term != self.leading || !self.has_decided || self.is_stopping {
+            work += usize::from(self.change_leader(term, now));
+        }
+        if self.leading.is_some()
+            && let Some(record) = self.consensus.poll_order()
+        {
+            self.leadership.order(record);
+        }
+        let persisted = self.buffer.durable_position();
+        if persisted != self.persisted {
+            self.persisted = persisted;
+            self.consensus.handle_persisted(persisted.0);
+        }
+        let committed = self.consensus.poll_commit();
+        if committed != self.committed {
+            self.committed = committed;
+            self.buffer
+                .publish_commit(committed.index.0, LogPosition(committed.position));
+            self.status.set_commit_index(committed.index);
+            self.commit_index.set(committed.index.0);
+            self.wake_others();
+            work += 1;
+        }
+        Ok(work + self.consensus.flush(now))
+    }
+
+    fn park(&mut self, timeout: Duration) -> bool {
+        self.consensus.park(timeout)
+    }
+
+    fn on_stop_requested(&mut self) {
+        self.is_ending = true;
+        self.consensus.handle_stop_requested();
+    }
+
+    fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
+        let committed = LogPosition(self.committed.position);
+        let has_all = committed == self.buffer.published_position();
+        Ok(self.consensus.may_end(has_all, now))
+    }
+
+    fn awaits(&self) -> String {
+        let (position, published) = (self.committed.position, self.buffer.published_position().0);
+        format!("the commit of {} bytes of the log", published - position)
+    }
+}
+
+#[cfg(test)]
+mod tests;

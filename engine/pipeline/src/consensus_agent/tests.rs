@@ -1,0 +1,159 @@
+//! A node stops leading and leads again. There is a real log buffer between its agents.
+
+use super::*;
+use crate::sequencer::{BatchBounds, Sequencer, SequencerAgent};
+use crate::status::AppliedDigest;
+use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
+use lockstep_journal::journal::{Journal, StartOptions};
+use lockstep_journal::recovery::Decides;
+use lockstep_journal::storage::MemoryStorage;
+use lockstep_journal::{ClusterId, JournalId, Lineage, LogTail as JournalTail};
+use lockstep_runtime::clock::{BatchClock, WallClock};
+use lockstep_runtime::counters::{CounterId, Counters};
+use std::sync::Mutex;
+
+const NOW: Now = Now { monotonic_ns: 0 };
+
+#[derive(Debug)]
+struct FixedClock;
+
+impl WallClock for FixedClock {
+    fn now_ns(&self) -> u64 {
+        1_000
+    }
+}
+
+/// What was reported to consensus, and its answers.
+#[derive(Default, Debug)]
+struct Script {
+    term: Option<Term>,
+    appended: Vec<(u64, u64)>,
+    /// How many batches had been reported when the sequencer was reported as stopped.
+    stopped_after: Vec<usize>,
+}
+
+#[derive(Debug)]
+struct Scripted(Arc<Mutex<Script>>);
+
+impl Consensus for Scripted {
+    fn poll_leadership(&mut self) -> Option<Term> {
+        self.0.lock().unwrap().term
+    }
+    fn handle_sequencer_stopped(&mut self) {
+        let mut script = self.0.lock().unwrap();
+        let told = script.appended.len();
+        script.stopped_after.push(told);
+    }
+    fn handle_appended(&mut self, entry: LogEntry) {
+        let batch = (entry.term.0, entry.end.index.0);
+        self.0.lock().unwrap().appended.push(batch);
+    }
+    fn handle_persisted(&mut self, _: u64) {}
+    fn poll_commit(&mut self) -> LogEnd {
+        LogEnd::default()
+    }
+}
+
+/// The sequencer seals one more batch after consensus has decided against it. This batch must be reported before other
+/// code may write to the log, and the next term must continue after it.
+#[test]
+fn the_sequencer_rests_before_the_log_is_anybody_else_s() {
+    let memory = tempfile::tempdir().unwrap();
+    let storage = MemoryStorage::new();
+    let options = FormatOptions {
+        cluster_id: ClusterId([1; 16]),
+        journal_id: JournalId([2; 16]),
+        lineage: Lineage([3; 16]),
+        segment_data_length: 1 << 20,
+        created: 4,
+    };
+    format(&storage, &options).unwrap();
+    let start = StartOptions {
+        open: OpenOptions {
+            policy: AcknowledgementPolicy::Durable,
+            allow_volatile: true,
+        },
+        host: None,
+        log_buffer_path: Some(memory.path().join("buffer")),
+        ring_length: 1 << 20,
+        ring_length_min: 1 << 20,
+        from: JournalTail::EMPTY,
+        witness_index: 0,
+        held_sequence: u64::MAX,
+        decides: Decides::Alone,
+    };
+    let journal = Journal::open(&storage, &start).unwrap();
+    let buffer = Arc::clone(&journal.buffer);
+    let reader = buffer.reader().unwrap();
+    let appender = buffer.appender(options.lineage).unwrap();
+    let counters = Counters::create(&memory.path().join("counters")).unwrap();
+    let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+    let (script, leadership) = (Arc::<Mutex<Script>>::default(), Arc::default());
+    let seat = ConsensusSeat {
+        waker: None,
+        log: reader,
+        buffer,
+        status: Arc::clone(&status),
+        committed: LogEnd::default(),
+        leadership: Arc::clone(&leadership),
+        begins_with: BatchKind::TermStart,
+        commit_index: counters.counter(CounterId::CommitIndex),
+    };
+    let mut consensus = seat.take(Scripted(Arc::clone(&script)));
+    let clock = BatchClock::new(FixedClock, Timestamp(0));
+    let bounds = BatchBounds {
+        records_max: 10,
+        bytes_max: 1_000,
+    };
+    let status_of_sequencer = Arc::clone(&status);
+    let sequencer = Sequencer::new(
+        appender,
+        clock,
+        vec![],
+        bounds,
+        status_of_sequencer,
+        &counters,
+    );
+    let mut sequencer = SequencerAgent::new(sequencer, leadership);
+    let decide = |term: Option<u64>| script.lock().unwrap().term = term.map(Term);
+
+    decide(Some(2));
+    consensus.do_work(NOW).unwrap();
+    assert_eq!(status.leading(), None, "it has not heard of it");
+    sequencer.do_work(NOW).unwrap();
+    assert_eq!(status.leading(), Some(Term(2)));
+    consensus.do_work(NOW).unwrap();
+    assert_eq!(script.lock().unwrap().appended, [(2, 1)]);
+
+    // A deadline is due, so the sequencer seals a batch while consensus decides.
+    status.set_applied(AppliedDigest::default(), Sequence(0), Some(Timestamp(1)));
+    decide(None);
+    sequencer.do_work(NOW).unwrap();
+    status.set_applied(AppliedDigest::default(), Sequence(0), None);
+    for _ in 0..3 {
+        consensus.do_work(NOW).unwrap();
+        assert!(
+            script.lock().unwrap().stopped_after.is_empty(),
+            "it may seal more"
+        );
+    }
+    sequencer.do_work(NOW).unwrap();
+    assert_eq!(status.leading(), None);
+    consensus.do_work(NOW).unwrap();
+    assert_eq!(script.lock().unwrap().stopped_after, [2]);
+
+    // The node loses term 6 before it can begin it.
+    for term in [6, 7] {
+        decide(Some(term));
+        consensus.do_work(NOW).unwrap();
+    }
+    for _ in 0..3 {
+        sequencer.do_work(NOW).unwrap();
+        consensus.do_work(NOW).unwrap();
+    }
+    sequencer.do_work(NOW).unwrap();
+    consensus.do_work(NOW).unwrap();
+    let script = script.lock().unwrap();
+    assert_eq!(script.appended, [(2, 1), (2, 2), (7, 3)]);
+    assert_eq!(script.stopped_after, [2, 2]);
+}

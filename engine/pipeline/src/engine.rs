@@ -1,0 +1,371 @@
+//! The engine agent: applies committed batches from the log buffer to the state machine.
+//!
+//! It never applies an uncommitted batch. While events of the last batch wait for room in the egress ring, it applies
+//! no further one. It waits before a record that has aborted the last run ([`crate::poison`]).
+
+use crate::digests::DigestTrail;
+use crate::pages::StatePages;
+use crate::poison::{Decision, Hold, mark, skip_in, without};
+use crate::questions::Questions;
+use crate::sink::{EgressSink, YieldingSink};
+use crate::status::{AppliedDigest, FinalState, Status};
+use lockstep_core::{ApplyError, StateMachine};
+use lockstep_journal::{BatchHeader, LogBuffer, LogBufferReader, LogPosition};
+use lockstep_net::Waker;
+use lockstep_record::batch::BatchKind;
+use lockstep_record::{BatchInfo, LogIndex, Sequence, Term, Timestamp};
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::sync::Arc;
+
+/// Highest number of batches applied in one duty cycle, so that a gateway on the same thread also gets its turn.
+const BATCHES_MAX: usize = 64;
+
+#[derive(Debug)]
+struct EngineCounters {
+    index: Counter,
+    sequence: Counter,
+    events: Counter,
+    egress_full: Counter,
+    open_orders: Counter,
+}
+
+pub struct EngineAgent {
+    machine: StateMachine,
+    log: LogBufferReader,
+    buffer: Arc<LogBuffer>,
+    sink: EgressSink,
+    status: Arc<Status>,
+    questions: Arc<Questions>,
+    /// For the scrub.
+    pages: Arc<StatePages>,
+    /// Waker of a gateway that parks on another thread.
+    waker: Option<Waker>,
+    /// In a group: for comparison with the other nodes.
+    digests: Option<Arc<DigestTrail>>,
+    /// `None`: nearly always.
+    hold: Option<Hold>,
+    counters: EngineCounters,
+}
+
+impl std::fmt::Debug for EngineAgent {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("EngineAgent")
+            .field("index", &self.machine.last_index())
+            .finish_non_exhaustive()
+    }
+}
+
+impl EngineAgent {
+    pub fn new(
+        machine: StateMachine,
+        log: LogBufferReader,
+        buffer: Arc<LogBuffer>,
+        sink: EgressSink,
+        status: Arc<Status>,
+        questions: Arc<Questions>,
+        counters: &Counters,
+    ) -> Self {
+        Self {
+            machine,
+            log,
+            buffer,
+            sink,
+            status,
+            questions,
+            pages: Arc::default(),
+            waker: None,
+            digests: None,
+            hold: None,
+            counters: EngineCounters {
+                index: counters.counter(CounterId::AppliedIndex),
+                sequence: counters.counter(CounterId::AppliedSequence),
+                events: counters.counter(CounterId::Events),
+                egress_full: counters.counter(CounterId::EgressFull),
+                open_orders: counters.counter(CounterId::OpenOrders),
+            },
+        }
+    }
+
+    /// Adds the waker of a gateway on another thread, which is woken when there is something to send.
+    pub fn with_waker(mut self, waker: Option<Waker>) -> Self {
+        self.waker = waker;
+        self
+    }
+
+    /// Keeps the digests of the newest batches there.
+    pub fn with_digests(mut self, digests: Option<Arc<DigestTrail>>) -> Self {
+        self.digests = digests;
+        self.note_digest();
+        self
+    }
+
+    /// The state, for benches that run this agent on their own thread.
+    pub fn machine(&self) -> &StateMachine {
+        &self.machine
+    }
+
+    /// Sums of the state, for the scrub.
+    pub fn pages(&self) -> &Arc<StatePages> {
+        &self.pages
+    }
+
+    /// Waits before this record.
+    pub fn with_hold(mut self, hold: Option<Hold>) -> Self {
+        if let Some(hold) = &hold {
+            self.status.set_held(hold.sequence, LogIndex(0));
+        }
+        self.hold = hold;
+        self
+    }
+
+    /// Returns whether the engine must wait before the next batch, because it has a poison record. If that was decided, the
+    /// engine does not wait any more.
+    #[cold]
+    fn waits(&mut self, yield_now: &mut dyn FnMut()) -> Result<bool, Fatal> {
+        let Some(hold) = &mut self.hold else {
+            return Ok(false);
+        };
+        if !self.sink.drain() {
+            return Ok(true);
+        }
+        let Some(next) = self.log.peek_committed(LogPosition(0)) else {
+            return Ok(true);
+        };
+        let (index, end) = (next.header.index, next.end());
+        if next.header.next_sequence() <= hold.sequence.0 {
+            return Ok(false);
+        }
+        self.status.set_held(hold.sequence, LogIndex(index));
+        // Before the log is looked at: it then has what the others had when they applied the batch.
+        let may_apply = self.status.may_apply_held();
+        hold.seen = hold.seen.max(end);
+        let mut decision = None;
+        while decision.is_none()
+            && let Some(later) = self.log.peek_committed(hold.seen)
+        {
+            let first = Sequence(later.header.first_sequence);
+            decision = skip_in(later.body(), first, hold.sequence.0);
+            hold.seen = later.end();
+        }
+        let Some(skip) = decision else {
+            if may_apply {
+                tracing::warn!(
+                    sequence = hold.sequence.0,
+                    "most other nodes have applied the record that aborted the last run here: this node applies it again"
+                );
+                hold.keep(Decision::Apply)?;
+                self.let_go();
+            }
+            return Ok(!may_apply);
+        };
+        hold.keep(Decision::Skip(&skip))?;
+        if let Some(batch) = self.log.next_committed() {
+            let info = batch_info(&batch.header)?;
+            let body = without(
+                batch.body(),
+                info.first_sequence,
+                std::slice::from_ref(&skip),
+            );
+            let body = body.map_err(|e| {
+                let what = format!("batch {}: {e}", info.index);
+                Fatal::new(ExitCode::JournalDamaged, what)
+            })?;
+            let mut sink = YieldingSink {
+                sink: &mut self.sink,
+                status: &self.status,
+                yield_now,
+            };
+            self.machine
+                .apply_for(&info, body.bytes(), &[], &mut sink)
+                .map_err(|e| apply_fatal(&e))?;
+            mark::end();
+        }
+        tracing::warn!(sequence = skip.sequence, by = %skip.by, "a record was taken out of the log");
+        self.note_digest();
+        self.publish_status();
+        self.let_go();
+        Ok(false)
+    }
+
+    fn let_go(&mut self) {
+        self.hold = None;
+        self.status.set_held(Sequence(0), LogIndex(0));
+    }
+
+    #[inline]
+    fn note_digest(&self) {
+        if let Some(digests) = &self.digests {
+            digests.note(self.machine.last_index().0, self.machine.digest());
+        }
+    }
+
+    fn publish_status(&self) {
+        let applied = AppliedDigest {
+            index: self.machine.last_index(),
+            digest: self.machine.digest(),
+            feature_set: self.machine.features().set_version,
+        };
+        let sequence = self.machine.last_sequence();
+        self.status
+            .set_applied(applied, sequence, self.machine.next_deadline());
+        self.counters.index.set(applied.index.0);
+        self.counters.sequence.set(sequence.0);
+        self.counters.events.set(self.sink.events());
+        self.counters.egress_full.set(self.sink.full());
+        self.counters
+            .open_orders
+            .set(u64::from(self.machine.open_order_count()));
+    }
+}
+
+impl Agent for EngineAgent {
+    fn name(&self) -> &'static str {
+        "engine"
+    }
+
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        self.do_work_yielding(now, &mut || ())
+    }
+
+    fn do_work_yielding(&mut self, _: Now, yield_now: &mut dyn FnMut()) -> Result<usize, Fatal> {
+        let (mut applied, mut begins_term) = (0, false);
+        let mut batches_max = BATCHES_MAX;
+        if self.hold.is_some() {
+            batches_max = usize::from(!self.waits(yield_now)?);
+        }
+        while applied < batches_max && self.sink.drain() {
+            let Some(batch) = self.log.next_committed() else {
+                break;
+            };
+            let info = batch_info(&batch.header)?;
+            let mut sink = YieldingSink {
+                sink: &mut self.sink,
+                status: &self.status,
+                yield_now: &mut *yield_now,
+            };
+            self.machine
+                .apply_for(&info, batch.body(), &[], &mut sink)
+                .map_err(|e| apply_fatal(&e))?;
+            self.note_digest();
+            begins_term |= info.kind.begins_term();
+            applied += 1;
+        }
+        if self.sink.has_spilled() {
+            self.status.set_engine_progress(self.sink.work_done());
+        }
+        if applied != 0 {
+            mark::end();
+            self.publish_status();
+            if let Some(waker) = &self.waker {
+                waker.wake();
+            }
+            if begins_term {
+                // The new leader serves clients when a majority has told it the state after this batch.
+                self.status.wake_consensus();
+            }
+        }
+        // At most one question, between two batches: then the state is consistent, and trading is not delayed for long.
+        let answered = self.questions.answer(&self.machine);
+        // This does not count as work, or a calm venue would never sleep.
+        self.pages.answer(&self.machine);
+        Ok(applied + answered)
+    }
+
+    fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
+        // In a group, the last batches may still wait for their commit, and are nothing to wait for here.
+        let (waits, committed) = (self.hold.is_some(), self.buffer.commit_position());
+        let all = self.log.position() == committed;
+        if all {
+            self.log.release();
+        }
+        let finished = (all || waits) && self.sink.drain();
+        if finished && !waits && self.status.final_state().is_none() {
+            self.status.set_final(FinalState {
+                hash: self.machine.state_hash(),
+                sequence: self.machine.last_sequence(),
+            });
+        }
+        Ok(finished)
+    }
+
+    fn awaits(&self) -> String {
+        let (position, committed) = (self.log.position().0, self.buffer.commit_position().0);
+        format!(
+            "{} bytes of the log to be applied, and room for {} bytes of events",
+            committed - position,
+            self.sink.spilled_length()
+        )
+    }
+}
+
+/// The fields of a batch header that the state machine gets.
+pub fn batch_info(header: &BatchHeader) -> Result<BatchInfo, Fatal> {
+    let kind = BatchKind::from_u8(header.kind).ok_or_else(|| {
+        let what = format!(
+            "batch {} is of kind {}: a newer binary wrote it",
+            header.index, header.kind
+        );
+        Fatal::new(ExitCode::NewerFormat, what)
+    })?;
+    Ok(BatchInfo {
+        kind,
+        term: Term(header.term),
+        index: LogIndex(header.index),
+        first_sequence: Sequence(header.first_sequence),
+        record_count: header.record_count,
+        timestamp: Timestamp(header.timestamp),
+        feature_set_version: header.feature_set_version,
+    })
+}
+
+/// The error if the state machine refuses a batch. This node must then stop.
+pub fn apply_fatal(error: &ApplyError) -> Fatal {
+    let code = match error {
+        ApplyError::BoundsExceedNode { .. } => ExitCode::BoundsExceedNode,
+        ApplyError::HaltPolicy { .. }
+        | ApplyError::HaltPart { .. }
+        | ApplyError::Feature { .. } => ExitCode::NewerFormat,
+        _ => ExitCode::JournalDamaged,
+    };
+    Fatal::new(code, format!("the state machine stopped: {error}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_core::ShortText;
+    use lockstep_record::Kind;
+
+    /// Story: a part that the binary did not know ended the node with "journal damaged", and the operator began to repair a
+    /// whole journal. What a newer binary wrote needs that binary.
+    #[test]
+    fn what_a_newer_binary_wrote_is_no_damage() {
+        let (sequence, kind) = (Sequence(7), Kind(96));
+        let text = |text: &[u8]| ShortText::new(text);
+        let newer = [
+            ApplyError::HaltPolicy {
+                sequence,
+                kind,
+                version: 2,
+            },
+            ApplyError::HaltPart {
+                sequence,
+                kind,
+                tag: 999,
+            },
+            ApplyError::Feature {
+                sequence,
+                number: 99,
+                name: text(b"speed_bump"),
+                release: text(b"7.1"),
+            },
+        ];
+        for error in newer {
+            assert_eq!(apply_fatal(&error).code, ExitCode::NewerFormat, "{error}");
+        }
+        let damaged = apply_fatal(&ApplyError::Stopped);
+        assert_eq!(damaged.code, ExitCode::JournalDamaged);
+    }
+}

@@ -1,0 +1,241 @@
+//! The journal agent, and how the node reacts to errors of the journal.
+
+use crate::status::Status;
+use lockstep_api::config::AcknowledgePolicy;
+use lockstep_journal::folder::{AcknowledgementPolicy, FolderError, HardStateError};
+use lockstep_journal::journal::OpenError;
+use lockstep_journal::reader::ReadError;
+use lockstep_journal::recovery::RecoveryError;
+use lockstep_journal::storage::{Storage, StorageError};
+use lockstep_journal::writer::{JournalError, JournalWriter};
+use lockstep_journal::{HeaderBlockError, LogBuffer, LogBufferError};
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::sync::Arc;
+
+/// With the policies `local` and `replicated`, the journal writes when there are at least this many bytes …
+const LAZY_BYTES: u64 = 256 << 10;
+/// … or after this time. Each write costs about 60 µs on the core that submits it (submission, interrupt, a kernel
+/// worker). With 2 ms this alone was the p99 of 20,000 orders a second on one core, with 20 ms half of everything above
+/// p99.
+const LAZY_NS: u64 = 50_000_000;
+
+/// What a turn of the journal does.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum Turn {
+    Wait,
+    /// The writer may hold a write back for some turns.
+    Write,
+    /// The write has waited long enough.
+    WriteAtOnce,
+}
+
+#[derive(Debug)]
+pub struct JournalAgent<S: Storage> {
+    writer: JournalWriter<S>,
+    buffer: Arc<LogBuffer>,
+    status: Arc<Status>,
+    next_write_ns: u64,
+    durable: Counter,
+    writes: Counter,
+    stalls: Counter,
+    changes: Counter,
+}
+
+impl<S: Storage> JournalAgent<S> {
+    pub fn new(
+        writer: JournalWriter<S>,
+        buffer: Arc<LogBuffer>,
+        status: Arc<Status>,
+        counters: &Counters,
+    ) -> Self {
+        Self {
+            writer,
+            buffer,
+            status,
+            next_write_ns: 0,
+            durable: counters.counter(CounterId::DurablePosition),
+            writes: counters.counter(CounterId::JournalWrites),
+            stalls: counters.counter(CounterId::JournalStalls),
+            changes: counters.counter(CounterId::SegmentChanges),
+        }
+    }
+
+    fn turn(&mut self, now: Now) -> Turn {
+        // While an end of the log is removed, this node takes no batches and cannot be elected.
+        if !self.status.may_write_late() || self.buffer.is_truncating() {
+            return Turn::Write;
+        }
+        let pending = self.buffer.published_position().0 - self.buffer.durable_position().0;
+        let is_time = now.monotonic_ns >= self.next_write_ns;
+        if pending < LAZY_BYTES && !is_time {
+            return Turn::Wait;
+        }
+        self.next_write_ns = now.monotonic_ns + LAZY_NS;
+        match is_time {
+            true => Turn::WriteAtOnce,
+            false => Turn::Write,
+        }
+    }
+
+    fn write(&mut self, turn: Turn) -> Result<usize, Fatal> {
+        let stalls = self.writer.counts().stalls;
+        let worked = match turn {
+            Turn::Wait => return Ok(0),
+            Turn::Write => self.writer.do_work(),
+            Turn::WriteAtOnce => self.writer.do_work_at_once(),
+        };
+        let work = worked.map_err(|e| journal_fatal(&e))?;
+        let counts = self.writer.counts();
+        if work != 0 {
+            self.durable.set(self.buffer.durable_position().0);
+            self.writes.set(counts.writes);
+            self.changes.set(counts.changes);
+        }
+        // A cycle in which the journal had to wait has done no work.
+        if counts.stalls != stalls {
+            self.stalls.set(counts.stalls);
+        }
+        Ok(work)
+    }
+}
+
+impl<S: Storage> Agent for JournalAgent<S> {
+    fn name(&self) -> &'static str {
+        "journal"
+    }
+
+    #[inline]
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        let turn = self.turn(now);
+        self.write(turn)
+    }
+
+    fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
+        if !self.writer.is_drained() {
+            self.write(Turn::Write)?;
+            return Ok(false);
+        }
+        self.writer.sync().map_err(|e| journal_fatal(&e))?;
+        Ok(true)
+    }
+
+    fn awaits(&self) -> String {
+        let unfinished = self.writer.unfinished();
+        let synced = match unfinished.syncing {
+            Some(segment) => format!(", and the sync of segment {segment}"),
+            None => String::new(),
+        };
+        format!(
+            "the disk: {} bytes to write, {} writes in flight{synced}",
+            unfinished.bytes, unfinished.in_flight
+        )
+    }
+}
+
+fn journal_fatal(error: &JournalError) -> Fatal {
+    let (JournalError::Write(source) | JournalError::Prepare { source, .. }) = error;
+    Fatal::new(storage_code(source), format!("journal: {error}"))
+}
+
+/// The exit code for a storage error.
+pub fn storage_code(error: &StorageError) -> ExitCode {
+    match error {
+        StorageError::NotFound { .. } => ExitCode::JournalMissing,
+        StorageError::Locked { .. } => ExitCode::JournalLocked,
+        StorageError::ReadOnly { .. } => ExitCode::JournalReadOnly,
+        StorageError::NoSpace { .. } => ExitCode::DiskFull,
+        StorageError::Archive { .. } => ExitCode::JournalDamaged,
+        _ => ExitCode::Io,
+    }
+}
+
+pub fn folder_fatal(error: &FolderError) -> Fatal {
+    let code = match error {
+        FolderError::NotEmpty { .. } => ExitCode::Configuration,
+        FolderError::NotAJournal { .. } => ExitCode::JournalMissing,
+        FolderError::Meta { source, .. } => header_code(source),
+        FolderError::Volatile { .. } => ExitCode::VolatileStorage,
+        FolderError::SegmentDataLength { .. } => ExitCode::Configuration,
+        FolderError::Unfinished { .. } => ExitCode::JournalDamaged,
+        FolderError::Storage(source) => storage_code(source),
+    };
+    let hint = match error {
+        FolderError::Volatile { .. } => " with `acknowledge.allow_volatile = true`",
+        _ => "",
+    };
+    Fatal::new(code, format!("{error}{hint}"))
+}
+
+pub fn storage_fatal(error: &StorageError) -> Fatal {
+    Fatal::new(storage_code(error), error.to_string())
+}
+
+pub fn log_buffer_fatal(error: &LogBufferError) -> Fatal {
+    let code = match error {
+        LogBufferError::Locked { .. } => ExitCode::JournalLocked,
+        LogBufferError::OtherFolder { .. } => ExitCode::Configuration,
+        LogBufferError::Unsaved { .. } => ExitCode::JournalDamaged,
+        _ => ExitCode::Setup,
+    };
+    Fatal::new(code, error.to_string())
+}
+
+pub fn read_fatal(error: &ReadError) -> Fatal {
+    let code = match error {
+        ReadError::Damaged { .. } => ExitCode::JournalDamaged,
+        ReadError::Storage(source) => storage_code(source),
+    };
+    Fatal::new(code, error.to_string())
+}
+
+/// The exit code and the message if a journal cannot be opened.
+pub fn open_fatal(error: &OpenError) -> Fatal {
+    let code = match error {
+        OpenError::Folder(source) => return folder_fatal(source),
+        OpenError::LogBuffer(source) => log_buffer_fatal(source).code,
+        OpenError::Recovery(source) => recovery_code(source),
+        OpenError::HardState(source) => hard_state_code(source),
+        OpenError::Storage(source) => storage_code(source),
+        OpenError::LeftBehind { .. } => ExitCode::JournalDamaged,
+        OpenError::Ids(_) => ExitCode::Setup,
+        OpenError::NotApplied => ExitCode::JournalDamaged,
+    };
+    Fatal::new(code, error.to_string())
+}
+
+fn recovery_code(error: &RecoveryError) -> ExitCode {
+    match error {
+        RecoveryError::OtherFormat { .. } => ExitCode::NewerFormat,
+        RecoveryError::HardState(source) => hard_state_code(source),
+        RecoveryError::Storage(source) => storage_code(source),
+        _ => ExitCode::JournalDamaged,
+    }
+}
+
+fn hard_state_code(error: &HardStateError) -> ExitCode {
+    match error {
+        HardStateError::Damaged { .. } => ExitCode::JournalDamaged,
+        HardStateError::Unusable(source) => header_code(source),
+        HardStateError::Storage(source) => storage_code(source),
+    }
+}
+
+fn header_code(error: &HeaderBlockError) -> ExitCode {
+    match error {
+        HeaderBlockError::OtherFormat { .. } => ExitCode::NewerFormat,
+        _ => ExitCode::JournalDamaged,
+    }
+}
+
+pub fn journal_policy(policy: AcknowledgePolicy) -> AcknowledgementPolicy {
+    match policy {
+        AcknowledgePolicy::Durable => AcknowledgementPolicy::Durable,
+        AcknowledgePolicy::Replicated => AcknowledgementPolicy::Replicated,
+        AcknowledgePolicy::Local => AcknowledgementPolicy::Local,
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,181 @@
+use super::*;
+use crate::status::AppliedDigest;
+use lockstep_journal::folder::{FormatOptions, OpenOptions, format};
+use lockstep_journal::journal::{Journal, StartOptions};
+use lockstep_journal::recovery::Decides;
+use lockstep_journal::storage::{DirectStorage, MemoryStorage};
+use lockstep_journal::{Appender, ClusterId, JournalId, Lineage, LogTail, SealFields};
+use lockstep_record::LogIndex;
+use lockstep_record::command::DayClose;
+use lockstep_runtime::counters::read_counter;
+use tempfile::TempDir;
+
+const SEGMENT_LENGTH: u64 = 1 << 20;
+const NOW: Now = Now { monotonic_ns: 0 };
+
+/// An empty journal. Its log buffer lies in `folder`.
+fn journal<S: Storage>(storage: &S, folder: &TempDir) -> Journal<S> {
+    let options = FormatOptions {
+        cluster_id: ClusterId([1; 16]),
+        journal_id: JournalId([2; 16]),
+        lineage: Lineage([3; 16]),
+        segment_data_length: SEGMENT_LENGTH,
+        created: 4,
+    };
+    format(storage, &options).unwrap();
+    let start = StartOptions {
+        open: OpenOptions {
+            policy: AcknowledgementPolicy::Durable,
+            allow_volatile: true,
+        },
+        host: None,
+        log_buffer_path: Some(folder.path().join("buffer")),
+        ring_length: SEGMENT_LENGTH,
+        ring_length_min: SEGMENT_LENGTH,
+        from: LogTail::EMPTY,
+        witness_index: 0,
+        held_sequence: u64::MAX,
+        decides: Decides::Alone,
+    };
+    Journal::open(storage, &start).unwrap()
+}
+
+fn agent<S: Storage>(journal: &Journal<S>, counters: &Counters) -> JournalAgent<S> {
+    let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+    let buffer = Arc::clone(&journal.buffer);
+    JournalAgent::new(journal.writer(), buffer, status, counters)
+}
+
+fn seal(appender: &mut Appender) {
+    let tail = *appender.tail();
+    appender.seal(&SealFields {
+        kind: 1,
+        term: 1,
+        index: tail.index + 1,
+        first_sequence: tail.next_sequence,
+        timestamp: tail.timestamp + 1,
+        commit_index: 0,
+        digest_index: 0,
+        digest: 0,
+        feature_set_version: 0,
+    });
+}
+
+/// Story: with `replicated` the journal writes every 50 ms if there is little to write. Removing an end of the log takes
+/// three of its turns. So a follower took no batches for 150 ms, and clients waited if it was needed for a majority.
+#[test]
+fn dropping_an_end_of_the_log_waits_for_no_timer() {
+    let folder = tempfile::tempdir().unwrap();
+    let journal = journal(&MemoryStorage::new(), &folder);
+    let buffer = Arc::clone(&journal.buffer);
+    let mut follower = buffer.follower().unwrap();
+    let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
+    let counters = Counters::create(&folder.path().join("counters")).unwrap();
+    let mut agent = agent(&journal, &counters);
+    agent.status.set_may_write_late(true);
+    let mut preparer = journal.preparer();
+    while preparer.do_work() > 0 {}
+    let mut ends = Vec::new();
+    for _ in 0..2 {
+        appender.begin(0).unwrap();
+        seal(&mut appender);
+        ends.push(*appender.tail());
+    }
+    appender.rest();
+    follower.resume().unwrap();
+    agent.do_work(NOW).unwrap();
+    follower.truncate(&ends[0]).unwrap();
+    // The time stands still.
+    let mut cycles = 0;
+    while !follower.poll_truncated() {
+        agent.do_work(NOW).unwrap();
+        cycles += 1;
+        assert!(cycles < 20, "the journal waits");
+    }
+    assert_eq!(follower.tail(), &ends[0]);
+}
+
+/// Story: three nodes with `replicated` got 300 orders a second. Each turn of the journal, one in 50 ms, found 4 KiB more, and
+/// the writer took that for a flood in which it should gather 256 KiB. So nothing was written for three seconds, all nodes
+/// reported a disk that hangs, and leadership moved.
+#[test]
+fn what_may_be_written_late_is_written_in_time_at_every_rate() {
+    const MS: u64 = 1_000_000;
+    for records in [1, 8, 64] {
+        let folder = tempfile::tempdir().unwrap();
+        let journal = journal(&MemoryStorage::new(), &folder);
+        let buffer = Arc::clone(&journal.buffer);
+        let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
+        let counters = Counters::create(&folder.path().join("counters")).unwrap();
+        let mut agent = agent(&journal, &counters);
+        agent.status.set_may_write_late(true);
+        let mut preparer = journal.preparer();
+        while preparer.do_work() > 0 {}
+        let record =
+            lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
+        let mut ends = Vec::new();
+        for ms in 0..400 {
+            appender.begin(records * record.len()).unwrap();
+            for _ in 0..records {
+                appender.push(&record).unwrap();
+            }
+            seal(&mut appender);
+            ends.push(buffer.published_position());
+            let monotonic_ns = 1_000 * MS + ms * MS;
+            agent.do_work(Now { monotonic_ns }).unwrap();
+            // One period until the write, and one until the journal looks for its end.
+            if let Some(due) = ms.checked_sub(2 * LAZY_NS / MS) {
+                let durable = buffer.durable_position();
+                assert!(durable >= ends[due as usize], "{records} records, {ms} ms");
+            }
+        }
+    }
+}
+
+/// Story: at the highest rate a venue stopped for one to three seconds, because the next segment was not ready. No
+/// counter showed it.
+#[test]
+fn waiting_for_a_segment_is_counted_and_ends_with_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let storage = DirectStorage::create(&folder.path().join("journal")).unwrap();
+    let journal = journal(&storage, &folder);
+    let buffer = Arc::clone(&journal.buffer);
+    let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
+    let mut preparer = journal.preparer();
+    let path = folder.path().join("counters");
+    let counters = Counters::create(&path).unwrap();
+    let stalls = || read_counter(&path, CounterId::JournalStalls).unwrap();
+    let mut agent = agent(&journal, &counters);
+    let record = lockstep_api::config::definition::record(&DayClose { _reserved: 0 }, &[], "test");
+    let body = record.repeat(1000);
+
+    // More than fits into the only segment.
+    while stalls() == 0 {
+        if appender.begin(body.len()).is_ok() {
+            for record in body.chunks(record.len()) {
+                appender.push(record).unwrap();
+            }
+            seal(&mut appender);
+        }
+        agent.do_work(NOW).unwrap();
+        let durable = buffer.durable_position();
+        assert!(durable.0 <= SEGMENT_LENGTH, "written where no segment is");
+    }
+    let said = agent.awaits();
+    assert!(
+        said.ends_with(" bytes to write, 0 writes in flight"),
+        "{said}"
+    );
+    assert!(!said.contains(" 0 bytes"), "{said}");
+    while preparer.do_work() > 0 {}
+    let waited = stalls();
+    while buffer.durable_position() < buffer.published_position() {
+        agent.do_work(NOW).unwrap();
+    }
+    assert!(buffer.durable_position().0 > SEGMENT_LENGTH);
+    let changes = read_counter(&path, CounterId::SegmentChanges).unwrap();
+    assert_eq!(changes, 1);
+    assert_eq!(stalls(), waited);
+    let nothing = "the disk: 0 bytes to write, 0 writes in flight";
+    assert_eq!(agent.awaits(), nothing);
+}

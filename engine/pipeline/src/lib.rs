@@ -1,0 +1,22 @@
+//! The path of an order between the gateway's rings: sequencer, journal, consensus, engine.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod addresses;
+pub mod audit;
+pub mod consensus;
+pub mod consensus_agent;
+pub mod digests;
+pub mod egress;
+pub mod engine;
+pub mod journal;
+pub mod leadership;
+pub mod logins;
+pub mod pages;
+pub mod poison;
+pub mod questions;
+pub mod segments;
+pub mod sequencer;
+pub mod sink;
+pub mod status;
+pub mod succession;
+pub mod timeline;

@@ -1,0 +1,63 @@
+//! The helper that creates the journal's next segments.
+
+use lockstep_journal::segment::SegmentPreparer;
+use lockstep_journal::storage::Storage;
+use lockstep_runtime::affinity;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::helper::{Helper, Turn};
+use std::time::Duration;
+
+/// If the disk is full, the helper tries again after this time. Otherwise it sleeps until the writer needs a segment,
+/// because it may share its core with others.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// Fills segments with zeros in advance. It uses a tenth of the disk's time, unless a segment is needed soon. It works
+/// until all agents have ended, because a stopping writer may still need the next segment.
+#[derive(Debug)]
+pub struct SegmentHelper<S: Storage> {
+    preparer: SegmentPreparer<S>,
+    nice: Option<i32>,
+    tried_ns: u64,
+}
+
+impl<S: Storage> SegmentHelper<S> {
+    /// `nice` should be the value of the thread that would wait for segments.
+    pub fn new(preparer: SegmentPreparer<S>, nice: Option<i32>) -> Self {
+        Self {
+            preparer,
+            nice,
+            tried_ns: 0,
+        }
+    }
+}
+
+impl<S: Storage> Helper for SegmentHelper<S>
+where
+    SegmentPreparer<S>: Send,
+{
+    fn name(&self) -> &'static str {
+        "segments"
+    }
+
+    fn begin(&mut self) {
+        affinity::take_nice(self.nice);
+        self.preparer.wake_this_thread();
+    }
+
+    fn do_work(&mut self, now: Now) -> Turn {
+        if now.monotonic_ns.saturating_sub(self.tried_ns) >= RETRY.as_nanos() as u64 {
+            self.tried_ns = now.monotonic_ns;
+            self.preparer.try_again();
+        }
+        if self.preparer.do_work() == 0 {
+            match self.preparer.has_failed() {
+                true => Turn::After(RETRY),
+                false => Turn::WhenCalled,
+            }
+        } else if self.preparer.is_urgent() {
+            Turn::AtOnce
+        } else {
+            Turn::Paced
+        }
+    }
+}

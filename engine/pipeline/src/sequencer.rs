@@ -1,0 +1,733 @@
+//! The sequencer: puts the records of all gateways and the operator into one order, and groups them into batches.
+//!
+//! It closes a batch when no input is left or a limit is reached; it never waits for more input. It reads the rings in
+//! turn, a limited number of records from each, so that none is neglected. `Sequencer` is a plain state machine over
+//! [`BatchLog`]; `SequencerAgent` runs it.
+
+use crate::consensus::LogEnd;
+use crate::leadership::{Lead, Leadership};
+use crate::status::{AppliedDigest, Status};
+use crate::timeline;
+use lockstep_api::config::definition::record;
+use lockstep_record::batch::BatchKind;
+use lockstep_record::{LogIndex, Record, Sequence, Term, Timestamp};
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::clock::{BatchClock, LEAP_NS_MAX, WallClock};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::ring::Consumer;
+use std::sync::Arc;
+
+/// Highest number of records taken from one ring before the next ring has its turn.
+const TURN_RECORDS: u32 = 32;
+
+/// Highest number of batches which the engine has not applied yet when an idle leader adds an empty one for something that is
+/// due already. An order waits for all of them. With two, the engine need not wait for the next one.
+const EMPTY_AHEAD_MAX: u64 = 2;
+
+/// The fields that the sequencer sets when it closes a batch.
+#[derive(Clone, Copy, Debug)]
+pub struct BatchSeal {
+    pub kind: BatchKind,
+    pub term: Term,
+    pub index: LogIndex,
+    pub first_sequence: Sequence,
+    pub timestamp: Timestamp,
+    pub commit_index: LogIndex,
+    pub applied: AppliedDigest,
+    pub feature_set_version: u64,
+}
+
+/// The end of the log where batches are added. The log buffer's appender implements it.
+pub trait BatchLog: Send {
+    /// Opens a batch of up to `body_max` bytes. Returns false while the log buffer is full.
+    fn begin(&mut self, body_max: usize) -> bool;
+    /// Copies a record to the end of the open batch. Returns false if there is no room for it.
+    fn push(&mut self, record: &[u8]) -> bool;
+    /// Publishes the open batch.
+    fn seal(&mut self, seal: &BatchSeal);
+    /// Drops the open batch.
+    fn erase(&mut self);
+    /// Called when this node stops leading. Afterwards other code may write to the log.
+    fn rest(&mut self);
+    /// Continues the log, which must end at `end`.
+    fn resume_at(&mut self, end: LogEnd) -> LogTail;
+}
+
+/// The end of the log, which the next batch continues. Another node may have written what is before it.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct LogTail {
+    pub next_index: LogIndex,
+    pub next_sequence: Sequence,
+    /// Timestamp of the last batch.
+    pub timestamp: Timestamp,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct BatchBounds {
+    pub records_max: u32,
+    pub bytes_max: usize,
+}
+
+#[derive(Debug)]
+struct SequencerCounters {
+    batches: Counter,
+    records: Counter,
+    log_full: Counter,
+    malformed: Counter,
+    outdated: Counter,
+    leaps: Counter,
+    steps_back: Counter,
+}
+
+#[derive(Debug)]
+pub struct Sequencer<L, C> {
+    log: L,
+    clock: BatchClock<C>,
+    inputs: Vec<Consumer>,
+    turn: usize,
+    /// The term in which this node leads, if it does.
+    term: Option<Term>,
+    tail: LogTail,
+    bounds: BatchBounds,
+    status: Arc<Status>,
+    counters: SequencerCounters,
+}
+
+impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
+    pub fn new(
+        log: L,
+        clock: BatchClock<C>,
+        inputs: Vec<Consumer>,
+        bounds: BatchBounds,
+        status: Arc<Status>,
+        counters: &Counters,
+    ) -> Self {
+        Self {
+            log,
+            clock,
+            inputs,
+            turn: 0,
+            term: None,
+            tail: LogTail::default(),
+            bounds,
+            status,
+            counters: SequencerCounters {
+                batches: counters.counter(CounterId::Batches),
+                records: counters.counter(CounterId::Records),
+                log_full: counters.counter(CounterId::LogBufferFull),
+                malformed: counters.counter(CounterId::RecordsMalformed),
+                outdated: counters.counter(CounterId::RecordsOutdated),
+                leaps: counters.counter(CounterId::ClockLeaps),
+                steps_back: counters.counter(CounterId::ClockStepsBack),
+            },
+        }
+    }
+
+    /// Begins to lead. Records written from now on are accepted.
+    pub fn lead(&mut self, lead: &Lead) {
+        self.tail = self.log.resume_at(lead.end);
+        self.clock.resume(self.tail.timestamp);
+        self.term = Some(lead.term);
+        self.status.set_leading(self.term);
+    }
+
+    /// Stops leading.
+    pub fn rest(&mut self) {
+        self.term = None;
+        self.status.set_leading(None);
+        self.log.rest();
+    }
+
+    /// Drops the waiting records while this node does not lead. Returns how many there were.
+    pub fn drop_inputs(&mut self) -> usize {
+        let mut dropped = 0;
+        for input in &mut self.inputs {
+            while input.peek().is_some() {
+                input.advance();
+                dropped += 1;
+            }
+            input.publish();
+        }
+        self.counters.outdated.add(dropped as u64);
+        dropped
+    }
+
+    /// Runs one duty cycle of a leader, with at most one batch. Returns the number of records in it.
+    pub fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        let deadline_due = self.deadline_is_due(now);
+        if !deadline_due && !self.has_input() {
+            return Ok(0);
+        }
+        if !self.log.begin(self.bounds.bytes_max) {
+            self.counters.log_full.add(1);
+            return Ok(0);
+        }
+        let records = self.drain_inputs();
+        if records == 0 && !deadline_due {
+            self.log.erase();
+        } else {
+            self.seal(BatchKind::Commands, records, now)?;
+        }
+        // The space in the rings is released only now, because the log has the bytes.
+        for input in &mut self.inputs {
+            input.publish();
+        }
+        Ok(records as usize + usize::from(deadline_due))
+    }
+
+    /// Closes an empty batch of a kind without records. Returns false while the log buffer is full.
+    pub fn seal_empty(&mut self, kind: BatchKind, now: Now) -> Result<bool, Fatal> {
+        if !self.log.begin(0) {
+            return Ok(false);
+        }
+        self.seal(kind, 0, now)?;
+        Ok(true)
+    }
+
+    /// Closes a batch with the one record that consensus has ordered. Returns false while the log buffer is full.
+    fn seal_ordered(&mut self, kind: BatchKind, record: &[u8], now: Now) -> Result<bool, Fatal> {
+        if !self.log.begin(record.len()) {
+            return Ok(false);
+        }
+        let has_room = self.log.push(record);
+        debug_assert!(has_room, "as much as was asked for");
+        self.seal(kind, 1, now)?;
+        Ok(true)
+    }
+
+    fn has_input(&mut self) -> bool {
+        self.inputs.iter_mut().any(|input| input.peek().is_some())
+    }
+
+    /// Returns whether the state machine's next deadline is due, so that an idle leader must write an empty batch.
+    fn deadline_is_due(&self, now: Now) -> bool {
+        let due = self.status.next_deadline();
+        let Some(at) = due.filter(|at| self.clock.now(now.monotonic_ns) >= *at) else {
+            return false;
+        };
+        // A batch that the engine has not applied yet may carry it out.
+        let last_index = self.tail.next_index.0 - 1;
+        let ahead = last_index.saturating_sub(self.status.applied_index().0);
+        self.tail.timestamp < at || ahead < EMPTY_AHEAD_MAX
+    }
+
+    fn drain_inputs(&mut self) -> u32 {
+        let tag = self.status.term_tag();
+        let mut records = 0;
+        let mut idle_inputs = 0;
+        while idle_inputs < self.inputs.len() {
+            let input = &mut self.inputs[self.turn];
+            let mut turn_records = 0;
+            while turn_records < TURN_RECORDS {
+                if records == self.bounds.records_max {
+                    return records;
+                }
+                let Some(frame) = input.peek() else { break };
+                // Another process may write to a ring, so nothing gets into the log without a check.
+                match Record::parse(frame.payload) {
+                    // The record was written for the state of another term.
+                    _ if frame.tag != tag => self.counters.outdated.add(1),
+                    Ok((_, [])) => {
+                        if !self.log.push(frame.payload) {
+                            return records;
+                        }
+                        records += 1;
+                        turn_records += 1;
+                    }
+                    Ok(_) | Err(_) => self.counters.malformed.add(1),
+                }
+                input.advance();
+            }
+            idle_inputs = if turn_records == 0 {
+                idle_inputs + 1
+            } else {
+                0
+            };
+            self.turn = (self.turn + 1) % self.inputs.len();
+        }
+        records
+    }
+
+    fn seal(&mut self, kind: BatchKind, records: u32, now: Now) -> Result<(), Fatal> {
+        let timestamp = self.clock.stamp(now.monotonic_ns).map_err(|leap| {
+            self.counters.leaps.add(1);
+            let what = format!(
+                "the wall clock was set {} by {} ms in all while the node ran, more than {} ms; correct time \
+                 synchronisation (`timedatectl`, `chronyc tracking`) and start again",
+                if leap.by_ns < 0 { "back" } else { "forward" },
+                leap.by_ns.unsigned_abs() / 1_000_000,
+                LEAP_NS_MAX / 1_000_000
+            );
+            Fatal::new(ExitCode::Clock, what)
+        })?;
+        self.status
+            .set_clock_agrees_at_ns(self.clock.agrees_at_ns());
+        self.counters.steps_back.set(self.clock.steps_back());
+        let Some(term) = self.term else {
+            unreachable!("only a leader seals batches");
+        };
+        let applied = self.status.applied();
+        self.log.seal(&BatchSeal {
+            kind,
+            term,
+            index: self.tail.next_index,
+            first_sequence: self.tail.next_sequence,
+            timestamp,
+            commit_index: self.status.commit_index(),
+            applied,
+            feature_set_version: applied.feature_set,
+        });
+        self.status.wake_consensus();
+        self.tail.timestamp = timestamp;
+        self.tail.next_index.0 += 1;
+        self.tail.next_sequence.0 += u64::from(records);
+        self.counters.batches.add(1);
+        self.counters.records.add(u64::from(records));
+        Ok(())
+    }
+}
+
+/// Runs a sequencer as consensus decides. Each term begins with a batch of its own.
+#[derive(Debug)]
+pub struct SequencerAgent<L, C> {
+    sequencer: Sequencer<L, C>,
+    leadership: Arc<Leadership>,
+    /// Number of the decision that it follows; 0 = none yet.
+    decision: u64,
+    /// Kind of the term's first batch, until that batch is closed.
+    begins_with: Option<BatchKind>,
+    /// The record of that batch, if it has one.
+    first_record: Option<Vec<u8>>,
+}
+
+impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
+    pub fn new(sequencer: Sequencer<L, C>, leadership: Arc<Leadership>) -> Self {
+        Self {
+            sequencer,
+            leadership,
+            decision: 0,
+            begins_with: None,
+            first_record: None,
+        }
+    }
+
+    #[cold]
+    fn follow(&mut self) {
+        self.sequencer.rest();
+        let (decision, lead) = self.leadership.decision();
+        if let Some(lead) = &lead {
+            debug_assert!(lead.begins_with.begins_term());
+            self.sequencer.lead(lead);
+        }
+        self.begins_with = lead.map(|lead| lead.begins_with);
+        let timeline = lead.and_then(|lead| lead.timeline);
+        self.first_record = timeline.map(|body| record(&body, &[], timeline::IDENTITY));
+        self.decision = decision;
+        self.leadership.set_followed(decision);
+        self.sequencer.status.wake_consensus();
+    }
+}
+
+impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
+    fn name(&self) -> &'static str {
+        "sequencer"
+    }
+
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        if self.leadership.decisions() != self.decision {
+            self.follow();
+        }
+        if self.sequencer.term.is_none() {
+            return Ok(self.sequencer.drop_inputs());
+        }
+        if let Some(kind) = self.begins_with {
+            let is_sealed = match &self.first_record {
+                Some(record) => self.sequencer.seal_ordered(kind, record, now)?,
+                None => self.sequencer.seal_empty(kind, now)?,
+            };
+            if is_sealed {
+                self.begins_with = None;
+            }
+            return Ok(1);
+        }
+        if let Some(record) = self.leadership.take_order() {
+            if !self
+                .sequencer
+                .seal_ordered(BatchKind::Membership, &record, now)?
+            {
+                self.leadership.order(record);
+            }
+            return Ok(1);
+        }
+        self.sequencer.do_work(now)
+    }
+
+    fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
+        let leads = self.sequencer.term.is_some();
+        // A member of a group first hands over, and needs this agent for it.
+        let has_all = self.begins_with.is_none()
+            && !self.sequencer.has_input()
+            && !self.leadership.is_of_group();
+        Ok(self.decision != 0 && (!leads || has_all))
+    }
+
+    fn awaits(&self) -> String {
+        "room in the log buffer for what was accepted".to_owned()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_record::command::CancelOrder;
+    use lockstep_record::{RecordWriter, SessionId, Source};
+    use lockstep_runtime::ring::{self, Producer};
+    use std::sync::Mutex;
+
+    #[derive(Default)]
+    struct Shared {
+        /// Happens when the sequencer stops writing to the log.
+        interruption: Option<Box<dyn FnOnce() + Send>>,
+        full: bool,
+        is_resting: bool,
+        open: Vec<u32>,
+        room: usize,
+        /// The closed batches: the sessions of their records, and their seals.
+        sealed: Vec<(Vec<u32>, BatchSeal)>,
+    }
+
+    struct FakeLog(Arc<Mutex<Shared>>);
+
+    impl BatchLog for FakeLog {
+        fn begin(&mut self, body_max: usize) -> bool {
+            let mut shared = self.0.lock().unwrap();
+            shared.room = body_max;
+            !shared.full
+        }
+        fn push(&mut self, record: &[u8]) -> bool {
+            let mut shared = self.0.lock().unwrap();
+            if record.len() > shared.room {
+                return false;
+            }
+            shared.room -= record.len();
+            let session = Record::parse(record).unwrap().0.header().source.session.0;
+            shared.open.push(session);
+            true
+        }
+        fn seal(&mut self, seal: &BatchSeal) {
+            let mut shared = self.0.lock().unwrap();
+            let records = std::mem::take(&mut shared.open);
+            shared.sealed.push((records, *seal));
+        }
+        fn rest(&mut self) {
+            let mut shared = self.0.lock().unwrap();
+            shared.is_resting = true;
+            if let Some(interrupt) = shared.interruption.take() {
+                interrupt();
+            }
+        }
+        fn resume_at(&mut self, end: LogEnd) -> LogTail {
+            self.0.lock().unwrap().is_resting = false;
+            LogTail {
+                next_index: LogIndex(end.index.0 + 1),
+                next_sequence: Sequence(end.position),
+                timestamp: Timestamp(7),
+            }
+        }
+        fn erase(&mut self) {
+            assert!(
+                self.0.lock().unwrap().open.is_empty(),
+                "sequenced records are never erased"
+            );
+        }
+    }
+
+    #[derive(Debug)]
+    struct FixedClock;
+    impl WallClock for FixedClock {
+        fn now_ns(&self) -> u64 {
+            1_000
+        }
+    }
+
+    struct Bed {
+        sequencer: Sequencer<FakeLog, FixedClock>,
+        rings: Vec<Producer>,
+        shared: Arc<Mutex<Shared>>,
+        status: Arc<Status>,
+        _folder: tempfile::TempDir,
+    }
+
+    fn bed(rings: usize, bounds: BatchBounds) -> Bed {
+        let folder = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&folder.path().join("c")).unwrap();
+        let (producers, consumers): (Vec<_>, Vec<_>) = (0..rings)
+            .map(|_| {
+                let (p, mut c) = ring::create(64 << 10, 1).unwrap();
+                (p, c.pop().unwrap())
+            })
+            .unzip();
+        let shared = Arc::new(Mutex::new(Shared::default()));
+        let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
+        let mut sequencer = Sequencer::new(
+            FakeLog(Arc::clone(&shared)),
+            BatchClock::new(FixedClock, Timestamp(7)),
+            consumers,
+            bounds,
+            Arc::clone(&status),
+            &counters,
+        );
+        sequencer.lead(&lead(2, 4, 100));
+        Bed {
+            sequencer,
+            rings: producers,
+            shared,
+            status,
+            _folder: folder,
+        }
+    }
+
+    /// The log ends after batch `index`. In this fake, positions are sequence numbers.
+    fn lead(term: u64, index: u64, next_sequence: u64) -> Lead {
+        Lead {
+            term: Term(term),
+            end: LogEnd {
+                index: LogIndex(index),
+                position: next_sequence,
+            },
+            begins_with: BatchKind::TermStart,
+            timeline: None,
+        }
+    }
+
+    const WIDE: BatchBounds = BatchBounds {
+        records_max: 1000,
+        bytes_max: 60_000,
+    };
+    const NOW: Now = Now { monotonic_ns: 0 };
+
+    fn push(ring: &mut Producer, session: u32, count: usize) {
+        push_in(2, ring, session, count);
+    }
+
+    fn push_in(term: u32, ring: &mut Producer, session: u32, count: usize) {
+        for _ in 0..count {
+            let source = Source {
+                session: SessionId(session),
+                ..Source::default()
+            };
+            let space = ring.claim(64).unwrap();
+            let body = CancelOrder {
+                user_ref_num: 1,
+                quantity: 0,
+            };
+            let length = RecordWriter::new(space, source, &body).finish();
+            ring.commit(term, length);
+        }
+    }
+
+    #[test]
+    fn rings_take_turns_and_numbers_continue() {
+        let mut bed = bed(2, WIDE);
+        push(&mut bed.rings[0], 1, 100);
+        push(&mut bed.rings[1], 2, 40);
+        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 140);
+        assert_eq!(
+            bed.sequencer.do_work(NOW).unwrap(),
+            0,
+            "an idle sequencer seals nothing"
+        );
+        push(&mut bed.rings[1], 2, 1);
+        bed.sequencer.do_work(NOW).unwrap();
+        let shared = bed.shared.lock().unwrap();
+        let (records, seal) = &shared.sealed[0];
+        assert_eq!(records.len(), 140);
+        let turn = TURN_RECORDS as usize;
+        assert!(
+            records[..turn].iter().all(|s| *s == 1),
+            "a turn of the first ring"
+        );
+        assert!(
+            records[turn..2 * turn].iter().all(|s| *s == 2),
+            "then one of the second"
+        );
+        assert_eq!(
+            (seal.index.0, seal.first_sequence.0, seal.term.0),
+            (5, 100, 2)
+        );
+        let (_, seal) = &shared.sealed[1];
+        assert_eq!((seal.index.0, seal.first_sequence.0), (6, 240));
+        assert!(shared.sealed[0].1.timestamp < seal.timestamp);
+    }
+
+    #[test]
+    fn a_batch_closes_at_its_bounds_and_the_rest_follows() {
+        let mut bed = bed(
+            1,
+            BatchBounds {
+                records_max: 10,
+                bytes_max: 60_000,
+            },
+        );
+        push(&mut bed.rings[0], 1, 25);
+        for expected in [10, 10, 5, 0] {
+            assert_eq!(bed.sequencer.do_work(NOW).unwrap(), expected);
+        }
+        let mut bed = self::bed(
+            1,
+            BatchBounds {
+                records_max: 1000,
+                bytes_max: 100,
+            },
+        );
+        push(&mut bed.rings[0], 1, 7);
+        for expected in [3, 3, 1] {
+            assert_eq!(
+                bed.sequencer.do_work(NOW).unwrap(),
+                expected,
+                "3 records of 32 bytes fit 100"
+            );
+        }
+    }
+
+    #[test]
+    fn a_full_log_keeps_the_input_where_it_is() {
+        let mut bed = bed(1, WIDE);
+        push(&mut bed.rings[0], 1, 3);
+        bed.shared.lock().unwrap().full = true;
+        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 0);
+        bed.shared.lock().unwrap().full = false;
+        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 3);
+    }
+
+    #[test]
+    fn bytes_that_are_no_record_never_enter_the_log() {
+        let mut bed = bed(1, WIDE);
+        assert!(bed.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
+        push(&mut bed.rings[0], 1, 1);
+        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 1);
+        assert_eq!(bed.sequencer.counters.malformed.get(), 1);
+        assert!(bed.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
+        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 0);
+        assert!(
+            !bed.sequencer.has_input(),
+            "garbage alone is stepped over too"
+        );
+        assert_eq!(bed.shared.lock().unwrap().sealed.len(), 1);
+    }
+
+    /// An empty batch of an idle leader lets the state machine handle its deadlines.
+    #[test]
+    fn a_due_deadline_seals_an_empty_batch() {
+        let mut bed = bed(1, WIDE);
+        let set = |at| {
+            bed.status
+                .set_applied(AppliedDigest::default(), Sequence(0), Some(Timestamp(at)))
+        };
+        set(2_000);
+        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 0);
+        set(999);
+        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 1);
+        let shared = bed.shared.lock().unwrap();
+        assert!(shared.sealed[0].0.is_empty());
+        assert_eq!(shared.sealed[0].1.first_sequence.0, 100);
+    }
+
+    /// Story: while all live orders got a new field, the next slice of this was always due. The sequencer wrote an empty batch in
+    /// each of its duty cycles, thousands of them, and the next order waited until the engine had applied them all.
+    #[test]
+    fn an_idle_leader_does_not_run_ahead_of_the_engine() {
+        let mut bed = bed(1, WIDE);
+        let set = |index, at| {
+            let applied = AppliedDigest {
+                index: LogIndex(index),
+                ..AppliedDigest::default()
+            };
+            let at = Some(Timestamp(at));
+            bed.status.set_applied(applied, Sequence(0), at);
+        };
+        let mut sealed = |cycles| {
+            (0..cycles).for_each(|_| _ = bed.sequencer.do_work(NOW).unwrap());
+            bed.shared.lock().unwrap().sealed.len()
+        };
+        // The last batch has the index 4, and the timestamp 7.
+        set(4, 7);
+        assert_eq!(sealed(100), 2);
+        set(5, 7);
+        assert_eq!(sealed(100), 3);
+        set(7, 7);
+        assert_eq!(sealed(1), 4);
+    }
+
+    /// Story: a leader was cut off with orders in its rings, and led again two terms later. Then it sequenced orders
+    /// that clients had given up.
+    #[test]
+    fn records_of_an_earlier_term_are_dropped_and_the_log_continues_where_consensus_says() {
+        let Bed {
+            sequencer,
+            mut rings,
+            shared,
+            status,
+            _folder,
+        } = bed(1, WIDE);
+        let leadership = Arc::new(Leadership::default());
+        let mut agent = SequencerAgent::new(sequencer, Arc::clone(&leadership));
+        let mut step = || agent.do_work(NOW).unwrap();
+        leadership.decide(Some(lead(2, 4, 100)));
+        assert!(!leadership.is_followed());
+        assert_eq!((step(), status.leading()), (1, Some(Term(2))));
+        push(&mut rings[0], 1, 3);
+        assert_eq!(step(), 3);
+
+        push(&mut rings[0], 1, 4);
+        leadership.decide(None);
+        assert_eq!(step(), 4, "dropped");
+        assert!(leadership.is_followed() && shared.lock().unwrap().is_resting);
+        assert_eq!((status.leading(), status.term_tag()), (None, 0));
+
+        // Written by a gateway that does not know the new term yet, before and after the next term begins.
+        push(&mut rings[0], 1, 1);
+        assert_eq!(step(), 1);
+        push(&mut rings[0], 1, 1);
+        leadership.decide(Some(lead(5, 90, 3_000)));
+        assert_eq!(step(), 1, "the term's start");
+        push(&mut rings[0], 1, 1);
+        push_in(5, &mut rings[0], 9, 2);
+        assert_eq!(step(), 2);
+        let shared = shared.lock().unwrap();
+        let seals = shared.sealed.iter();
+        let seals: Vec<_> = seals
+            .map(|(records, seal)| {
+                let numbers = (seal.term.0, seal.index.0, seal.first_sequence.0);
+                (numbers, records.as_slice())
+            })
+            .collect();
+        let expected: [(_, &[u32]); 4] = [
+            ((2, 5, 100), &[]),
+            ((2, 6, 100), &[1, 1, 1]),
+            ((5, 91, 3_000), &[]),
+            ((5, 92, 3_000), &[9, 9]),
+        ];
+        assert_eq!(seals, expected);
+        assert_eq!(agent.sequencer.counters.outdated.get(), 7);
+    }
+
+    /// Story: consensus decided "no leader", and soon after "lead". The sequencer had read the number of the first decision,
+    /// and then read the content of the second one. So it followed that one twice, wrote at the old end, and aborted.
+    #[test]
+    fn a_decision_that_comes_while_the_last_one_is_read_is_followed_once() {
+        let bed = bed(1, WIDE);
+        let leadership = Arc::new(Leadership::default());
+        let consensus = Arc::clone(&leadership);
+        bed.shared.lock().unwrap().interruption =
+            Some(Box::new(move || consensus.decide(Some(lead(2, 4, 100)))));
+        let mut agent = SequencerAgent::new(bed.sequencer, Arc::clone(&leadership));
+        leadership.decide(None);
+        (0..3).for_each(|_| _ = agent.do_work(NOW).unwrap());
+        assert!(leadership.is_followed());
+        let shared = bed.shared.lock().unwrap();
+        let indices = shared.sealed.iter().map(|(_, seal)| seal.index.0);
+        assert!(indices.eq([5]), "the term begins once");
+    }
+}

@@ -1,0 +1,277 @@
+//! Encodes the events of the state machine into the egress ring, in order and without loss.
+//!
+//! One command can cause any number of events. If the ring is full, the remaining messages of the batch wait in a
+//! reserve buffer, and no further batch is applied until it is empty. So the sequencer slows down, and then the
+//! clients.
+
+use crate::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
+use crate::poison::mark;
+use crate::questions::RecordResultSender;
+use crate::status::Status;
+use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::{Record, Sequence};
+use lockstep_runtime::ring::Producer;
+use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
+use std::collections::VecDeque;
+
+/// Longest payload of a frame.
+pub const FRAME_MAX: usize = MESSAGE_HEADER + SEQUENCED_LENGTH_MAX;
+
+/// Events between two yields of the engine: a few microseconds of work, which hide the cost of reading the clock.
+const YIELD_EVENTS: u64 = 64;
+/// Length of a chunk of frames beyond the reserve.
+const CHUNK_BYTES: usize = 64 << 10;
+/// The most frames that one call moves to the ring, so that the other agents of the thread do not wait for a whole ring.
+const DRAIN_FRAMES_MAX: usize = 4096;
+
+#[derive(Debug)]
+pub struct EgressSink {
+    ring: Producer,
+    /// Frames that wait: `u32 tag · u32 length · payload` each.
+    spill: Vec<u8>,
+    spill_read: usize,
+    /// Later frames, if `spill` is full; empty if `spill` is. Growing `spill` would copy it, and stall the thread meanwhile.
+    overflow: VecDeque<Vec<u8>>,
+    events: u64,
+    /// Steps without an event of their own: frames moved from `spill` to the ring, and [`EventSink::progress`].
+    steps: u64,
+    /// Number of times that the ring was full.
+    full: u64,
+    /// Results of operators' records go to the operator's helper, not to gateways.
+    results: Option<RecordResultSender>,
+}
+
+impl EgressSink {
+    /// `spill_bytes` is only reserved: it takes address space, and memory when it is used.
+    pub fn new(ring: Producer, spill_bytes: usize) -> Self {
+        assert!(ring.payload_max() >= FRAME_MAX);
+        Self {
+            ring,
+            spill: Vec::with_capacity(spill_bytes.max(CHUNK_BYTES)),
+            overflow: VecDeque::new(),
+            spill_read: 0,
+            events: 0,
+            steps: 0,
+            full: 0,
+            results: None,
+        }
+    }
+
+    /// Adds the receiver for results of operators' records.
+    pub fn with_results(mut self, results: RecordResultSender) -> Self {
+        self.results = Some(results);
+        self
+    }
+
+    pub fn events(&self) -> u64 {
+        self.events
+    }
+
+    /// Rises with everything that the engine does through this sink.
+    pub fn work_done(&self) -> u64 {
+        self.events + self.steps
+    }
+
+    pub fn full(&self) -> u64 {
+        self.full
+    }
+
+    /// Number of bytes that wait for room in the ring.
+    pub fn spilled_length(&self) -> usize {
+        self.spill.len() - self.spill_read + self.overflow.iter().map(Vec::len).sum::<usize>()
+    }
+
+    /// Whether frames wait for room in the ring.
+    #[inline]
+    pub fn has_spilled(&self) -> bool {
+        !self.spill.is_empty()
+    }
+
+    /// Moves waiting frames to the ring. Returns true when none is left.
+    #[inline]
+    pub fn drain(&mut self) -> bool {
+        if self.spill.is_empty() {
+            return true;
+        }
+        self.drain_spill()
+    }
+
+    #[cold]
+    fn drain_spill(&mut self) -> bool {
+        for _ in 0..DRAIN_FRAMES_MAX {
+            let at = self.spill_read;
+            let word = |at: usize| {
+                u32::from_le_bytes([
+                    self.spill[at],
+                    self.spill[at + 1],
+                    self.spill[at + 2],
+                    self.spill[at + 3],
+                ])
+            };
+            let (tag, length) = (word(at), word(at + 4) as usize);
+            if !self.ring.push(tag, &self.spill[at + 8..at + 8 + length]) {
+                return false;
+            }
+            self.spill_read += 8 + length;
+            self.steps += 1;
+            if self.spill_read == self.spill.len() {
+                self.spill.clear();
+                self.spill_read = 0;
+                let Some(chunk) = self.overflow.pop_front() else {
+                    return true;
+                };
+                self.spill.extend_from_slice(&chunk);
+            }
+        }
+        false
+    }
+
+    #[cold]
+    fn spill_frame(&mut self, tag: u32, payload: &[u8]) {
+        self.full += 1;
+        let last = self.overflow.back().unwrap_or(&self.spill);
+        if last.capacity() - last.len() < 8 + payload.len() {
+            self.overflow.push_back(Vec::with_capacity(CHUNK_BYTES));
+        }
+        let last = self.overflow.back_mut().unwrap_or(&mut self.spill);
+        last.extend_from_slice(&tag.to_le_bytes());
+        last.extend_from_slice(&(payload.len() as u32).to_le_bytes());
+        last.extend_from_slice(payload);
+    }
+
+    #[cold]
+    fn spill_message(&mut self, to: &Delivery, event: &Event<'_>) {
+        let mut frame = [0; FRAME_MAX];
+        let length = encode_sequenced(to, event, &mut frame[MESSAGE_HEADER..]);
+        egress::write_message_header(&mut frame, to.session, to.number, length);
+        self.spill_frame(TAG_MESSAGE, &frame[..MESSAGE_HEADER + length]);
+    }
+}
+
+impl EventSink for EgressSink {
+    #[inline(always)]
+    fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
+        mark::begin(sequence, record);
+    }
+
+    #[inline]
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        self.events += 1;
+        if self.spill.is_empty()
+            && let Some(space) = self.ring.claim(FRAME_MAX)
+        {
+            let length = encode_sequenced(to, &event, &mut space[MESSAGE_HEADER..]);
+            egress::write_message_header(space, to.session, to.number, length);
+            self.ring.commit(TAG_MESSAGE, MESSAGE_HEADER + length);
+        } else {
+            self.spill_message(to, &event);
+        }
+    }
+
+    fn control(&mut self, control: &Control) {
+        self.events += 1;
+        if let Control::OperatorAnswered { .. } = control {
+            if let Some(results) = &mut self.results {
+                results.send(control);
+            }
+            return;
+        }
+        let frame = egress::write_control(control);
+        if !self.spill.is_empty() || !self.ring.push(TAG_CONTROL, &frame) {
+            self.spill_frame(TAG_CONTROL, &frame);
+        }
+    }
+}
+
+/// The sink during one batch. At short intervals it reports progress and lets the other agents of the thread run.
+pub(super) struct YieldingSink<'a> {
+    pub sink: &'a mut EgressSink,
+    pub status: &'a Status,
+    pub yield_now: &'a mut dyn FnMut(),
+}
+
+impl YieldingSink<'_> {
+    #[inline(always)]
+    fn yield_if_due(&mut self, count: u64) {
+        if count.is_multiple_of(YIELD_EVENTS) {
+            self.report_and_yield();
+        }
+    }
+
+    #[cold]
+    fn report_and_yield(&mut self) {
+        self.status.set_engine_progress(self.sink.work_done());
+        mark::suspended(&mut *self.yield_now);
+    }
+}
+
+impl EventSink for YieldingSink<'_> {
+    #[inline(always)]
+    fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
+        self.sink.record(sequence, record);
+    }
+
+    #[inline]
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        self.sink.deliver(to, event);
+        self.yield_if_due(self.sink.events);
+    }
+
+    fn control(&mut self, control: &Control) {
+        self.sink.control(control);
+        self.yield_if_due(self.sink.events);
+    }
+
+    fn progress(&mut self) {
+        self.sink.steps += 1;
+        self.yield_if_due(self.sink.steps);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_record::event::SystemEventCode;
+    use lockstep_record::{SessionId, StreamNumber};
+    use lockstep_runtime::ring;
+
+    /// The end of a day reports thousands of things at once, and the ring has room for a few dozen. All of them must
+    /// arrive once and in order. Story: beyond the reserve the buffer doubled, and copying 75 MB caused an election.
+    #[test]
+    fn a_full_ring_spills_and_nothing_is_lost() {
+        let (producer, mut consumers) = ring::create(4096, 1).unwrap();
+        let mut consumer = consumers.pop().unwrap();
+        let mut sink = EgressSink::new(producer, CHUNK_BYTES);
+        for number in 1..=20_000 {
+            let to = Delivery {
+                session: SessionId(1),
+                number: StreamNumber(number),
+                time_ns: 7,
+            };
+            sink.deliver(&to, Event::System(SystemEventCode::StartOfDay));
+        }
+        sink.control(&Control::DayClosed {
+            session_name: *b"         1",
+        });
+        assert!(sink.spilled_length() > 3 * CHUNK_BYTES);
+        assert_eq!(sink.spill.capacity(), CHUNK_BYTES);
+        let mut expected = 1;
+        let mut closed = false;
+        while !closed {
+            sink.drain();
+            while let Some(frame) = consumer.peek() {
+                if frame.tag == TAG_CONTROL {
+                    assert_eq!(expected, 20_001);
+                    closed = true;
+                } else {
+                    let message = egress::read_message(frame.payload).unwrap();
+                    assert_eq!(message.number.0, expected);
+                    expected += 1;
+                }
+                consumer.advance();
+            }
+            consumer.publish();
+        }
+        assert!(sink.drain());
+    }
+}

@@ -1,0 +1,209 @@
+//! Other members send nonsense. The member must answer or refuse it, and never abort.
+
+use lockstep_raft::message::{
+    Append, AppendReply, Body, Heartbeat, HeartbeatReply, MemberState, Mismatch, VoteReply,
+    VoteRequest,
+};
+use lockstep_raft::{
+    AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Member,
+    Membership, Message, NodeId, Term,
+};
+
+const MS: u64 = 1_000_000;
+
+struct Random(u64);
+
+impl Random {
+    fn below(&mut self, bound: u64) -> u64 {
+        self.0 ^= self.0 << 13;
+        self.0 ^= self.0 >> 7;
+        self.0 ^= self.0 << 17;
+        (self.0 >> 11) % bound
+    }
+
+    fn is(&mut self, one_in: u64) -> bool {
+        self.below(one_in) == 0
+    }
+
+    /// Returns a number near `value`, where mistakes are likely, and seldom any other number.
+    fn near(&mut self, value: u64) -> u64 {
+        match self.below(20) {
+            0 => self.below(1 << 62),
+            1 => 0,
+            2..=8 => value,
+            _ => (value + self.below(5)).saturating_sub(2),
+        }
+    }
+}
+
+/// A message that can be decoded but need not be true.
+fn lie(random: &mut Random, member: &Member) -> Option<Message> {
+    let status = member.status();
+    let (last, term) = (status.last.0, status.term.0);
+    let any_index = [last, status.committed.0, status.stored.0][random.below(3) as usize];
+    let index = |random: &mut Random| LogIndex(random.near(any_index));
+    let state = MemberState {
+        health: Health::default(),
+        is_recovering: random.is(5),
+        memory_counts: random.is(2),
+        is_volatile: random.is(9),
+    };
+    let some_term = |random: &mut Random| Term(random.near(term));
+    let body = match random.below(10) {
+        kind @ (0 | 1) => {
+            let request = VoteRequest {
+                last_index: index(random),
+                last_term: some_term(random),
+                commit: index(random),
+                commit_term: some_term(random),
+                handed_over: random.is(3),
+            };
+            if kind == 0 {
+                Body::PreVote(request)
+            } else {
+                Body::Vote(request)
+            }
+        }
+        kind @ (2 | 3) => {
+            let reply = VoteReply {
+                granted: random.is(2),
+                commit: index(random),
+                commit_term: some_term(random),
+            };
+            if kind == 2 {
+                Body::PreVoteReply(reply)
+            } else {
+                Body::VoteReply(reply)
+            }
+        }
+        4 => {
+            let previous = index(random);
+            Body::Append(Append {
+                previous,
+                previous_term: some_term(random),
+                last: LogIndex(previous.0 + random.below(4)),
+                batch_term: some_term(random),
+                commit: index(random),
+            })
+        }
+        5 => Body::AppendReply(AppendReply {
+            buffered: index(random),
+            stored: index(random),
+            commit: index(random),
+            state,
+        }),
+        6 => Body::Mismatch(Mismatch {
+            refused: index(random),
+            hint: index(random),
+            hint_term: some_term(random),
+            commit: index(random),
+            state,
+        }),
+        7 => Body::Heartbeat(Heartbeat {
+            commit: index(random),
+            last: index(random),
+            start: random.below(3),
+        }),
+        8 => Body::HeartbeatReply(HeartbeatReply {
+            commit: index(random),
+            start: random.below(3),
+            state,
+        }),
+        _ => Body::TakeOver,
+    };
+    let message = Message {
+        term: some_term(random),
+        body,
+    };
+    Message::decode(&message.encode()).ok()
+}
+
+fn entry(index: u64, term: Term) -> LogEntry {
+    LogEntry {
+        index: LogIndex(index),
+        term,
+        position: index * 64,
+    }
+}
+
+/// The node does its part correctly.
+fn serve(member: &mut Member, begun: &mut Option<Term>, random: &mut Random) {
+    if let Some(state) = member.poll_hard_state() {
+        member.handle_hard_state_stored(state);
+    }
+    match member.poll_leadership() {
+        Some(term) => {
+            if *begun != Some(term) || random.is(3) {
+                member.handle_appended(entry(member.last_index().0 + 1, term));
+            }
+            *begun = Some(term);
+        }
+        None => member.handle_sequencer_stopped(),
+    }
+    if member.poll_drop().is_some() {
+        member.handle_dropped();
+    }
+    while member.poll_message().is_some() {}
+    if random.is(2) {
+        member.handle_stored(member.last_index().0 * 64);
+    }
+    member.poll_commit();
+}
+
+fn listen(seed: u64) -> usize {
+    let mut random = Random(seed * 2 + 1);
+    let voters = [NodeId(1), NodeId(2), NodeId(3)];
+    let policy = match random.is(2) {
+        true => AcknowledgePolicy::Durable,
+        false => AcknowledgePolicy::Replicated,
+    };
+    let log = LogState {
+        terms: Vec::new(),
+        committed: LogEnd::default(),
+        membership: Membership::of_voters(&voters).unwrap().with_policy(policy),
+        committed_membership: LogIndex(0),
+        tail: Vec::new(),
+        stored_position: 0,
+        may_have_forgotten: random.is(5),
+        has_truncated_tail: seed.is_multiple_of(7),
+    };
+    let config = Config {
+        node: NodeId(1),
+        heartbeat_ns: 10 * MS,
+        election_timeout_ns: 30 * MS,
+    };
+    let mut member = Member::new(config, HardState::default(), &log, seed + 1, 0);
+    member.set_memory_counts(member.may_forget());
+    let (mut now, mut begun, mut terms_led) = (0, None, 0);
+    for _ in 0..2_000 {
+        now += random.below(3 * MS);
+        member.tick(now);
+        serve(&mut member, &mut begun, &mut random);
+        let from = NodeId(random.below(5));
+        let Some(message) = lie(&mut random, &member) else {
+            continue;
+        };
+        let before = begun;
+        if let Ok(Some(taken)) = member.handle_message(from, &message, now) {
+            let Body::Append(append) = message.body else {
+                panic!("batches without an append")
+            };
+            for index in taken.first.0..=taken.last.0 {
+                member.handle_appended(entry(index, append.batch_term));
+            }
+        }
+        serve(&mut member, &mut begun, &mut random);
+        terms_led += usize::from(before != begun);
+    }
+    terms_led
+}
+
+#[test]
+fn no_message_of_a_member_makes_another_abort() {
+    let mut terms_led = 0;
+    for seed in 0..2_000 {
+        let run = std::panic::catch_unwind(|| listen(seed));
+        terms_led += run.unwrap_or_else(|_| panic!("seed {seed}"));
+    }
+    assert!(terms_led > 2_000, "leaders must hear nonsense too");
+}

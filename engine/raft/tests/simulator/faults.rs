@@ -1,0 +1,160 @@
+//! Random faults, then none: whatever happened, the group must serve again.
+
+use crate::node::{MS, US};
+use crate::world::{Network, Plant, World};
+use lockstep_raft::{AcknowledgePolicy, Health, MembershipChange, NodeId};
+
+/// After the last fault, the group must serve within this time, and within the same time again all members must have
+/// the whole log.
+pub const SERVES_WITHIN: u64 = 2_000 * MS;
+
+/// Runs one group. Returns its trace.
+pub fn run(seed: u64, plant: Plant) -> u64 {
+    let mut choice = crate::random::Random::new(seed ^ 0x5eed);
+    let voters = *choice.pick(&[1, 3, 3, 3, 5, 5, 7]);
+    let policy = *choice.pick(&[AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated]);
+    // The limit on power cuts below assumes that a group which confirms from memory does not shrink.
+    let changes_members = policy == AcknowledgePolicy::Durable && choice.chance(60);
+    let mut world = World::new(voters, policy, seed);
+    world.plant = plant;
+    world.batch_every = *choice.pick(&[100 * US, MS, 20 * MS]);
+    world.network = Network {
+        delay_least: 20 * US,
+        delay_most: *choice.pick(&[100 * US, MS, 20 * MS]),
+        loss_percent: *choice.pick(&[0, 0, 1, 10]),
+        reorders: choice.chance(30),
+    };
+    world.sequencer_stops_within = *choice.pick(&[US, 300 * US, 300 * MS]);
+    for _ in 0..choice.range(5, 30) {
+        fault(&mut world, &mut choice, changes_members);
+        let calm = *choice.pick(&[MS / 2, 5 * MS, 50 * MS, 300 * MS]);
+        world.run_for(choice.range(0, calm));
+    }
+    recover(&mut world);
+    world.trace
+}
+
+fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members: bool) {
+    let nodes = world.nodes.len() as u64;
+    let other = NodeId(choice.range(1, nodes + 1));
+    // Faults at the leader are the most interesting ones.
+    let victim = world
+        .leader()
+        .filter(|_| choice.chance(50))
+        .unwrap_or(other);
+    match choice.range(0, 18) {
+        0 | 1 => world.kill(victim),
+        2 if may_lose_power(world, victim) => world.cut_power(victim),
+        3 if may_lose_power(world, victim) => world.tear_tail(victim, 0),
+        4 | 5 => world.start(victim),
+        6 => world.cut_link(victim, other),
+        7 => world.isolate(victim),
+        8 => world.heal(),
+        9 => world.node_mut(victim).disk_hangs_until = world.now + choice.range(0, 500 * MS),
+        10 => world.node_mut(victim).write_ns = *choice.pick(&[20 * US, MS, 20 * MS]),
+        11 => world.freeze(victim, choice.range(0, 400 * MS)),
+        12 => {
+            if world.node(victim).process.is_some() {
+                let health = Health {
+                    engine_lags: choice.chance(50),
+                    ..Health::default()
+                };
+                world.with_member(victim, |member| member.set_health(health));
+            }
+        }
+        13 | 14 => {
+            let change = match choice.range(0, 4) {
+                at if !changes_members => MembershipChange::SetPolicy(match at % 2 {
+                    0 => AcknowledgePolicy::Durable,
+                    _ => AcknowledgePolicy::Replicated,
+                }),
+                0 => MembershipChange::AddLearner(other),
+                1 => MembershipChange::Promote(other),
+                2 => MembershipChange::RemoveLearner(other),
+                _ => MembershipChange::RemoveVoter(other),
+            };
+            if world.leader().is_some() {
+                // Most of them are rightly refused.
+                let _ = world.change(change);
+            }
+        }
+        15 => {
+            if let Some(leader) = world.leader() {
+                let _ = world.with_member(leader, |member| member.transfer(Some(other)));
+            }
+        }
+        _ => {
+            (1..=nodes).for_each(|node| world.start(NodeId(node)));
+            world.heal();
+        }
+    }
+}
+
+/// If a majority forgets what it confirmed from memory, the group stops until an operator decides.
+pub fn may_lose_power(world: &World, victim: NodeId) -> bool {
+    let forgot = world
+        .nodes
+        .iter()
+        .filter(|node| node.disk.may_have_forgotten);
+    let forgot = forgot.filter(|node| node.id != victim).count();
+    !world.node(victim).disk.may_forget || (forgot + 1) * 2 < world.nodes.len()
+}
+
+/// Ends all faults, and waits until all members have the whole log.
+pub fn recover(world: &mut World) {
+    world.heal();
+    world.network.loss_percent = 0;
+    world.network.delay_most = 200 * US;
+    for node in 1..=world.nodes.len() as u64 {
+        let node = NodeId(node);
+        world.node_mut(node).write_ns = 100 * US;
+        world.node_mut(node).disk_hangs_until = 0;
+        world.node_mut(node).frozen_until = 0;
+        world.start(node);
+        world.with_member(node, |member| member.set_health(Health::default()));
+    }
+    world.batch_every = MS;
+    world.run_until_serving(SERVES_WITHIN);
+    let known = world.rules.committed();
+    world.run_until(SERVES_WITHIN, "all members have all batches", |world| {
+        let Some(leader) = world.leader() else {
+            return false;
+        };
+        let members = *world.member(leader).membership();
+        let mut nodes = world.nodes.iter().filter(|node| members.is_member(node.id));
+        !members.is_joint() && nodes.all(|node| world.committed(node.id) >= known)
+    });
+    assert_eq!(world.refusals, []);
+}
+
+/// Each seed is one group with its own size, policy, network and faults.
+#[test]
+fn no_fault_breaks_a_rule_and_every_group_serves_again() {
+    try_seeds(300, run);
+}
+
+/// Runs as many seeds as `LOCKSTEP_GROUP_LIVES` says, from `LOCKSTEP_GROUP_SEED` on.
+pub fn try_seeds(lives: u64, run: fn(u64, Plant) -> u64) {
+    let number = |name| std::env::var(name).map(|n| n.parse::<u64>().unwrap());
+    let lives = number("LOCKSTEP_GROUP_LIVES").unwrap_or(lives);
+    let first = number("LOCKSTEP_GROUP_SEED").unwrap_or(0);
+    for seed in first..first + lives {
+        let run = std::panic::catch_unwind(|| run(seed, Plant::None));
+        assert!(
+            run.is_ok(),
+            "repeat it with LOCKSTEP_GROUP_SEED={seed} LOCKSTEP_GROUP_LIVES=1, and LOCKSTEP_GROUP_MESSAGES=1 to see \
+             what was said"
+        );
+    }
+}
+
+#[test]
+fn a_seed_repeats_its_run() {
+    for seed in 0..10 {
+        assert_eq!(
+            run(seed, Plant::None),
+            run(seed, Plant::None),
+            "seed {seed}"
+        );
+    }
+}

@@ -1,0 +1,80 @@
+//! Stories of groups that move to another site. The numbers are those of the project's list of stories (docs/simulator.md).
+
+use crate::node::{Disk, MS};
+use crate::world::World;
+use lockstep_raft::{AcknowledgePolicy, MembershipChange, NodeId};
+
+const SEEDS: u64 = 20;
+
+/// Three voters, and three standbys that have the whole log. Returns the leader and the other two voters.
+fn two_sites(seed: u64) -> (World, NodeId, [NodeId; 2]) {
+    let mut world = World::new(3, AcknowledgePolicy::Durable, seed);
+    let (leader, _) = world.run_until_serving(1_000 * MS);
+    for standby in [4, 5, 6].map(NodeId) {
+        world.change(MembershipChange::AddStandby(standby)).unwrap();
+        let membership = world.node(leader).disk.first_membership;
+        world.add_node(standby, Disk::new(membership));
+        world.run_for(50 * MS);
+    }
+    let others = [1, 2].map(|after| NodeId((leader.0 - 1 + after) % 3 + 1));
+    (world, leader, others)
+}
+
+fn voters(world: &World, node: u64) -> Vec<u64> {
+    let membership = world.member(NodeId(node)).membership();
+    assert!(!membership.is_joint(), "node {node}: {membership:?}");
+    membership.voters.iter().map(|voter| voter.0).collect()
+}
+
+/// S10. A group changed to new voters. It went on with these alone before a majority of the old ones had agreed, and the rest of the old
+/// ones, which had not heard of it, chose a leader of their own (camunda#61854).
+#[test]
+fn s10_the_new_site_does_not_decide_before_the_old_one_has_agreed() {
+    for seed in 0..SEEDS {
+        let (mut world, leader, others) = two_sites(seed);
+        for old in others {
+            for node in [leader.0, 4, 5, 6].map(NodeId) {
+                world.cut_link(old, node);
+                world.cut_link(node, old);
+            }
+        }
+        world.change(MembershipChange::SwitchSite).unwrap();
+        world.run_until(1_000 * MS, "the old site leads", |world| {
+            world
+                .leader()
+                .is_some_and(|leader| others.contains(&leader))
+        });
+        world.run_for(100 * MS);
+        world.heal();
+        world.run_for(300 * MS);
+        for node in 1..=6 {
+            assert_eq!(voters(&world, node), [1, 2, 3], "seed {seed}, node {node}");
+        }
+    }
+}
+
+/// The leader dies at different moments of the move, and never comes back. Either site then leads, and all nodes agree which one votes.
+#[test]
+fn a_move_whose_leader_dies_is_complete_or_undone() {
+    for seed in 0..SEEDS {
+        let (mut world, leader, _) = two_sites(seed);
+        // In every other run nobody hears of the move.
+        let is_heard = seed % 2 == 0;
+        if !is_heard {
+            world.isolate(leader);
+        }
+        world.change(MembershipChange::SwitchSite).unwrap();
+        world.run_for(seed * MS / 10);
+        world.kill(leader);
+        world.run_until_serving(1_000 * MS);
+        world.run_for(300 * MS);
+        let left: Vec<_> = (1..=6).filter(|node| *node != leader.0).collect();
+        let now = voters(&world, left[0]);
+        assert!(
+            [[1, 2, 3], [4, 5, 6]].iter().any(|site| now == site),
+            "{now:?}"
+        );
+        assert!(left.iter().all(|node| voters(&world, *node) == now));
+        assert_eq!(now == [4, 5, 6], is_heard, "seed {seed}");
+    }
+}

@@ -1,0 +1,177 @@
+//! Tests of policies, learners, nodes that lack removed batches, and groups in which too many nodes have forgotten
+//! something.
+
+use crate::node::{Disk, MS};
+use crate::world::World;
+use lockstep_raft::{AcknowledgePolicy, LogIndex, MembershipChange, NodeId, Role};
+
+fn serving(voters: u64, policy: AcknowledgePolicy) -> (World, NodeId, Vec<NodeId>) {
+    let mut world = World::new(voters, policy, 7);
+    let (leader, _) = world.run_until_serving(1_000 * MS);
+    world.run_for(20 * MS);
+    let ids = world.nodes.iter().map(|node| node.id);
+    let others = ids.filter(|id| *id != leader).collect();
+    (world, leader, others)
+}
+
+fn hang_disks(world: &mut World, ns: u64) {
+    let until = world.now + ns;
+    let nodes = world.nodes.iter_mut();
+    nodes.for_each(|node| node.disk_hangs_until = until);
+}
+
+#[test]
+fn each_policy_confirms_what_it_promises() {
+    let (mut world, _, _) = serving(3, AcknowledgePolicy::Replicated);
+    hang_disks(&mut world, 1_000 * MS);
+    world.run_for(20 * MS);
+    let known = world.rules.committed();
+    world.run_for(20 * MS);
+    assert!(world.rules.committed() >= known + 10, "memory is enough");
+    // The group changes to `durable`. From now on, batches that are only in memory confirm nothing.
+    let change = MembershipChange::SetPolicy;
+    world.change(change(AcknowledgePolicy::Durable)).unwrap();
+    world.run_for(20 * MS);
+    let known = world.rules.committed();
+    world.run_for(50 * MS);
+    assert_eq!(world.rules.committed(), known);
+    world.run_for(1_000 * MS);
+    assert!(world.rules.committed() > known + 50, "the disks are back");
+
+    world.change(change(AcknowledgePolicy::Replicated)).unwrap();
+    world.run_for(20 * MS);
+    hang_disks(&mut world, 1_000 * MS);
+    let known = world.rules.committed();
+    world.run_for(50 * MS);
+    assert!(world.rules.committed() > known + 30, "memory is enough");
+}
+
+/// A standby in another place has the log. It does not count for a majority, so its failure does not stop the group.
+#[test]
+fn a_learner_has_the_log_and_no_vote() {
+    let (mut world, leader, others) = serving(3, AcknowledgePolicy::Durable);
+    let standby = NodeId(4);
+    world.change(MembershipChange::AddLearner(standby)).unwrap();
+    let membership = world.node(leader).disk.first_membership;
+    world.add_node(standby, Disk::new(membership));
+    world.run_for(100 * MS);
+    assert_eq!(world.member(standby).status().role, Role::Learner);
+    assert!(world.committed(standby) + 10 > world.committed(leader));
+    others.iter().for_each(|node| world.kill(*node));
+    let known = world.rules.committed();
+    world.run_for(1_000 * MS);
+    assert!(world.rules.committed() <= known + 1, "one voter of three");
+    assert_eq!(world.leader(), None);
+    world.start(others[0]);
+    world.run_until_serving(1_000 * MS);
+    assert_ne!(world.leader(), Some(standby));
+}
+
+/// Story: a standby was 30 ms away, and the group wrote 20 batches each millisecond. It always lacked more batches than were permitted,
+/// so `cluster add --standby` never ended, and the group could not move to it.
+#[test]
+fn a_distant_standby_of_a_busy_group_can_take_over() {
+    let (mut world, leader, _) = serving(1, AcknowledgePolicy::Durable);
+    let standby = NodeId(2);
+    world.change(MembershipChange::AddStandby(standby)).unwrap();
+    world.run_for(10 * MS);
+    (world.network.delay_least, world.network.delay_most) = (30 * MS, 31 * MS);
+    world.batch_every = MS / 20;
+    // The log is long before the standby begins to follow.
+    world.run_for(500 * MS);
+    let membership = world.node(leader).disk.first_membership;
+    world.add_node(standby, Disk::new(membership));
+    assert!(world.change(MembershipChange::SwitchSite).is_err());
+    world.run_until(5_000 * MS, "the standby can take over", |world| {
+        world.member(leader).has_filled(standby)
+    });
+    world.run_for(200 * MS);
+    let lacks = world.node(leader).disk.last() - world.node(standby).disk.last();
+    assert!(lacks > 500, "it lacks only {lacks} batches");
+    assert!(world.member(leader).has_filled(standby));
+    world.change(MembershipChange::SwitchSite).unwrap();
+    world.run_until(1_000 * MS, "the standby leads", |world| {
+        world.leader() == Some(standby)
+    });
+    world.run_until_serving(1_000 * MS);
+}
+
+/// A follower was away so long that the others have removed the segments which it needs. The leader reports this, and
+/// the follower continues as soon as it has got these batches in another way.
+#[test]
+fn a_follower_that_needs_removed_batches_is_filled() {
+    let (mut world, leader, others) = serving(3, AcknowledgePolicy::Durable);
+    let away = others[0];
+    world.kill(away);
+    world.run_for(100 * MS);
+    let trimmed = LogIndex(world.committed(leader) - 5);
+    for node in [leader, others[1]] {
+        world.with_member(node, |member| member.handle_trimmed(trimmed));
+    }
+    world.start(away);
+    world.run_for(100 * MS);
+    let status = world.member(leader).status();
+    let peer = status.peers.iter().find(|peer| peer.node == away).unwrap();
+    assert!(peer.must_be_filled && world.committed(away) < trimmed.0);
+    // Its node takes the segments of another node.
+    world.kill(away);
+    let mut log = world.node(leader).disk.log.clone();
+    log.truncate(world.committed(leader) as usize);
+    world.node_mut(away).disk.log = log;
+    world.start(away);
+    world.run_for(100 * MS);
+    assert!(world.committed(away) + 10 > world.committed(leader));
+}
+
+/// With the policy `replicated`, all nodes lost power. Nobody can know what is lost, so the group waits until an
+/// operator accepts the loss.
+#[test]
+fn a_group_in_which_too_many_forgot_waits_for_an_operator() {
+    let (mut world, _, _) = serving(3, AcknowledgePolicy::Replicated);
+    for node in 1..=3 {
+        world.cut_power(NodeId(node));
+    }
+    (1..=3).for_each(|node| world.start(NodeId(node)));
+    world.run_for(1_000 * MS);
+    assert_eq!(world.leader(), None);
+    for node in 1..=3 {
+        assert_eq!(world.member(NodeId(node)).status().role, Role::Recovering);
+    }
+    // Two nodes accept it. That is enough, because they are a majority.
+    let longest = (1..=3)
+        .map(NodeId)
+        .max_by_key(|node| world.node(*node).disk.last());
+    let longest = longest.unwrap();
+    let second = NodeId(longest.0 % 3 + 1);
+    world.rules.accept_loss(&world.nodes, longest);
+    world.with_member(longest, |member| member.accept_loss());
+    world.with_member(second, |member| member.accept_loss());
+    world.run_until_serving(1_000 * MS);
+    world.run_for(100 * MS);
+    let third = NodeId(6 - longest.0 - second.0);
+    assert_eq!(
+        world.member(third).status().role,
+        Role::Follower,
+        "it has caught up"
+    );
+}
+
+#[test]
+fn leadership_goes_where_the_operator_wants_it() {
+    let (mut world, leader, others) = serving(5, AcknowledgePolicy::Durable);
+    for to in others {
+        let from = world.leader().unwrap();
+        world
+            .with_member(from, |member| member.transfer(Some(to)))
+            .unwrap();
+        let took = world.run_until(10 * MS, "it leads", |world| world.leader() == Some(to));
+        assert!(took < 5 * MS);
+        world.run_until_serving(10 * MS);
+    }
+    let last = world.leader().unwrap();
+    world.kill(leader);
+    world.run_for(200 * MS);
+    let refused = world.with_member(last, |member| member.transfer(Some(leader)));
+    assert_eq!(refused, Err(lockstep_raft::TransferRefused::Silent(leader)));
+    assert_eq!(world.leader(), Some(last));
+}

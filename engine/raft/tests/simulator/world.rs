@@ -1,0 +1,689 @@
+//! The simulated world: nodes, disks, links and clocks, driven by one queue of events. The same seed gives the same run.
+
+use crate::node::{Batch, Disk, MS, Process, US, chain};
+use crate::random::Random;
+use crate::rules::Rules;
+use lockstep_raft::message::Body;
+use lockstep_raft::{
+    AcknowledgePolicy, HardState, LogIndex, Membership, MembershipChange, Message, NodeId, Refused,
+};
+use std::collections::BTreeMap;
+
+/// A fault planted in the node around the core, to check that the rules find it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Plant {
+    None,
+    /// The node reports to the member that term and vote are stored before they are.
+    VoteSpokenBeforeStored,
+    /// The node reports to the member that batches are stored when they are only in memory.
+    DurableFromMemory,
+    /// The leader considers a batch committed when one other member has it, whatever the size of the group.
+    CommitWithoutMajority,
+    /// The leader considers a batch of an earlier term committed when a majority has it.
+    CommitOfOlderTerm,
+    /// A log buffer counts before its node remembers that it can forget.
+    MemoryCountsAtOnce,
+}
+
+#[derive(Clone, Debug)]
+pub enum Event {
+    Tick,
+    Message {
+        from: NodeId,
+        bytes: [u8; 64],
+        batches: Vec<Batch>,
+    },
+    LinkLost {
+        peer: NodeId,
+    },
+    Written {
+        up_to: u64,
+    },
+    HardStateWritten(HardState),
+    /// [`Disk::may_forget`] is stored.
+    Noted {
+        may_forget: bool,
+    },
+    EndDropped {
+        after: u64,
+    },
+    SequencerStopped,
+    /// A command of a client for the leader of `term`.
+    Input {
+        term: u64,
+    },
+}
+
+pub struct Node {
+    pub id: NodeId,
+    pub disk: Disk,
+    /// `None` while the process is down.
+    pub process: Option<Process>,
+    /// Counts starts, so that no event of an earlier process reaches a later one.
+    pub start: u64,
+    /// How fast its clock is, in parts per thousand.
+    pub clock_drift: i64,
+    pub write_ns: u64,
+    /// Until this time, its disk answers nothing.
+    pub disk_hangs_until: u64,
+    /// Until this time, the process does nothing, and messages wait.
+    pub frozen_until: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Network {
+    pub delay_least: u64,
+    pub delay_most: u64,
+    pub loss_percent: u64,
+    /// Whether messages of one link may overtake each other and arrive twice.
+    pub reorders: bool,
+}
+
+pub struct World {
+    pub now: u64,
+    pub random: Random,
+    queue: BTreeMap<(u64, u64), (NodeId, u64, Event)>,
+    events: u64,
+    pub nodes: Vec<Node>,
+    pub network: Network,
+    /// Broken links, one direction each.
+    pub cut: Vec<(NodeId, NodeId)>,
+    last_arrival: BTreeMap<(NodeId, NodeId), u64>,
+    pub plant: Plant,
+    pub rules: Rules,
+    /// Time between two batches of a leader's sequencer.
+    pub batch_every: u64,
+    next_value: u64,
+    /// A hash of all events. Equal runs have equal hashes.
+    pub trace: u64,
+    pub refusals: Vec<(NodeId, Refused)>,
+    /// The longest time that a sequencer needs to notice that its term is over.
+    pub sequencer_stops_within: u64,
+    shows_messages: bool,
+}
+
+impl World {
+    pub fn new(voters: u64, policy: AcknowledgePolicy, seed: u64) -> Self {
+        let ids: Vec<_> = (1..=voters).map(NodeId).collect();
+        let membership = Membership::of_voters(&ids).unwrap().with_policy(policy);
+        let mut world = Self {
+            now: 0,
+            random: Random::new(seed),
+            queue: BTreeMap::new(),
+            events: 0,
+            nodes: Vec::new(),
+            network: Network {
+                delay_least: 20 * US,
+                delay_most: 200 * US,
+                loss_percent: 0,
+                reorders: false,
+            },
+            cut: Vec::new(),
+            last_arrival: BTreeMap::new(),
+            plant: Plant::None,
+            rules: Rules::default(),
+            batch_every: MS,
+            next_value: 1,
+            trace: 0,
+            refusals: Vec::new(),
+            sequencer_stops_within: 300 * US,
+            shows_messages: std::env::var_os("LOCKSTEP_GROUP_MESSAGES").is_some(),
+        };
+        for id in ids {
+            world.add_node(id, Disk::new(membership));
+        }
+        world
+    }
+
+    pub fn add_node(&mut self, id: NodeId, disk: Disk) {
+        self.nodes.push(Node {
+            id,
+            disk,
+            process: None,
+            start: 0,
+            clock_drift: self.random.range(0, 40) as i64 - 20,
+            write_ns: 100 * US,
+            disk_hangs_until: 0,
+            frozen_until: 0,
+        });
+        self.start(id);
+    }
+
+    pub fn node(&self, id: NodeId) -> &Node {
+        self.nodes.iter().find(|node| node.id == id).unwrap()
+    }
+
+    pub fn node_mut(&mut self, id: NodeId) -> &mut Node {
+        self.nodes.iter_mut().find(|node| node.id == id).unwrap()
+    }
+
+    fn clock(&self, id: NodeId) -> u64 {
+        let drift = self.node(id).clock_drift;
+        (self.now as i64 + self.now as i64 / 1000 * drift) as u64
+    }
+
+    fn at(&mut self, time: u64, node: NodeId, event: Event) {
+        let start = self.node(node).start;
+        self.events += 1;
+        self.queue
+            .insert((time.max(self.now), self.events), (node, start, event));
+    }
+
+    // ---- Events of nodes.
+
+    pub fn start(&mut self, id: NodeId) {
+        if self.node(id).process.is_some() {
+            return;
+        }
+        let (seed, clock) = (self.random.next(), self.clock(id));
+        let node = self.node_mut(id);
+        node.start += 1;
+        // Recovery writes to disk what the log buffer still has.
+        node.disk.synced = node.disk.last();
+        node.process = Some(Process::start(id, &node.disk, seed, clock));
+        self.at(self.now, id, Event::Tick);
+        self.pump(id);
+    }
+
+    /// Ends the process. Its peers notice the reset, unless the machine is gone too.
+    pub fn kill(&mut self, id: NodeId) {
+        let node = self.node_mut(id);
+        if node.process.take().is_none() {
+            return;
+        }
+        node.frozen_until = 0;
+        self.reset_links(id);
+    }
+
+    fn reset_links(&mut self, id: NodeId) {
+        let peers: Vec<_> = self.nodes.iter().map(|node| node.id).collect();
+        for peer in peers {
+            if peer != id && !self.is_cut(id, peer) {
+                // The reset arrives after the messages of the connection.
+                let delay = self.random.range(20 * US, 200 * US);
+                let last = self.last_arrival.get(&(id, peer)).copied();
+                let arrives = last.unwrap_or(0).max(self.now + delay);
+                self.at(arrives, peer, Event::LinkLost { peer: id });
+            }
+        }
+    }
+
+    /// Cuts the machine's power. Any part of the unsynced data is lost, and no peer notices a reset.
+    pub fn cut_power(&mut self, id: NodeId) {
+        let mut random = self.random.clone();
+        let node = self.node_mut(id);
+        node.process = None;
+        node.frozen_until = 0;
+        let disk = &mut node.disk;
+        let kept = random.range(disk.synced, disk.last() + 1);
+        disk.log.truncate(kept as usize);
+        disk.may_have_forgotten |= disk.may_forget;
+        self.random = random;
+    }
+
+    /// Cuts the power during a write, so that recovery truncates the log. It also truncates `damaged` batches that were synced.
+    pub fn tear_tail(&mut self, id: NodeId, damaged: u64) {
+        self.cut_power(id);
+        let disk = &mut self.node_mut(id).disk;
+        disk.has_truncated_tail = true;
+        if damaged > 0 {
+            disk.synced = disk.synced.saturating_sub(damaged);
+            disk.log.truncate(disk.synced as usize);
+            disk.is_damaged = true;
+        }
+    }
+
+    /// Stops the process for `ns`, as SIGSTOP and SIGCONT do.
+    pub fn freeze(&mut self, id: NodeId, ns: u64) {
+        self.node_mut(id).frozen_until = self.now + ns;
+    }
+
+    pub fn cut_link(&mut self, from: NodeId, to: NodeId) {
+        self.cut.push((from, to));
+    }
+
+    pub fn isolate(&mut self, id: NodeId) {
+        for other in 1..=self.nodes.len() as u64 {
+            if NodeId(other) != id {
+                self.cut.push((id, NodeId(other)));
+                self.cut.push((NodeId(other), id));
+            }
+        }
+    }
+
+    pub fn heal(&mut self) {
+        self.cut.clear();
+    }
+
+    fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        self.cut.contains(&(from, to))
+    }
+
+    // ---- Time.
+
+    pub fn run_for(&mut self, ns: u64) {
+        let end = self.now + ns;
+        while self.now < end {
+            if !self.step(end) {
+                break;
+            }
+        }
+        self.now = end;
+    }
+
+    /// Runs until `done` returns true. Fails after `ns`.
+    pub fn run_until(
+        &mut self,
+        ns: u64,
+        what: &str,
+        mut done: impl FnMut(&mut Self) -> bool,
+    ) -> u64 {
+        let (begun, end) = (self.now, self.now + ns);
+        while !done(self) {
+            assert!(
+                self.step(end),
+                "RULE the group goes on: after {} ms still not: {what}\n{}",
+                ns / MS,
+                self.describe()
+            );
+        }
+        self.now - begun
+    }
+
+    /// Handles the next event, unless it comes after `end`.
+    fn step(&mut self, end: u64) -> bool {
+        let Some(entry) = self.queue.first_entry() else {
+            return false;
+        };
+        let (time, _) = *entry.key();
+        if time > end {
+            return false;
+        }
+        let (id, start, event) = entry.remove();
+        self.now = time;
+        if self.node(id).start != start {
+            return true;
+        }
+        let frozen_until = self.node(id).frozen_until;
+        if time < frozen_until {
+            self.at(frozen_until, id, event);
+            return true;
+        }
+        self.trace = chain(self.trace, time, id.0);
+        self.happen(id, event);
+        self.pump(id);
+        true
+    }
+
+    fn happen(&mut self, id: NodeId, event: Event) {
+        let clock = self.clock(id);
+        let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
+        let Some(process) = &mut node.process else {
+            return;
+        };
+        match event {
+            Event::Tick => {
+                process.member.tick(clock);
+                self.at(self.now + MS, id, Event::Tick);
+            }
+            Event::Message {
+                from,
+                bytes,
+                batches,
+            } => self.receive(id, from, &bytes, &batches),
+            Event::LinkLost { peer } => process.member.handle_link_lost(peer),
+            Event::Written { up_to } => {
+                process.is_writing = false;
+                node.disk.synced = node.disk.synced.max(up_to);
+                process.member.handle_stored(up_to * 64);
+            }
+            Event::HardStateWritten(state) => {
+                node.disk.hard_state = state;
+                if self.plant != Plant::VoteSpokenBeforeStored {
+                    process.member.handle_hard_state_stored(state);
+                }
+            }
+            Event::Noted { may_forget } => {
+                node.disk.may_forget = may_forget;
+                process.is_noting = false;
+            }
+            Event::EndDropped { after } => {
+                if process.is_writing {
+                    self.at(self.now + 50 * US, id, Event::EndDropped { after });
+                    return;
+                }
+                node.disk.log.truncate(after as usize);
+                node.disk.synced = node.disk.synced.min(after);
+                process.is_dropping = false;
+                process.member.handle_dropped();
+            }
+            Event::SequencerStopped => self.stop_sequencer(id),
+            Event::Input { term } => self.take_input(id, term),
+        }
+    }
+
+    fn receive(&mut self, id: NodeId, from: NodeId, bytes: &[u8; 64], batches: &[Batch]) {
+        let clock = self.clock(id);
+        let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
+        let process = node.process.as_mut().unwrap();
+        let message = Message::decode(bytes).expect("a member's message");
+        match process.member.handle_message(from, &message, clock) {
+            Ok(None) => {}
+            Ok(Some(taken)) => {
+                for batch in batches {
+                    if batch.index < taken.first.0 || batch.index > taken.last.0 {
+                        continue;
+                    }
+                    assert_eq!(batch.index, node.disk.last() + 1);
+                    assert_eq!(
+                        chain(node.disk.last_chain(), batch.term, batch.value),
+                        batch.chain
+                    );
+                    node.disk.log.push(*batch);
+                    match batch.membership {
+                        Some(next) => process
+                            .member
+                            .handle_appended_membership(batch.entry(), next),
+                        None => process.member.handle_appended(batch.entry()),
+                    }
+                }
+            }
+            Err(refused) => self.refusals.push((id, refused)),
+        }
+    }
+
+    // ---- One duty cycle of a node.
+
+    fn pump(&mut self, id: NodeId) {
+        if self.node(id).process.is_none() {
+            return;
+        }
+        self.run_sequencer(id);
+        self.write(id);
+        self.send(id);
+        self.commit(id);
+    }
+
+    fn process(&mut self, id: NodeId) -> &mut Process {
+        self.node_mut(id).process.as_mut().unwrap()
+    }
+
+    fn run_sequencer(&mut self, id: NodeId) {
+        let process = self.process(id);
+        match process.member.poll_leadership() {
+            Some(term) => {
+                let ran = std::mem::replace(&mut process.sequencer_runs, true);
+                if process.begun != term.0 {
+                    assert!(!ran, "RULE a sequencer stops before another term begins");
+                    process.begun = term.0;
+                    self.rules.begin_leading(&self.nodes, id, term.0);
+                    self.append(id, term.0, None);
+                    self.at(
+                        self.now + self.batch_every,
+                        id,
+                        Event::Input { term: term.0 },
+                    );
+                }
+                let published = LogIndex(self.committed(id));
+                while let Some(next) = self.process(id).member.poll_membership(published) {
+                    self.append(id, term.0, Some(next));
+                }
+            }
+            None if process.sequencer_runs && !process.sequencer_stops => {
+                process.sequencer_stops = true;
+                // The sequencer is another thread. It may finish a batch before it notices that the term is over.
+                let delay = self.random.range(0, self.sequencer_stops_within);
+                self.at(self.now + delay, id, Event::SequencerStopped);
+            }
+            None => {}
+        }
+    }
+
+    pub fn append(&mut self, id: NodeId, term: u64, membership: Option<Membership>) -> u64 {
+        let value = self.next_value;
+        self.next_value += 1;
+        let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
+        let process = node.process.as_mut().unwrap();
+        let batch = Batch {
+            index: node.disk.last() + 1,
+            term,
+            value,
+            chain: chain(node.disk.last_chain(), term, value),
+            commit: process.committed,
+            membership,
+        };
+        node.disk.log.push(batch);
+        match membership {
+            Some(next) => process
+                .member
+                .handle_appended_membership(batch.entry(), next),
+            None => process.member.handle_appended(batch.entry()),
+        }
+        value
+    }
+
+    fn stop_sequencer(&mut self, id: NodeId) {
+        let finishes_one = self.random.chance(30);
+        let process = self.process(id);
+        let begun = process.begun;
+        process.sequencer_stops = false;
+        if process.member.poll_leadership().is_some() {
+            return;
+        }
+        process.sequencer_runs = false;
+        if finishes_one {
+            self.append(id, begun, None);
+        }
+        self.process(id).member.handle_sequencer_stopped();
+    }
+
+    fn take_input(&mut self, id: NodeId, term: u64) {
+        let process = self.process(id);
+        if process.member.term().0 != term || !process.member.is_leader() {
+            return;
+        }
+        if process.member.poll_leadership().is_some() {
+            self.append(id, term, None);
+        }
+        self.at(self.now + self.batch_every, id, Event::Input { term });
+    }
+
+    fn write_time(&mut self, id: NodeId) -> u64 {
+        let (now, node) = (self.now, self.node(id));
+        let (write_ns, hangs_until) = (node.write_ns, node.disk_hangs_until);
+        let takes = self.random.range(write_ns / 2, write_ns * 2);
+        now.max(hangs_until) + takes
+    }
+
+    fn write(&mut self, id: NodeId) {
+        let plant = self.plant;
+        if let Some(state) = self.process(id).member.poll_hard_state() {
+            let done = self.write_time(id);
+            self.at(done, id, Event::HardStateWritten(state));
+            if plant == Plant::VoteSpokenBeforeStored {
+                self.process(id).member.handle_hard_state_stored(state);
+            }
+        }
+        let known = self.node(id).disk.may_forget || plant == Plant::MemoryCountsAtOnce;
+        if !self.process(id).is_noting {
+            self.process(id).member.set_memory_counts(known);
+        }
+        let may_forget = self.process(id).member.may_forget();
+        if may_forget != self.node(id).disk.may_forget && !self.process(id).is_noting {
+            self.process(id).is_noting = true;
+            let done = self.write_time(id);
+            self.at(done, id, Event::Noted { may_forget });
+        }
+        if let Some(after) = self.process(id).member.poll_drop() {
+            self.process(id).is_dropping = true;
+            let done = self.write_time(id);
+            self.at(done, id, Event::EndDropped { after: after.0 });
+        }
+        let node = self.node(id);
+        let (last, synced) = (node.disk.last(), node.disk.synced);
+        let process = self.process(id);
+        if last > synced && !process.is_writing && !process.is_dropping {
+            process.is_writing = true;
+            if plant == Plant::DurableFromMemory {
+                process.member.handle_stored(last * 64);
+            }
+            let done = self.write_time(id);
+            self.at(done, id, Event::Written { up_to: last });
+        }
+    }
+
+    fn send(&mut self, id: NodeId) {
+        while let Some(outgoing) = self.process(id).member.poll_message() {
+            let (to, message) = (outgoing.to, outgoing.message);
+            let batches = match message.body {
+                Body::Append(append) => {
+                    let log = &self.node(id).disk.log;
+                    log[append.previous.0 as usize..append.last.0 as usize].to_vec()
+                }
+                _ => Vec::new(),
+            };
+            let network = self.network;
+            let is_known = self.nodes.iter().any(|node| node.id == to);
+            if !is_known || self.is_cut(id, to) || self.random.chance(network.loss_percent) {
+                continue;
+            }
+            let delay = self.random.range(network.delay_least, network.delay_most);
+            let mut arrives = self.now + delay;
+            if !network.reorders {
+                let last = self.last_arrival.entry((id, to)).or_default();
+                arrives = arrives.max(*last);
+                *last = arrives;
+            }
+            if self.shows_messages {
+                println!("{} us: {id} to {to}: {message:?}", self.now / US);
+            }
+            let bytes = message.encode();
+            let event = Event::Message {
+                from: id,
+                bytes,
+                batches,
+            };
+            if network.reorders && self.random.chance(5) {
+                let again = self
+                    .random
+                    .range(network.delay_least, 10 * network.delay_most);
+                self.at(self.now + again, to, event.clone());
+            }
+            self.at(arrives, to, event);
+        }
+    }
+
+    fn commit(&mut self, id: NodeId) {
+        let plant = self.plant;
+        let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
+        let process = node.process.as_mut().unwrap();
+        let mut committed = process.member.poll_commit().index.0;
+        assert!(
+            committed >= process.committed || plant != Plant::None,
+            "the commit went back"
+        );
+        committed = committed.max(planted_commit(plant, process));
+        node.disk.may_have_forgotten &= process.member.is_recovering();
+        node.disk.has_truncated_tail &= process.member.is_recovering();
+        node.disk.is_damaged &= process.member.is_recovering();
+        if committed > process.committed {
+            let from = std::mem::replace(&mut process.committed, committed);
+            // A membership is valid only after the commit that it is part of.
+            let now = *process.member.membership();
+            let membership = std::mem::replace(&mut process.membership, now);
+            self.rules
+                .commit(&self.nodes, id, from + 1..=committed, membership);
+        }
+    }
+
+    // ---- Questions of tests.
+
+    /// The node that leads in the latest term, if it may append.
+    pub fn leader(&self) -> Option<NodeId> {
+        let leads = |node: &&Node| {
+            let process = node.process.as_ref();
+            node.frozen_until <= self.now
+                && process.is_some_and(|p| p.member.leadership().is_some())
+        };
+        let leaders = self.nodes.iter().filter(leads);
+        leaders
+            .max_by_key(|node| node.process.as_ref().unwrap().member.term())
+            .map(|node| node.id)
+    }
+
+    pub fn member(&self, id: NodeId) -> &lockstep_raft::Member {
+        &self
+            .node(id)
+            .process
+            .as_ref()
+            .expect("a running node")
+            .member
+    }
+
+    pub fn committed(&self, id: NodeId) -> u64 {
+        self.node(id).process.as_ref().map_or(0, |p| p.committed)
+    }
+
+    /// Runs until a leader has committed a new batch. Returns the leader and the time that this took.
+    pub fn run_until_serving(&mut self, ns: u64) -> (NodeId, u64) {
+        let known = self.rules.committed();
+        let took = self.run_until(ns, "a new batch is committed by a leader", |world| {
+            let leader = world.leader();
+            leader.is_some_and(|id| world.committed(id) > known)
+        });
+        (self.leader().unwrap(), took)
+    }
+
+    pub fn change(&mut self, change: MembershipChange) -> Result<(), lockstep_raft::ChangeRefused> {
+        let leader = self.leader().expect("a leader");
+        let term = self.member(leader).term().0;
+        let next = self.member(leader).propose_change(change)?;
+        self.append(leader, term, Some(next));
+        self.pump(leader);
+        Ok(())
+    }
+
+    /// Calls a running member, and then gives its node time at once.
+    pub fn with_member<T>(
+        &mut self,
+        id: NodeId,
+        call: impl FnOnce(&mut lockstep_raft::Member) -> T,
+    ) -> T {
+        let result = call(&mut self.process(id).member);
+        self.pump(id);
+        result
+    }
+
+    pub fn describe(&self) -> String {
+        let lines = self.nodes.iter().map(|node| {
+            let member = node.process.as_ref().map(|p| &p.member);
+            format!(
+                "node {}: log {} synced {} {member:?}",
+                node.id,
+                node.disk.last(),
+                node.disk.synced
+            )
+        });
+        lines.collect::<Vec<_>>().join("\n")
+    }
+}
+
+/// The commit index of a leader with a planted fault.
+fn planted_commit(plant: Plant, process: &Process) -> u64 {
+    if !process.member.is_leader()
+        || !matches!(
+            plant,
+            Plant::CommitWithoutMajority | Plant::CommitOfOlderTerm
+        )
+    {
+        return 0;
+    }
+    let status = process.member.status();
+    let mut stored: Vec<_> = status.peers.iter().map(|peer| peer.stored.0).collect();
+    stored.push(status.stored.0);
+    stored.sort_unstable();
+    match plant {
+        Plant::CommitWithoutMajority => stored[stored.len().saturating_sub(2)],
+        _ => stored[(stored.len() - 1) / 2],
+    }
+}

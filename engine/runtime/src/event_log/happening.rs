@@ -1,0 +1,282 @@
+//! Events of clients and the market as small values, because the threads that report them also process orders.
+
+use super::line::{Level, Line};
+use crate::notation::{feature_value, short_price};
+use lockstep_core::Feature;
+use lockstep_record::event::{Control, FeatureChange, LoginRejectReason};
+use std::collections::HashMap;
+use std::net::SocketAddr;
+use std::time::SystemTime;
+
+/// Why a login was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum LoginRefusal {
+    UnknownUser,
+    WrongPassword,
+    TooMany,
+    /// The state machine refused it.
+    Session(LoginRejectReason),
+}
+
+impl LoginRefusal {
+    fn text(self) -> &'static str {
+        match self {
+            Self::UnknownUser => "no such user",
+            Self::WrongPassword => "wrong password",
+            Self::TooMany => "too many failures or logins before",
+            Self::Session(LoginRejectReason::NotAuthorized) => "the session is not defined",
+            Self::Session(_) => {
+                "another trading session or number was asked for, or no day is open"
+            }
+        }
+    }
+}
+
+/// Why a connection ended.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Parting {
+    ClientClosed,
+    LoggedOut,
+    /// The same session has logged in again.
+    Superseded,
+    Operator,
+    Silent,
+    Violation,
+    NetworkError,
+}
+
+impl Parting {
+    fn text(self) -> &'static str {
+        match self {
+            Self::ClientClosed => "the client closed the connection",
+            Self::LoggedOut => "logged out",
+            Self::Superseded => "the session logged in again",
+            Self::Operator => "an operator disconnected the session, or changed its user or firm",
+            Self::Silent => "the client was silent for too long",
+            Self::Violation => "the client broke the protocol",
+            Self::NetworkError => "network error",
+        }
+    }
+}
+
+/// An event of a client or of the market. `unsaid`: number of similar events that were left out before it, because
+/// there were too many.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Happening {
+    LoggedIn {
+        user: [u8; 6],
+        session: u32,
+        address: SocketAddr,
+        first_number: u64,
+        /// The trading session whose stream is read, if it is an earlier one.
+        earlier: Option<[u8; 10]>,
+        unsaid: u32,
+    },
+    LoginRefused {
+        user: [u8; 6],
+        address: SocketAddr,
+        why: LoginRefusal,
+        unsaid: u32,
+    },
+    Disconnected {
+        session: u32,
+        address: SocketAddr,
+        why: Parting,
+        unsaid: u32,
+    },
+    /// A connection was closed before it had logged in.
+    StrangerClosed {
+        address: SocketAddr,
+        why: Parting,
+        unsaid: u32,
+    },
+    /// Days, trading states and auctions. Other controls are not logged.
+    Market(Control),
+}
+
+/// Names for the ids in events.
+#[derive(Debug, Default)]
+pub struct Names {
+    pub symbols: HashMap<u32, String>,
+    /// User names, as the sessions last logged in.
+    users: HashMap<u32, String>,
+}
+
+impl Names {
+    fn user(&self, session: u32) -> &str {
+        self.users.get(&session).map_or("?", String::as_str)
+    }
+
+    fn symbol(&self, instrument: u32) -> String {
+        let symbol = self.symbols.get(&instrument).cloned();
+        symbol.unwrap_or_else(|| format!("#{instrument}"))
+    }
+}
+
+fn text(padded: &[u8]) -> String {
+    String::from_utf8_lossy(padded).trim_end().to_owned()
+}
+
+impl Happening {
+    /// The line for an event. `None` if people do not need to read about it.
+    pub fn line(&self, time: SystemTime, names: &mut Names) -> Option<Line> {
+        let info = |event| Line::new(time, Level::Info, event);
+        let warning = |event| Line::new(time, Level::Warning, event);
+        let (line, unsaid) = match *self {
+            Self::LoggedIn {
+                user,
+                session,
+                address,
+                first_number,
+                earlier,
+                unsaid,
+            } => {
+                names.users.insert(session, text(&user));
+                let line = match earlier {
+                    None => info("logged in"),
+                    Some(day) => info("logged in to read an earlier day")
+                        .with("trading_session", text(&day).trim_start()),
+                };
+                let line = line.with("user", names.user(session));
+                let line = line.with("session", u64::from(session));
+                let line = line.with("address", &*address.to_string());
+                (line.with("from_number", first_number), unsaid)
+            }
+            Self::LoginRefused {
+                user,
+                address,
+                why,
+                unsaid,
+            } => {
+                let line = warning("login refused").with("user", &*text(&user));
+                let line = line.with("address", &*address.to_string());
+                (line.with("reason", why.text()), unsaid)
+            }
+            Self::Disconnected {
+                session,
+                address,
+                why,
+                unsaid,
+            } => {
+                let line = info("disconnected").with("user", names.user(session));
+                let line = line.with("session", u64::from(session));
+                let line = line.with("address", &*address.to_string());
+                (line.with("reason", why.text()), unsaid)
+            }
+            Self::StrangerClosed {
+                address,
+                why,
+                unsaid,
+            } => {
+                let line = warning("connection closed before a login");
+                let line = line.with("address", &*address.to_string());
+                (line.with("reason", why.text()), unsaid)
+            }
+            Self::Market(control) => (market(&control, time, names)?, 0),
+        };
+        Some(match unsaid {
+            0 => line,
+            count => line.with("left_out_before", u64::from(count)),
+        })
+    }
+}
+
+fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
+    let info = |event| Line::new(time, Level::Info, event);
+    Some(match *control {
+        Control::DayOpened {
+            date, session_name, ..
+        } => {
+            let line = info("day opened").with("date", u64::from(date));
+            line.with("trading_session", text(&session_name).trim_start())
+        }
+        Control::DayClosed { session_name } => {
+            info("day closed").with("trading_session", text(&session_name).trim_start())
+        }
+        Control::InstrumentState { instrument, state } => {
+            let line = info("trading state").with("symbol", &*names.symbol(instrument.0));
+            line.with("state", state_name(state))
+        }
+        Control::Uncrossed {
+            instrument,
+            price,
+            quantity,
+            cross_type,
+        } => {
+            let line = info("auction traded").with("symbol", &*names.symbol(instrument.0));
+            let line = line.with("price", &*short_price(price.0));
+            let line = line.with("quantity", quantity);
+            line.with("auction", cross_name(cross_type))
+        }
+        Control::FeatureChanged {
+            feature,
+            instrument,
+            before,
+            after,
+            at: _,
+            why,
+            refusal,
+        } => {
+            let feature = Feature::of_number(feature)?;
+            let line = match why {
+                FeatureChange::Activated => info("feature activated"),
+                FeatureChange::Reverted => info("feature reverted"),
+                FeatureChange::Planned => info("feature will change"),
+                FeatureChange::Dropped if refusal.is_some() => {
+                    Line::new(time, Level::Warning, "feature will not change")
+                }
+                FeatureChange::Dropped => info("feature will not change"),
+                FeatureChange::Finalised => info("feature is final"),
+                FeatureChange::Retired => info("feature's value ended with its instrument"),
+                FeatureChange::Warned => Line::new(
+                    time,
+                    Level::Warning,
+                    "feature's guard exceeded; the value stays",
+                ),
+                FeatureChange::Guarded => {
+                    Line::new(time, Level::Warning, "feature reverted by its guard")
+                }
+            };
+            let line = line.with("feature", feature.name);
+            let line = match instrument.0 {
+                0 => line,
+                id => line.with("symbol", &*names.symbol(id)),
+            };
+            let line = line.with("before", &*feature_value(feature, before));
+            let line = line.with("after", &*feature_value(feature, after));
+            let line = match why {
+                FeatureChange::Guarded if instrument.0 == 0 && feature.per_instrument => line.with(
+                    "note",
+                    "instruments with a value of their own keep it: see `lockstep feature show`",
+                ),
+                _ => line,
+            };
+            match refusal {
+                Some(why) => line.with("reason", why.text()),
+                None => line,
+            }
+        }
+        _ => return None,
+    })
+}
+
+fn state_name(letter: u8) -> &'static str {
+    match letter {
+        b'C' => "closed",
+        b'P' => "pre-open",
+        b'O' => "opening-auction",
+        b'T' => "trading",
+        b'H' => "halted",
+        b'V' => "volatility-auction",
+        b'L' => "closing-auction",
+        _ => "unknown",
+    }
+}
+
+fn cross_name(letter: u8) -> &'static str {
+    match letter {
+        b'O' => "opening",
+        b'C' => "closing",
+        _ => "halt-or-volatility",
+    }
+}

@@ -1,0 +1,181 @@
+//! The event log for people: one line for each event, as text or JSON, to standard error or a file.
+//!
+//! All threads put their messages into one limited queue, and one thread writes them. So a stalled reader, a full disk
+//! or a closed terminal costs only lines, which are counted, and never delays trading. Any code can report through the
+//! macros of `tracing`; events of clients use [`Happening`], which allocates nothing.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "the event log only writes; nothing in the node depends on it"
+)]
+
+mod bucket;
+mod happening;
+mod line;
+mod subscriber;
+mod target;
+mod warnings;
+mod writer;
+
+pub use bucket::Bucket;
+pub use happening::{Happening, LoginRefusal, Parting};
+pub use line::{Level, Line, Value};
+pub use warnings::Warnings;
+
+use crate::capabilities::{self, Retain};
+use crate::fatal::{ExitCode, Fatal};
+use serde::{Deserialize, Serialize};
+use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::mpsc::{SyncSender, TrySendError, sync_channel};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
+use writer::Writer;
+
+/// Highest number of lines that may wait for the writer.
+const QUEUE_LENGTH: usize = 4096;
+/// How long the end of the process waits until the last lines are written.
+pub const LAST_LINES_PATIENCE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[serde(rename_all = "snake_case")]
+pub enum LogFormat {
+    #[default]
+    Text,
+    Json,
+}
+
+/// The section `[log]` of the configuration.
+#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[serde(deny_unknown_fields, default)]
+pub struct LogConfig {
+    pub format: LogFormat,
+    /// Lines go to this file instead of standard error. SIGUSR1 opens it again.
+    pub file: Option<PathBuf>,
+}
+
+/// An entry of the queue.
+#[derive(Debug)]
+enum Entry {
+    /// A line for standard output, without changes.
+    Said(String),
+    /// A line for standard error, without changes: the reason why the process ends.
+    LastWords(String),
+    Line(Line),
+    Happening(SystemTime, Happening),
+    /// Symbols of instruments by their ids, for lines that only know the id.
+    Symbols(Vec<(u32, String)>),
+    /// Cores of agents, which the writer must avoid.
+    KeepOff(Vec<u32>),
+    /// Asks for a signal when everything before it has been written or dropped.
+    Written(SyncSender<()>),
+    /// Only wakes the writer.
+    Look,
+}
+
+#[derive(Debug)]
+struct Queue {
+    sender: SyncSender<Entry>,
+    shared: Arc<Shared>,
+}
+
+/// Data that the writer shares with the threads that report.
+#[derive(Debug, Default)]
+struct Shared {
+    /// Number of lost lines: the queue was full, or the target could not be written.
+    lost: AtomicU64,
+    reopen: AtomicBool,
+}
+
+static QUEUE: OnceLock<Queue> = OnceLock::new();
+
+/// Starts the writer of this process. Call it once, before anything is reported. Without it nothing is written.
+pub fn start(config: &LogConfig) -> Result<(), Fatal> {
+    let (sender, entries) = sync_channel(QUEUE_LENGTH);
+    let shared = Arc::new(Shared::default());
+    let writer = Writer::new(config, Arc::clone(&shared)).map_err(|(path, error)| {
+        let what = format!("log.file {}: {error}", path.display());
+        Fatal::new(ExitCode::Configuration, what)
+    })?;
+    std::thread::Builder::new()
+        .name("log".into())
+        .spawn(move || {
+            capabilities::restrict(Retain::Nothing);
+            writer.run(&entries);
+        })
+        .map_err(|error| Fatal::new(ExitCode::Setup, format!("thread log: {error}")))?;
+    if QUEUE.set(Queue { sender, shared }).is_ok() {
+        subscriber::install();
+    }
+    Ok(())
+}
+
+fn put(entry: Entry) {
+    let Some(queue) = QUEUE.get() else { return };
+    if queue.sender.try_send(entry).is_err() {
+        queue.shared.lost.fetch_add(1, Ordering::Relaxed);
+    }
+}
+
+/// Prints a line on standard output, and writes it to the log file.
+pub fn say(line: &str) {
+    put(Entry::Said(line.to_owned()));
+}
+
+/// Reports an event of a client or of the market. Allocates nothing and never waits.
+pub fn tell(happening: Happening) {
+    put(Entry::Happening(SystemTime::now(), happening));
+}
+
+/// Sets the symbols of instruments, by id.
+pub fn name_instruments(symbols: Vec<(u32, String)>) {
+    put(Entry::Symbols(symbols));
+}
+
+/// Keeps the writer off the cores of agents. It was started before these are known.
+pub fn keep_off(cores: &[u32]) {
+    put(Entry::KeepOff(cores.to_owned()));
+}
+
+/// Number of lines that were not written since the start.
+pub fn lost() -> u64 {
+    let queue = QUEUE.get();
+    queue.map_or(0, |queue| queue.shared.lost.load(Ordering::Relaxed))
+}
+
+/// Opens the log file again, because the old one was renamed.
+pub fn reopen() {
+    if let Some(queue) = QUEUE.get() {
+        queue.shared.reopen.store(true, Ordering::Release);
+        // If the queue is full, the writer checks soon in any case.
+        let _ = queue.sender.try_send(Entry::Look);
+    }
+}
+
+/// Prints on standard error why the process ends. Waits until it is written, but only for a limited time, because the
+/// reader may have stalled.
+pub fn last_words(text: &str) {
+    if QUEUE.get().is_none() {
+        use std::io::Write;
+        let _ = writeln!(std::io::stderr(), "{text}");
+        return;
+    }
+    put(Entry::LastWords(text.to_owned()));
+    finish(LAST_LINES_PATIENCE);
+}
+
+/// Waits until everything reported before is written or dropped, at most `patience`.
+pub fn finish(patience: Duration) {
+    let Some(queue) = QUEUE.get() else { return };
+    let until = Instant::now() + patience;
+    let (written, wait) = sync_channel(1);
+    let mut entry = Entry::Written(written);
+    while let Err(TrySendError::Full(back)) = queue.sender.try_send(entry) {
+        if Instant::now() >= until {
+            return;
+        }
+        entry = back;
+        std::thread::sleep(Duration::from_millis(5));
+    }
+    // The end of the process does not depend on an answer.
+    let _ = wait.recv_timeout(until.saturating_duration_since(Instant::now()));
+}

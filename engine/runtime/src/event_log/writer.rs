@@ -1,0 +1,147 @@
+//! The one thread that writes the lines of the event log.
+
+use super::happening::Names;
+use super::line::{Level, Line};
+use super::target::Target;
+use super::{Entry, LogConfig, LogFormat, Shared};
+use crate::affinity;
+use std::fs::{File, OpenOptions};
+use std::io;
+use std::os::fd::AsFd;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::sync::mpsc::Receiver;
+use std::time::SystemTime;
+
+pub struct Writer {
+    format: LogFormat,
+    out: Target,
+    errors: Target,
+    /// Gets all lines instead of `errors`, except the last message of the process.
+    file: Option<(PathBuf, Target)>,
+    names: Names,
+    shared: Arc<Shared>,
+}
+
+fn open(path: &Path) -> io::Result<File> {
+    let mut options = OpenOptions::new();
+    // The file has addresses and names of users, so only the node's user and group may read it.
+    options.append(true).create(true).mode(0o640).open(path)
+}
+
+/// A separate handle without the locks and buffers of the standard library.
+fn standard(stream: impl AsFd, format: LogFormat) -> io::Result<Target> {
+    let descriptor = stream.as_fd().try_clone_to_owned()?;
+    Ok(Target::new(File::from(descriptor), format))
+}
+
+impl Writer {
+    pub fn new(config: &LogConfig, shared: Arc<Shared>) -> Result<Self, (PathBuf, io::Error)> {
+        let failed = |name: &str| {
+            let name = PathBuf::from(name);
+            move |error: io::Error| (name, error)
+        };
+        let file = match &config.file {
+            Some(path) => {
+                let file = open(path).map_err(|error| (path.clone(), error))?;
+                Some((path.clone(), Target::new(file, config.format)))
+            }
+            None => None,
+        };
+        Ok(Self {
+            format: config.format,
+            out: standard(io::stdout(), LogFormat::Text).map_err(failed("standard output"))?,
+            errors: standard(io::stderr(), config.format).map_err(failed("standard error"))?,
+            file,
+            names: Names::default(),
+            shared,
+        })
+    }
+
+    /// Writes entries until no thread can report any more.
+    pub fn run(mut self, entries: &Receiver<Entry>) {
+        while let Ok(entry) = entries.recv() {
+            if self.shared.reopen.swap(false, Ordering::AcqRel) {
+                self.reopen();
+            }
+            match entry {
+                Entry::Said(text) => self.say(&text),
+                Entry::LastWords(text) => self.say_last(&text),
+                Entry::Line(line) => self.log(&line),
+                Entry::Happening(time, happening) => {
+                    if let Some(line) = happening.line(time, &mut self.names) {
+                        self.log(&line);
+                    }
+                }
+                Entry::Symbols(symbols) => self.names.symbols.extend(symbols),
+                // If this fails, the start reports it for the other helpers.
+                Entry::KeepOff(cores) => {
+                    let _ = affinity::keep_off(&cores);
+                }
+                // The waiting thread may have continued without the signal.
+                Entry::Written(done) => {
+                    let _ = done.try_send(());
+                }
+                Entry::Look => {}
+            }
+        }
+    }
+
+    fn count(&self, written: bool) {
+        if !written {
+            self.shared.lost.fetch_add(1, Ordering::Relaxed);
+        }
+    }
+
+    fn log(&mut self, line: &Line) {
+        let text = line.format(self.format);
+        let target = match &mut self.file {
+            Some((_, file)) => file,
+            None => &mut self.errors,
+        };
+        let written = target.write(&text);
+        self.count(written);
+    }
+
+    fn say(&mut self, text: &str) {
+        let written = self.out.write(&format!("{text}\n"));
+        self.count(written);
+        // The effective configuration is only for the person who starts the node.
+        if !text.contains('\n') {
+            self.copy_to_file(Level::Info, text);
+        }
+    }
+
+    fn say_last(&mut self, text: &str) {
+        let written = self.errors.write(&format!("{text}\n"));
+        self.count(written);
+        self.copy_to_file(Level::Error, text);
+    }
+
+    /// Copies a line to the log file. Without a log file nothing is copied, because standard error would show the line
+    /// twice.
+    fn copy_to_file(&mut self, level: Level, text: &str) {
+        if self.file.is_some() {
+            for line in text.lines() {
+                self.log(&Line::new(SystemTime::now(), level, line));
+            }
+        }
+    }
+
+    fn reopen(&mut self) {
+        let Some((path, target)) = &mut self.file else {
+            return;
+        };
+        match open(path) {
+            Ok(file) => *target = Target::new(file, self.format),
+            Err(error) => {
+                let event = "the log file could not be opened again; the node continues to write to the old one";
+                let line = Line::new(SystemTime::now(), Level::Error, event);
+                let line = line.with("path", &*path.display().to_string());
+                self.log(&line.with("error", &*error.to_string()));
+            }
+        }
+    }
+}

@@ -1,0 +1,112 @@
+//! Helpers: background work outside the path of an order, done in steps.
+//!
+//! A helper has no thread of its own. It never waits for another part of the node inside a step, but a step may take as
+//! long as the disk does. A node runs each helper on a thread off the pinned cores; the simulator calls it step by
+//! step. An unnecessary call does no harm.
+
+use crate::agent::Now;
+use crate::capabilities::{self, Retain};
+use crate::platform::SharedPlatform;
+use lockstep_journal::pace::pause;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::thread::JoinHandle;
+use std::time::Duration;
+
+/// When a helper wants to run again.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Turn {
+    AtOnce,
+    /// After a pause that depends on how long this step took ([`lockstep_journal::pace::pause`]), so that the journal
+    /// can use the disk most of the time.
+    Paced,
+    After(Duration),
+    /// When it is called because there is work.
+    WhenCalled,
+    /// Never again: it has finished.
+    Over,
+}
+
+/// Background work in steps.
+pub trait Helper: Send {
+    fn name(&self) -> &'static str;
+
+    /// Called once on the helper's thread, if it has one, to create what belongs to that thread.
+    fn begin(&mut self) {}
+
+    /// Runs one bounded step. A failure is reported, but does not end the node.
+    fn do_work(&mut self, now: Now) -> Turn;
+
+    /// Blocks until there may be work, at most `timeout`. Called only between two steps, and only if the helper has a
+    /// thread. By default, unparking the thread ends it.
+    fn sleep(&mut self, timeout: Duration) {
+        std::thread::park_timeout(timeout);
+    }
+
+    /// Called once after the last step, when the node stops cleanly.
+    fn finish(&mut self, now: Now) {
+        let _ = now;
+    }
+}
+
+impl Helper for Box<dyn Helper> {
+    fn name(&self) -> &'static str {
+        (**self).name()
+    }
+
+    fn begin(&mut self) {
+        (**self).begin();
+    }
+
+    fn do_work(&mut self, now: Now) -> Turn {
+        (**self).do_work(now)
+    }
+
+    fn sleep(&mut self, timeout: Duration) {
+        (**self).sleep(timeout);
+    }
+
+    fn finish(&mut self, now: Now) {
+        (**self).finish(now);
+    }
+}
+
+/// A helper that waits for a call runs again after this time in any case.
+const CALM: Duration = Duration::from_secs(3_600);
+
+/// Runs a helper on a thread, until it has finished or `done` is set. To end it, set `done`, then unpark the thread.
+/// Start helpers before the agents' threads are pinned, so that they stay off those cores.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "runs a worker on a thread; the simulator steps it instead"
+)]
+pub fn start_helper(
+    mut helper: impl Helper + 'static,
+    platform: &SharedPlatform,
+    done: &Arc<AtomicBool>,
+) -> std::io::Result<JoinHandle<()>> {
+    let (platform, done) = (Arc::clone(platform), Arc::clone(done));
+    std::thread::Builder::new()
+        .name(helper.name().into())
+        .spawn(move || {
+            let now = || Now {
+                monotonic_ns: platform.monotonic_ns(),
+            };
+            capabilities::restrict(Retain::Nothing);
+            helper.begin();
+            while !done.load(Ordering::Acquire) {
+                let begun = now();
+                match helper.do_work(begun) {
+                    Turn::AtOnce => {}
+                    Turn::Paced => {
+                        let took = now().monotonic_ns - begun.monotonic_ns;
+                        std::thread::sleep(pause(Duration::from_nanos(took)));
+                    }
+                    Turn::After(wait) => helper.sleep(wait),
+                    Turn::WhenCalled => helper.sleep(CALM),
+                    Turn::Over => return,
+                }
+            }
+            helper.finish(now());
+        })
+}

@@ -1,0 +1,22 @@
+//! The basis of all agents: rings, clocks, counters, exit codes, the event log. It knows nothing of trading.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod affinity;
+pub mod agent;
+pub mod capabilities;
+pub mod clock;
+pub mod counters;
+pub mod event_log;
+pub mod fatal;
+pub mod helper;
+pub mod housekeeping;
+pub mod keyed_hash;
+pub mod notation;
+pub mod platform;
+pub mod poll;
+pub mod quick_close;
+pub mod residence;
+pub mod ring;
+pub mod signals;
+pub mod sleeper;
+pub mod task;

@@ -1,0 +1,268 @@
+//! What a node needs from the machine besides storage and network: clocks, random numbers, and the id of the boot.
+//!
+//! Code of a node gets them only from here. So a test or the simulator can supply its own, and then every run can be
+//! repeated.
+
+use crate::agent::Now;
+use crate::clock::{WallClock, system_time_ns};
+use crate::signals;
+use lockstep_core::Capacity;
+use lockstep_journal::{BootId, random_id};
+use lockstep_random::Random;
+use sha2::{Digest as _, Sha256};
+use std::fmt::Debug;
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
+use std::time::{Duration, Instant};
+
+/// Gives a node its clocks, random numbers and the id of the boot.
+pub trait Platform: Send + Sync + Debug {
+    /// The wall clock: ns since the Unix epoch, UTC. People and programs may set it forward or back.
+    fn wall_ns(&self) -> u64;
+
+    /// The monotonic clock, which nobody can set: ns since some moment before the node's start.
+    fn monotonic_ns(&self) -> u64;
+
+    /// Sixteen random bytes. Keys and ids depend on them, so they must not be predictable.
+    ///
+    /// # Errors
+    /// If the system's random source fails.
+    fn random_id(&self) -> io::Result<[u8; 16]>;
+
+    /// The id of the machine's present boot. It changes with each restart, after which everything that was only in
+    /// memory is lost.
+    ///
+    /// # Errors
+    /// If the system does not report it.
+    fn boot_id(&self) -> io::Result<BootId>;
+
+    /// The first 16 bytes of the SHA-256 of the program that runs; zeros if it cannot be read.
+    fn program(&self) -> [u8; 16];
+
+    /// A folder in memory. Its files survive the process, but not a restart of the machine.
+    fn memory_folder(&self) -> &Path;
+
+    /// Whether the process was asked to stop. A start that takes long looks for it.
+    fn must_stop(&self) -> bool {
+        false
+    }
+
+    /// What the program can hold and has. Only the simulator changes it, for nodes of different releases.
+    fn capacity(&self) -> Capacity {
+        Capacity::default()
+    }
+}
+
+/// A platform that the parts of a node share.
+pub type SharedPlatform = Arc<dyn Platform>;
+
+impl WallClock for SharedPlatform {
+    #[inline]
+    fn now_ns(&self) -> u64 {
+        self.wall_ns()
+    }
+
+    fn steady_ns(&self) -> Option<u64> {
+        Some(self.monotonic_ns())
+    }
+}
+
+/// The machine that this process runs on.
+#[derive(Clone, Copy, Debug)]
+pub struct ThisMachine {
+    begun: Instant,
+}
+
+impl ThisMachine {
+    /// Creates the platform. Its monotonic time begins now.
+    #[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
+    pub fn shared() -> SharedPlatform {
+        Arc::new(Self {
+            begun: Instant::now(),
+        })
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
+impl Platform for ThisMachine {
+    #[inline]
+    fn wall_ns(&self) -> u64 {
+        system_time_ns()
+    }
+
+    #[inline]
+    fn monotonic_ns(&self) -> u64 {
+        self.begun.elapsed().as_nanos() as u64
+    }
+
+    fn random_id(&self) -> io::Result<[u8; 16]> {
+        random_id()
+    }
+
+    fn boot_id(&self) -> io::Result<BootId> {
+        BootId::current()
+    }
+
+    fn program(&self) -> [u8; 16] {
+        // The link leads to the running program, also if its file was replaced or removed.
+        static HASH: OnceLock<[u8; 16]> = OnceLock::new();
+        *HASH.get_or_init(|| hash_of(Path::new("/proc/self/exe")).unwrap_or_default())
+    }
+
+    fn memory_folder(&self) -> &Path {
+        Path::new("/dev/shm")
+    }
+
+    fn must_stop(&self) -> bool {
+        signals::stop_requested()
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "the real `Platform`")]
+fn hash_of(file: &Path) -> io::Result<[u8; 16]> {
+    let (mut hash, mut file) = (Sha256::new(), File::open(file)?);
+    let mut bytes = vec![0; 1 << 20];
+    loop {
+        match file.read(&mut bytes)? {
+            0 => break,
+            length => hash.update(&bytes[..length]),
+        }
+    }
+    let hash: [u8; 32] = hash.finalize().into();
+    Ok(std::array::from_fn(|at| hash[at]))
+}
+
+/// A machine for tests and the simulator: the caller moves its clocks, and its random numbers follow from a seed.
+#[derive(Debug)]
+pub struct MachineByHand {
+    wall_ns: AtomicU64,
+    monotonic_ns: AtomicU64,
+    /// State of a [`Random`].
+    random: AtomicU64,
+    boot_id: BootId,
+    memory_folder: PathBuf,
+    must_stop: AtomicBool,
+    features_max: AtomicU32,
+}
+
+impl MachineByHand {
+    /// Creates a machine that has just booted. `memory_folder` must be a real folder which no other machine or boot
+    /// uses.
+    pub fn new(seed: u64, wall_ns: u64, memory_folder: &Path) -> Self {
+        let mut machine = Self {
+            wall_ns: AtomicU64::new(wall_ns),
+            monotonic_ns: AtomicU64::new(0),
+            random: AtomicU64::new(seed),
+            boot_id: BootId::ZERO,
+            memory_folder: memory_folder.to_owned(),
+            must_stop: AtomicBool::new(false),
+            features_max: AtomicU32::new(Capacity::default().features_max),
+        };
+        machine.boot_id = BootId(machine.random_bytes());
+        machine
+    }
+
+    /// Moves both clocks forward by the same time.
+    pub fn advance(&self, by: Duration) {
+        let by_ns = by.as_nanos() as u64;
+        self.wall_ns.fetch_add(by_ns, Ordering::Relaxed);
+        self.monotonic_ns.fetch_add(by_ns, Ordering::Relaxed);
+    }
+
+    /// Installs a program whose last feature has this number. The next start runs it.
+    pub fn install(&self, features_max: u32) {
+        self.features_max.store(features_max, Ordering::Relaxed);
+    }
+
+    /// Sets the wall clock.
+    pub fn set_wall_ns(&self, wall_ns: u64) {
+        self.wall_ns.store(wall_ns, Ordering::Relaxed);
+    }
+
+    /// Asks the process to stop, as SIGTERM does, or takes that back.
+    pub fn set_must_stop(&self, must_stop: bool) {
+        self.must_stop.store(must_stop, Ordering::Relaxed);
+    }
+
+    /// Both clocks, in the form that agents and helpers get.
+    pub fn now(&self) -> Now {
+        Now {
+            monotonic_ns: self.monotonic_ns(),
+        }
+    }
+
+    fn random_u64(&self) -> u64 {
+        let state = self.random.fetch_add(Random::STEP, Ordering::Relaxed);
+        Random(state).next()
+    }
+
+    fn random_bytes(&self) -> [u8; 16] {
+        let (high, low) = (u128::from(self.random_u64()), u128::from(self.random_u64()));
+        (high << 64 | low).to_le_bytes()
+    }
+}
+
+impl Platform for MachineByHand {
+    fn wall_ns(&self) -> u64 {
+        self.wall_ns.load(Ordering::Relaxed)
+    }
+
+    fn monotonic_ns(&self) -> u64 {
+        self.monotonic_ns.load(Ordering::Relaxed)
+    }
+
+    fn random_id(&self) -> io::Result<[u8; 16]> {
+        Ok(self.random_bytes())
+    }
+
+    fn boot_id(&self) -> io::Result<BootId> {
+        Ok(self.boot_id)
+    }
+
+    fn program(&self) -> [u8; 16] {
+        [1; 16]
+    }
+
+    fn memory_folder(&self) -> &Path {
+        &self.memory_folder
+    }
+
+    fn must_stop(&self) -> bool {
+        self.must_stop.load(Ordering::Relaxed)
+    }
+
+    fn capacity(&self) -> Capacity {
+        Capacity {
+            features_max: self.features_max.load(Ordering::Relaxed),
+            ..Capacity::default()
+        }
+    }
+}
+
+/// Measures how long something takes, for reports.
+#[derive(Clone, Debug)]
+pub struct Stopwatch {
+    platform: SharedPlatform,
+    begun_ns: u64,
+}
+
+impl Stopwatch {
+    pub fn start(platform: &SharedPlatform) -> Self {
+        Self {
+            begun_ns: platform.monotonic_ns(),
+            platform: Arc::clone(platform),
+        }
+    }
+
+    /// See [`Platform::must_stop`].
+    pub fn must_stop(&self) -> bool {
+        self.platform.must_stop()
+    }
+
+    pub fn elapsed_ms(&self) -> u64 {
+        (self.platform.monotonic_ns() - self.begun_ns) / 1_000_000
+    }
+}

@@ -1,0 +1,245 @@
+//! The keeper: a helper that seals finished files, archives them, and removes what is no longer needed.
+//!
+//! Without an archive the whole log stays, and only old snapshots are removed. The keeper works in small pieces with
+//! pauses, because it reads the disk that the journal writes to. An error never ends the node: it is reported, and that
+//! part of the work is retried with a backoff.
+
+use super::drill::Drill;
+use crate::snapshot::Retry;
+use crate::streams::awaits_seal;
+use lockstep_api::config::{Config, journal_folder};
+use lockstep_journal::archive::retention::Retention;
+use lockstep_journal::archive::{Archive, ArchiveError, Keeper};
+use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::seal::{SealKey, Sealer};
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
+use lockstep_journal::{BootId, LogBuffer, LogPosition};
+use lockstep_pipeline::journal::storage_fatal;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::platform::SharedPlatform;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Pause between two pieces of hashing, so that it uses at most a tenth of a core.
+const PAUSE: Duration = Duration::from_millis(2);
+/// Time between two searches for a segment or snapshot to seal. Each search lists the folder.
+const SEAL_PERIOD: Duration = Duration::from_secs(1);
+/// Pause between two files that are archived or removed.
+const TRIM_PAUSE: Duration = Duration::from_millis(100);
+/// Time between two checks for files that may be removed.
+const TRIM_PERIOD: Duration = Duration::from_secs(10);
+/// The longest wait for the seal of a day's stream files. It may fail because the disk is full, and then only trimming helps. The kernel
+/// writes the files back well within this time.
+const STREAMS_WAIT_NS_MAX: u64 = 120_000_000_000;
+
+/// What the keeper needs from outside the data folder.
+#[derive(Debug)]
+pub struct KeeperParts<S: Storage> {
+    pub key: Option<SealKey>,
+    pub archive: Option<S>,
+}
+
+impl KeeperParts<DirectStorage> {
+    /// Opens the files and folders that the configuration names.
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the simulator supplies its own `KeeperParts`"
+    )]
+    pub fn open(config: &Config) -> Result<Self, Fatal> {
+        let key_file = config.seal.key_file.as_ref();
+        let key_file = key_file.filter(|_| config.seal.enabled);
+        let drill = Drill::read(&DirectStorage::at(&journal_folder(config)));
+        let is_drill = drill.map_err(|e| storage_fatal(&e))?.is_some();
+        if is_drill {
+            tracing::warn!(
+                "this journal is a drill: the node writes to no archive and connects to no other node"
+            );
+        }
+        let archive = config.archive.directory.as_deref().filter(|_| !is_drill);
+        let archive = archive.map(DirectStorage::create).transpose();
+        Ok(Self {
+            key: key_file.map(|path| read_key(path)).transpose()?,
+            archive: archive.map_err(|e| storage_fatal(&e))?,
+        })
+    }
+}
+
+/// The work that the configuration asks for. Both parts are optional.
+#[derive(Debug)]
+pub struct KeeperWork<S: Storage = DirectStorage> {
+    sealer: Option<Sealer<S>>,
+    keeper: Keeper<S, S>,
+    seal_retry: Retry,
+    trim_retry: Retry,
+    /// The directory of streams.
+    streams: S,
+    boot_id: BootId,
+    /// The day for whose seal trimming waits, and since when.
+    unsealed: Option<(String, u64)>,
+    buffer: Arc<LogBuffer>,
+    platform: SharedPlatform,
+    next_trim_ns: u64,
+}
+
+impl<S: Storage> KeeperWork<S> {
+    pub fn new(
+        config: &Config,
+        parts: KeeperParts<S>,
+        storage: &S,
+        meta: &JournalMeta,
+        buffer: Arc<LogBuffer>,
+        platform: SharedPlatform,
+        (streams, boot_id): (S, BootId),
+    ) -> Result<Self, Fatal> {
+        let sealer = match config.seal.enabled {
+            true => Some(sealer(parts.key, storage, meta)?),
+            false => None,
+        };
+        Ok(Self {
+            sealer,
+            keeper: keeper(config, parts.archive, storage, meta)?,
+            seal_retry: Retry::default(),
+            trim_retry: Retry::default(),
+            streams,
+            boot_id,
+            unsealed: None,
+            buffer,
+            platform,
+            next_trim_ns: 0,
+        })
+    }
+
+    /// Seals one piece. Returns false if there was nothing to do.
+    fn seal(&mut self, now_ns: u64) -> bool {
+        let retry = &mut self.seal_retry;
+        let may_try = !retry.is_pending() || retry.is_due(now_ns);
+        let Some(sealer) = self.sealer.as_mut().filter(|_| may_try) else {
+            return false;
+        };
+        let committed = self.buffer.commit_position();
+        let committed = committed.min(self.buffer.durable_position());
+        match sealer.do_work(LogPosition(committed.0)) {
+            // The backoff ends only when all is sealed, because the error may come at the end of a long file.
+            Ok(0) => retry.note_success(),
+            Ok(_) => return true,
+            Err(error) => {
+                let again_in_seconds = retry.note_failure(now_ns);
+                tracing::error!(again_in_seconds, "sealing failed: {error}");
+            }
+        }
+        false
+    }
+
+    /// Archives and removes one file. Returns the time until the next attempt.
+    fn trim(&mut self, now_ns: u64) -> Duration {
+        match self.try_trim(now_ns) {
+            Ok(pause) => {
+                self.trim_retry.note_success();
+                pause
+            }
+            Err(error) => {
+                let again_in_seconds = self.trim_retry.note_failure(now_ns);
+                tracing::error!(
+                    again_in_seconds,
+                    "archiving failed, nothing is trimmed: {error}"
+                );
+                Duration::from_secs(again_in_seconds)
+            }
+        }
+    }
+
+    fn try_trim(&mut self, now_ns: u64) -> Result<Duration, ArchiveError> {
+        if self.waits_for_streams(now_ns)? {
+            return Ok(SEAL_PERIOD);
+        }
+        // If seals are on, only sealed files may be moved.
+        let (segments, snapshots) = match &self.sealer {
+            Some(sealer) => (sealer.sealed_segments(), sealer.sealed_snapshots()),
+            None => (u64::MAX, u64::MAX),
+        };
+        let wall_ns = self.platform.wall_ns();
+        let Some(kept) = self.keeper.do_work(wall_ns, segments, snapshots)? else {
+            return Ok(TRIM_PERIOD);
+        };
+        let done = if kept.stored_length == 0 {
+            "removed"
+        } else {
+            "archived"
+        };
+        tracing::info!("{done} {}", kept.kind.name(kept.number));
+        Ok(TRIM_PAUSE)
+    }
+
+    /// Whether the stream files of a day that is over are still unsynced. A power loss would then need that day's log and snapshots.
+    fn waits_for_streams(&mut self, now_ns: u64) -> Result<bool, StorageError> {
+        let Some(day) = awaits_seal(&self.streams, self.boot_id)? else {
+            return Ok(false);
+        };
+        self.unsealed.take_if(|(known, _)| *known != day);
+        let (_, since_ns) = self.unsealed.get_or_insert((day, now_ns));
+        Ok(now_ns - *since_ns < STREAMS_WAIT_NS_MAX)
+    }
+}
+
+fn sealer<S: Storage>(
+    key: Option<SealKey>,
+    storage: &S,
+    meta: &JournalMeta,
+) -> Result<Sealer<S>, Fatal> {
+    Sealer::new(storage, meta, key)
+        .map_err(|e| Fatal::new(ExitCode::JournalDamaged, format!("seals: {e}")))
+}
+
+/// Reads the key for seals from a file.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the key file is not part of the node's data"
+)]
+pub fn read_key(path: &Path) -> Result<SealKey, Fatal> {
+    let wrong = |what: String| {
+        let what = format!("seal key {}: {what}", path.display());
+        Fatal::new(ExitCode::Configuration, what)
+    };
+    let bytes = std::fs::read(path).map_err(|e| wrong(e.to_string()))?;
+    SealKey::new(&bytes).map_err(|e| wrong(e.to_string()))
+}
+
+fn keeper<S: Storage>(
+    config: &Config,
+    archive: Option<S>,
+    storage: &S,
+    meta: &JournalMeta,
+) -> Result<Keeper<S, S>, Fatal> {
+    let open = |folder: S| {
+        Archive::open(folder)
+            .map_err(|e| Fatal::new(ExitCode::JournalDamaged, format!("archive: {e}")))
+    };
+    let archive = archive.map(open).transpose()?;
+    let retention = Retention {
+        keep: config.snapshot.keep,
+        keep_ns: config.snapshot.keep_seconds.saturating_mul(1_000_000_000),
+    };
+    Ok(Keeper::new(storage, meta, archive, retention))
+}
+
+impl<S: Storage> Helper for KeeperWork<S> {
+    fn name(&self) -> &'static str {
+        "keeper"
+    }
+
+    fn do_work(&mut self, now: Now) -> Turn {
+        let now_ns = now.monotonic_ns;
+        if self.seal(now_ns) {
+            return Turn::After(PAUSE);
+        }
+        if now_ns >= self.next_trim_ns {
+            self.next_trim_ns = now_ns + self.trim(now_ns).as_nanos() as u64;
+        }
+        let pause = Duration::from_nanos(self.next_trim_ns - now_ns);
+        let seals = self.sealer.is_some();
+        Turn::After(if seals { pause.min(SEAL_PERIOD) } else { pause })
+    }
+}

@@ -1,0 +1,11 @@
+//! The node's data on disk: recovery, snapshots, stream files, removal of old files.
+#![cfg_attr(test, allow(clippy::disallowed_methods))]
+
+pub mod drill;
+pub mod keeper;
+pub mod live_copy;
+pub mod recovery;
+pub mod replay;
+pub mod snapshot;
+pub mod stream_agent;
+pub mod streams;

@@ -1,0 +1,250 @@
+//! Replays the log after the snapshot: one thread verifies the batches, this one applies them.
+
+use crate::replay::Replayer;
+use crate::stream_agent::{StreamSink, StreamStore};
+use lockstep_core::StateMachine;
+use lockstep_journal::folder::JournalFolder;
+use lockstep_journal::journal::{Journal, OpenError, StartOptions, VerifiedPosition};
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::recovery::RecoveryError;
+use lockstep_journal::storage::Storage;
+use lockstep_journal::{BatchView, LogPosition, LogTail};
+use lockstep_pipeline::journal::{open_fatal, read_fatal};
+use lockstep_record::batch::BatchKind;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::platform::Stopwatch;
+use std::thread::ScopedJoinHandle;
+
+type Opened<S> = Result<Journal<S>, OpenError>;
+
+/// The result of a replay.
+pub(super) struct Replayed<S: Storage> {
+    pub journal: Journal<S>,
+    pub machine: StateMachine,
+    /// Index and term of the first batch of each term that was applied. The first entry is the batch where the replay began.
+    pub terms: Vec<(u64, u64)>,
+    pub members: Option<MembersRecord>,
+}
+
+/// Index and records of the last batch that changed the members of the group. Only consensus reads it.
+pub type MembersRecord = (u64, Vec<u8>);
+
+pub(super) struct Replay<'a, T> {
+    replayer: Replayer,
+    terms: Vec<(u64, u64)>,
+    members: Option<MembersRecord>,
+    sink: StreamSink<'a, T>,
+    progress: Progress,
+    report: fn(&str),
+}
+
+impl<'a, T: StreamStore> Replay<'a, T> {
+    pub fn new(replayer: Replayer, streams: &'a mut T, report: fn(&str), begun: Stopwatch) -> Self {
+        Self {
+            replayer,
+            terms: Vec::new(),
+            members: None,
+            sink: StreamSink::new(streams),
+            progress: Progress::new(begun, report),
+            report,
+        }
+    }
+
+    /// Starts the journal, then applies its batches, on one thread.
+    pub fn run_alone<S: Storage>(
+        mut self,
+        folder: JournalFolder<S>,
+        options: &StartOptions,
+        snapshot_ms: u64,
+    ) -> Result<Replayed<S>, Fatal> {
+        self.begin_terms(&options.from);
+        let journal = Journal::start(folder, options, None).map_err(|e| open_fatal(&e))?;
+        self.apply_rest(&journal, options.from)?;
+        self.finish(journal, snapshot_ms)
+    }
+
+    /// Starts the journal, and applies its batches while they are being verified.
+    #[expect(clippy::disallowed_methods, reason = "the simulator calls `run_alone`")]
+    pub fn run<S: Storage>(
+        mut self,
+        folder: JournalFolder<S>,
+        options: &StartOptions,
+        snapshot_ms: u64,
+    ) -> Result<Replayed<S>, Fatal> {
+        self.begin_terms(&options.from);
+        let verified = VerifiedPosition::new(options.from.position);
+        let meta = *folder.meta();
+        let read = ReadOptions {
+            from: options.from,
+            until: None,
+            verify: false,
+        };
+        let mut reader = JournalReader::new(folder.storage().clone(), &meta, read);
+        let opened = std::thread::scope(|scope| {
+            let verify = scope.spawn(|| Journal::start(folder, options, Some(&verified)));
+            // If applying fails, the other thread may still find the real reason.
+            let applied = self.apply_verified(&mut reader, &verified, &verify);
+            if applied.as_ref().is_err_and(Fatal::is_stop) {
+                verified.interrupt();
+            }
+            verified.set_applied(applied.is_ok());
+            let opened = match verify.join() {
+                Ok(opened) => opened,
+                Err(panic) => std::panic::resume_unwind(panic),
+            };
+            match opened {
+                Err(
+                    error @ (OpenError::NotApplied
+                    | OpenError::Recovery(RecoveryError::Interrupted)),
+                ) => applied.and(Err(open_fatal(&error))),
+                Err(error) => Err(open_fatal(&error)),
+                Ok(journal) => applied.map(|()| journal),
+            }
+        });
+        let journal = opened?;
+        self.apply_rest(&journal, *reader.tail())?;
+        self.finish(journal, snapshot_ms)
+    }
+
+    /// The snapshot stores only the term of its last batch.
+    fn begin_terms(&mut self, from: &LogTail) {
+        self.terms
+            .extend((from.index > 0).then_some((from.index, from.term)));
+    }
+
+    /// Reports what recovery has found, and applies the batches after `from`.
+    fn apply_rest<S: Storage>(&mut self, journal: &Journal<S>, from: LogTail) -> Result<(), Fatal> {
+        for finding in &journal.recovery.findings {
+            (self.report)(&format!("recovery: {finding}"));
+        }
+        let mut rest = journal.reader(from);
+        while let Some(batch) = rest.next_batch().map_err(|e| read_fatal(&e))? {
+            self.apply(&batch)?;
+        }
+        Ok(())
+    }
+
+    fn apply_verified<S: Storage>(
+        &mut self,
+        reader: &mut JournalReader<S>,
+        verified: &VerifiedPosition,
+        verify: &ScopedJoinHandle<'_, Opened<S>>,
+    ) -> Result<(), Fatal> {
+        loop {
+            // This must be asked first, so that everything that was verified before the end is applied below.
+            let ended = verified.is_whole() || verify.is_finished();
+            let until = verified.get();
+            self.apply_until(reader, until)?;
+            if ended {
+                return Ok(());
+            }
+            if verified.get() == until {
+                self.progress.look_for_stop()?;
+                std::thread::yield_now();
+            }
+        }
+    }
+
+    fn apply_until<S: Storage>(
+        &mut self,
+        reader: &mut JournalReader<S>,
+        until: LogPosition,
+    ) -> Result<(), Fatal> {
+        while reader.tail().position < until {
+            match reader.next_batch().map_err(|e| read_fatal(&e))? {
+                Some(batch) => self.apply(&batch)?,
+                // The journal's own reader will report what is wrong.
+                None => break,
+            }
+        }
+        Ok(())
+    }
+
+    fn apply(&mut self, batch: &BatchView<'_>) -> Result<(), Fatal> {
+        self.replayer.apply(batch, &mut self.sink)?;
+        if let Some(fatal) = self.sink.failure.take() {
+            return Err(fatal);
+        }
+        let header = &batch.header;
+        if self.terms.last().is_none_or(|last| last.1 != header.term) {
+            self.terms.push((header.index, header.term));
+        }
+        if header.kind == BatchKind::Membership as u8 {
+            self.members = Some((header.index, batch.body().to_vec()));
+        }
+        self.progress
+            .advance(self.replayer.batches, self.replayer.records)
+    }
+
+    fn finish<S: Storage>(
+        mut self,
+        journal: Journal<S>,
+        snapshot_ms: u64,
+    ) -> Result<Replayed<S>, Fatal> {
+        self.sink.flush()?;
+        let replayer = self.replayer;
+        if let Some(difference) = replayer.difference() {
+            (self.report)(&format!(
+                "recovery: {difference}; the other nodes of the group will say who is right"
+            ));
+        }
+        (self.report)(&format!(
+            "recovered {} records in {} batches in {} ms (of them {snapshot_ms} ms until the snapshot was \
+             loaded); {} digests compared",
+            replayer.records,
+            replayer.batches,
+            self.progress.begun.elapsed_ms(),
+            replayer.digests_compared
+        ));
+        Ok(Replayed {
+            journal,
+            machine: replayer.machine,
+            terms: self.terms,
+            members: self.members,
+        })
+    }
+}
+
+/// Reports the progress of a long recovery from time to time.
+struct Progress {
+    begun: Stopwatch,
+    report: fn(&str),
+    next_ms: u64,
+}
+
+impl Progress {
+    const PERIOD_MS: u64 = 2_000;
+
+    fn new(begun: Stopwatch, report: fn(&str)) -> Self {
+        Self {
+            begun,
+            report,
+            next_ms: Self::PERIOD_MS,
+        }
+    }
+
+    /// An error: the process was asked to stop.
+    fn advance(&mut self, batches: u64, records: u64) -> Result<(), Fatal> {
+        // Reading the clock takes less time than a batch, but not none.
+        if !batches.is_multiple_of(64) {
+            return Ok(());
+        }
+        self.look_for_stop()?;
+        let elapsed_ms = self.begun.elapsed_ms();
+        if elapsed_ms >= self.next_ms {
+            self.next_ms = elapsed_ms + Self::PERIOD_MS;
+            (self.report)(&format!("replaying: {records} records so far"));
+        }
+        Ok(())
+    }
+
+    /// A start may take minutes, and a supervisor kills a process that does not stop soon.
+    fn look_for_stop(&self) -> Result<(), Fatal> {
+        match self.begun.must_stop() {
+            true => Err(Fatal::stop(
+                "stopped during the start, before the log was applied; nothing was changed",
+            )),
+            false => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,306 @@
+//! Decides where the replay begins: after the newest usable snapshot, or at the beginning of the log
+//! (docs/journal-format.md, rows R21 to R27).
+
+use crate::replay::Replayer;
+use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};
+use crate::streams::{DayStreams, day_folder};
+use lockstep_core::image::LoadError;
+use lockstep_core::{Capacity, StateMachine};
+use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::segment::segment_number;
+use lockstep_journal::snapshot::{self, SnapshotError, SnapshotFile};
+use lockstep_journal::storage::Storage;
+use lockstep_journal::stream::StreamMarks;
+use lockstep_journal::{HeaderBlockError, LogTail};
+use lockstep_pipeline::journal::{storage_code, storage_fatal};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+
+/// Where the replay begins.
+#[derive(Debug)]
+pub(super) struct Begin {
+    pub replayer: Replayer,
+    pub from: LogTail,
+    /// The highest batch index that a valid snapshot header proves; 0 = none.
+    pub witness_index: u64,
+}
+
+/// Chooses and loads a snapshot, and cuts the day's stream files to their length at that time. The caller holds the
+/// lock.
+pub(super) fn begin<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    streams: &mut DayStreams<S>,
+    capacity: Capacity,
+    report: &dyn Fn(&str),
+) -> Result<Begin, Fatal> {
+    let first = first_segment(storage)?;
+    let index_max = rebuild_from(storage, meta, first, streams, report)?;
+    match begin_at_most(storage, meta, (first, index_max), streams, capacity, report) {
+        // The streams of an earlier day must not prevent the start.
+        Err(_) if index_max != u64::MAX => {
+            begin_at_most(storage, meta, (first, u64::MAX), streams, capacity, report)
+        }
+        begun => begun,
+    }
+}
+
+/// Row R32: the newest snapshot whose replay rebuilds the earlier days that a crash has left incomplete. 0: the beginning of the log.
+/// `u64::MAX`: there is no such day, or the log for it is gone. `first`: the oldest segment.
+fn rebuild_from<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    first: Option<u64>,
+    streams: &mut DayStreams<S>,
+    report: &dyn Fn(&str),
+) -> Result<u64, Fatal> {
+    let first = first.unwrap_or(0);
+    let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+    // Newest first. They are opened only as far as needed: usually only the first one.
+    let snapshots = || {
+        indices.iter().rev().filter_map(|index| {
+            let file = SnapshotFile::open(storage, *index, meta.cluster_id).ok()?;
+            let position = file.header().facts.tail.position;
+            let marks = StreamMarks::decode(file.verified_section(STREAMS_TAG)?)?;
+            (position.segment(meta.segment_data_length) >= first).then_some((*index, marks))
+        })
+    };
+    let Some((_, newest)) = snapshots().next() else {
+        return Ok(u64::MAX);
+    };
+    for day in streams.incomplete_days(newest.session_name())? {
+        let mut from = (first == 0).then_some(0);
+        for (index, marks) in snapshots() {
+            let its_day = day_folder(marks.session_name());
+            if its_day == day {
+                streams.rewrite_files();
+            }
+            if its_day < day || its_day == day && streams.lacking(&marks)?.is_none() {
+                from = Some(index);
+                break;
+            }
+        }
+        if let Some(index) = from {
+            streams.rewrite_files();
+            report(&format!(
+                "recovery: the stream files of the earlier day {day} are incomplete; rebuilding them from the log after batch {index}"
+            ));
+            return Ok(index);
+        }
+    }
+    Ok(u64::MAX)
+}
+
+/// Like [`begin`], with no snapshot after batch `index_max`.
+fn begin_at_most<S: Storage>(
+    storage: &S,
+    meta: &JournalMeta,
+    (first, index_max): (Option<u64>, u64),
+    streams: &mut DayStreams<S>,
+    capacity: Capacity,
+    report: &dyn Fn(&str),
+) -> Result<Begin, Fatal> {
+    let (mut witness_index, mut cause) = (0, None);
+    // The last batch that is known to have opened a day.
+    let mut day_index = 0;
+    let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
+    for index in indices.into_iter().rev() {
+        let opened = SnapshotFile::open(storage, index, meta.cluster_id);
+        if let Ok(file) = &opened {
+            witness_index = witness_index.max(file.header().facts.tail.index);
+            day_index = day_index.max(file.header().facts.stream_index);
+            let needed = file.header().facts.tail.position;
+            let needed = needed.segment(meta.segment_data_length);
+            if first.is_some_and(|first| needed < first) {
+                report(&format!(
+                    "recovery: {}: the log after it is missing (segment {needed})",
+                    file.name()
+                ));
+                continue;
+            }
+        }
+        if index > index_max {
+            continue;
+        }
+        let is_day_over = index < day_index;
+        let fitting = match opened {
+            // The stream files are checked first, because loading the snapshot takes much longer.
+            Ok(file) if !is_day_over => lacking_stream(streams, &file)?.map_or(Ok(file), Err),
+            other => other.map_err(Unusable::from),
+        };
+        let loaded = fitting.and_then(|file| load(&file, capacity));
+        let resumed = loaded.map(|loaded| match is_day_over {
+            true => resume_streams_of_earlier_day(streams, loaded, report).map(Ok),
+            false => resume_streams(streams, loaded),
+        });
+        match resumed {
+            Ok(Ok(Ok(loaded))) => return Ok(behind(loaded, witness_index, report)),
+            Ok(Ok(Err(unusable))) | Err(unusable) => {
+                lacks_no_feature(&unusable)?;
+                cause = cause.or(other_than_damage(&unusable));
+                report(&format!("recovery: {unusable}; trying an older one"));
+            }
+            Ok(Err(fatal)) => return Err(fatal),
+        }
+    }
+    at_the_begin(first, meta, capacity, witness_index, cause)
+}
+
+fn behind(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> Begin {
+    let facts = &loaded.header.facts;
+    report(&format!(
+        "recovery: from the snapshot after batch {}, record {}, by version {}",
+        facts.tail.index,
+        facts.tail.next_sequence - 1,
+        facts.engine_version,
+    ));
+    Begin {
+        from: facts.tail,
+        replayer: Replayer::behind_snapshot(loaded.machine),
+        witness_index,
+    }
+}
+
+/// Row R24: removed segments cannot be replayed.
+fn at_the_begin(
+    first: Option<u64>,
+    meta: &JournalMeta,
+    capacity: Capacity,
+    witness_index: u64,
+    cause: Option<Fatal>,
+) -> Result<Begin, Fatal> {
+    if let Some(first) = first.filter(|first| *first > 0) {
+        if let Some(cause) = cause {
+            return Err(cause);
+        }
+        let what = format!(
+            "no snapshot can be used, and the log begins only with segment {first} (position {}): restore \
+             snapshots, or the segments from 0, from the archive",
+            first * meta.segment_data_length
+        );
+        return Err(Fatal::new(ExitCode::JournalDamaged, what));
+    }
+    Ok(Begin {
+        replayer: Replayer::new(StateMachine::new(capacity)),
+        from: LogTail::EMPTY,
+        witness_index,
+    })
+}
+
+/// An error if the snapshot's state has a feature that this binary lacks. An older snapshot would not help: the log after
+/// it activates the feature, and the state machine would stop there.
+fn lacks_no_feature(unusable: &Unusable) -> Result<(), Fatal> {
+    match unusable {
+        Unusable::Image {
+            source: LoadError::Feature { .. },
+            ..
+        } => Err(Fatal::new(ExitCode::NewerFormat, unusable.to_string())),
+        _ => Ok(()),
+    }
+}
+
+/// The error to report if no snapshot can be used, although this one may be intact: it has a newer format, or could not be read.
+fn other_than_damage(unusable: &Unusable) -> Option<Fatal> {
+    let code = match unusable {
+        Unusable::File(SnapshotError::Header {
+            source: HeaderBlockError::OtherFormat { .. },
+            ..
+        }) => ExitCode::NewerFormat,
+        Unusable::File(SnapshotError::Storage(error)) => storage_code(error),
+        _ => return None,
+    };
+    let what = format!("{unusable}, and no other snapshot can be used");
+    Some(Fatal::new(code, what))
+}
+
+/// Row R27, if the snapshot's list of streams can be read. Damage shows when the snapshot is loaded.
+fn lacking_stream<S: Storage>(
+    streams: &DayStreams<S>,
+    file: &SnapshotFile,
+) -> Result<Option<Unusable>, Fatal> {
+    let marks = file
+        .verified_section(STREAMS_TAG)
+        .and_then(StreamMarks::decode);
+    let Some(marks) = marks.filter(|_| file.header().facts.stream_index != 0) else {
+        return Ok(None);
+    };
+    let lacking = streams.lacking(&marks)?;
+    let name = || file.name().to_owned();
+    Ok(lacking.map(|session| Unusable::StreamFile {
+        name: name(),
+        session,
+    }))
+}
+
+fn resume_streams<S: Storage>(
+    streams: &mut DayStreams<S>,
+    loaded: LoadedSnapshot,
+) -> Result<Result<LoadedSnapshot, Unusable>, Fatal> {
+    if loaded.header.facts.stream_index == 0 {
+        // No day was opened yet, so nobody was sent anything.
+        return Ok(Ok(loaded));
+    }
+    Ok(match streams.resume(&loaded.streams.marks)? {
+        None => Ok(loaded),
+        Some(session) => Err(Unusable::StreamFile {
+            name: snapshot::snapshot_name(loaded.header.facts.tail.index),
+            session,
+        }),
+    })
+}
+
+/// Uses a snapshot of a day that a later snapshot proves to be over. Its stream files may not have been synced when
+/// power failed, and there may be no earlier snapshot. So missing stream files must not prevent the start.
+fn resume_streams_of_earlier_day<S: Storage>(
+    streams: &mut DayStreams<S>,
+    loaded: LoadedSnapshot,
+    report: &dyn Fn(&str),
+) -> Result<LoadedSnapshot, Fatal> {
+    let marks = &loaded.streams.marks;
+    if loaded.header.facts.stream_index == 0 {
+        return Ok(loaded);
+    }
+    if streams.lacking(marks)?.is_some() || streams.resume(marks)?.is_some() {
+        streams.give_up_day();
+        let day = String::from_utf8_lossy(marks.session_name());
+        report(&format!(
+            "recovery: the stream files of the earlier day {} are not complete: clients that ask for them are refused",
+            day.trim()
+        ));
+    }
+    Ok(loaded)
+}
+
+fn first_segment<S: Storage>(storage: &S) -> Result<Option<u64>, Fatal> {
+    let names = storage.list().map_err(|e| storage_fatal(&e))?;
+    Ok(names.iter().filter_map(|name| segment_number(name)).min())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_core::ShortText;
+    use lockstep_record::Sequence;
+
+    /// Story: after a downgrade the old program met the new state, and died again and again with a message about damage
+    /// (strimzi#10735). Now it ends at once, and says which program is needed.
+    #[test]
+    fn a_state_with_an_unknown_feature_names_the_release_that_it_needs() {
+        let unusable = |source| Unusable::Image {
+            name: "7.snapshot".to_owned(),
+            source,
+        };
+        let lacking = unusable(LoadError::Feature {
+            number: 99,
+            name: ShortText::new(b"speed_bump"),
+            release: ShortText::new(b"7.1"),
+            since: Sequence(1234),
+        });
+        let fatal = lacks_no_feature(&lacking).expect_err("refused");
+        assert_eq!(fatal.code, ExitCode::NewerFormat);
+        for part in ["speed_bump", "release 7.1", "record 1234"] {
+            assert!(fatal.message.contains(part), "{fatal}");
+        }
+        let other = unusable(LoadError::Version { found: 1 });
+        assert!(lacks_no_feature(&other).is_ok());
+    }
+}

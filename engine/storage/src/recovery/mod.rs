@@ -1,0 +1,454 @@
+//! Recovery of a node: turns the journal folder and the log buffer into a state machine and an open log.
+//!
+//! The journal decides where the log ends (docs/journal-format.md, "Torn or corrupt"). Then a snapshot is loaded, the
+//! rest of the log is replayed, and the day's stream files are written again. A node alone begins a new term. A member
+//! of a group applies only batches that are known to be committed, and begins no term, because its group decides about
+//! the rest.
+
+mod apply;
+mod begin;
+mod beside;
+mod poison;
+
+use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamLife, day_folder};
+use apply::{MembersRecord, Replay, Replayed};
+use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
+use lockstep_core::StateMachine;
+use lockstep_core::inspect::SessionView;
+use lockstep_journal::folder::{
+    AcknowledgementPolicy, GroupMembers, HardStateFile, HardStateLoad, JournalFolder, JournalMeta,
+    OpenOptions, read_meta, refuse_unfinished,
+};
+use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
+use lockstep_journal::reader::terms_before;
+use lockstep_journal::recovery::Decides;
+use lockstep_journal::segment::SegmentPreparer;
+use lockstep_journal::storage::{DirectStorage, Storage};
+use lockstep_journal::writer::JournalWriter;
+use lockstep_journal::{
+    Appender, Follower, Lineage, LogBuffer, LogBufferId, LogBufferReader, LogTail,
+};
+use lockstep_pipeline::consensus::LogEnd;
+use lockstep_pipeline::journal::{
+    folder_fatal, journal_policy, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
+};
+use lockstep_pipeline::poison::Hold;
+use lockstep_record::LogIndex;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::platform::{SharedPlatform, Stopwatch, ThisMachine};
+pub use poison::{Unlogged, skip_while_stopped};
+use std::sync::Arc;
+
+/// A recovered node, before its threads start.
+#[derive(Debug)]
+pub struct Recovered<S: Storage = DirectStorage> {
+    pub machine: StateMachine,
+    pub log: OpenLog<S>,
+    pub streams: DayStreams<S>,
+    pub reader: DayReaders<S>,
+    pub finish: Finish<S>,
+    /// Of a node alone.
+    pub unlogged: Unlogged<S>,
+}
+
+/// The log, ready for the agents.
+#[derive(Debug)]
+pub struct OpenLog<S: Storage = DirectStorage> {
+    /// In a node alone, a new term that no earlier run has had. In a group, the last term that this member knows.
+    pub term: u64,
+    /// See [`lockstep_journal::folder::HardState::loss_term`].
+    pub loss_term: u64,
+    /// The end of the log.
+    pub tail: LogTail,
+    /// The end of the committed batches, which are all applied. In a group, the batches from here up to `tail` are in
+    /// the log buffer, where `consensus_reader` begins with them. They are on stable storage, but may still be dropped.
+    pub committed: LogTail,
+    pub buffer: Arc<LogBuffer>,
+    pub appender: Appender,
+    pub consensus_reader: LogBufferReader,
+    pub engine_reader: LogBufferReader,
+    pub writer: JournalWriter<S>,
+    pub preparer: SegmentPreparer<S>,
+    /// For readers that follow the log in its segments.
+    pub storage: S,
+    pub meta: JournalMeta,
+    /// `None` in a node alone.
+    pub member: Option<MemberLog<S>>,
+    /// The engine waits before a record that has aborted the last run.
+    pub hold: Option<Hold>,
+}
+
+/// The additional parts of the log of a group's member.
+#[derive(Debug)]
+pub struct MemberLog<S: Storage = DirectStorage> {
+    /// Adds and drops batches as the leader demands. It is active, and the appender is not until `resume_at`.
+    pub follower: Follower,
+    /// Stores term and vote. Until a clean stop nobody else writes to it.
+    pub hard_state: HardStateFile<S>,
+    /// Index and term of the first batch of each term, up to `committed`. The first entry is the oldest batch whose
+    /// term is known, even if its term began earlier.
+    pub terms: Vec<(u64, u64)>,
+    /// The last change of the members that was replayed. The hard state may have a later one, or lack this one.
+    pub members: Option<MembersRecord>,
+    /// If this is not 0, the member may have lost batches up to this index that it had confirmed. Until it has caught
+    /// up, it is restricted (decision 0056). Then consensus stores 0.
+    pub owed_index: u64,
+    /// Whether recovery has truncated the log since this node last caught up.
+    pub has_truncated_tail: bool,
+}
+
+impl<S: Storage> OpenLog<S> {
+    /// The end of the committed and applied batches.
+    pub fn end(&self) -> LogEnd {
+        LogEnd {
+            index: LogIndex(self.committed.index),
+            position: self.committed.position.0,
+        }
+    }
+}
+
+/// The last steps after a clean stop. It holds the journal's lock until then.
+#[derive(Debug)]
+pub struct Finish<S: Storage = DirectStorage> {
+    journal: Journal<S>,
+    life: StreamLife<S>,
+}
+
+impl<S: Storage> Finish<S> {
+    /// After a clean stop the log buffer is no longer needed. This stores that fact and removes the log buffer.
+    pub fn after_clean_stop(mut self) -> Result<(), Fatal> {
+        let commit_index = self.journal.buffer.commit_index();
+        let stopped = self.journal.stopped(commit_index);
+        stopped.map_err(|e| open_fatal(&OpenError::HardState(e)))?;
+        let folder = &self.journal.folder;
+        // If this fails, the next start takes longer.
+        let _ = self.life.end(folder.storage(), folder.meta(), commit_index);
+        self.journal.remove_log_buffer();
+        Ok(())
+    }
+}
+
+/// The input of recovery, in addition to configuration and storage.
+pub struct Outside<'a> {
+    pub host: Host,
+    pub platform: SharedPlatform,
+    /// Gets the messages for the operator, line by line.
+    pub report: fn(&str),
+    /// Called when the journal is locked, before anything is written: a venue that cannot be reached must not open a
+    /// day or begin a term.
+    pub reserve_address: &'a mut dyn FnMut() -> Result<(), Fatal>,
+    /// Do everything on the caller's thread, so that the storage gets the same calls in the same order each time.
+    /// Otherwise the log is verified, applied and written to stream files at the same time.
+    pub uses_one_thread: bool,
+    pub decides: Decides,
+}
+
+impl std::fmt::Debug for Outside<'_> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Outside")
+            .field("host", &self.host)
+            .field("platform", &self.platform)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Recovers the journal of a configuration, for a caller that serves no clients.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the simulator calls `recover_in`"
+)]
+pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
+    let platform = ThisMachine::shared();
+    let mut outside = Outside {
+        host: host_of(&platform)?,
+        platform,
+        report,
+        reserve_address: &mut || Ok(()),
+        uses_one_thread: false,
+        decides: Decides::Alone,
+    };
+    recover_in(
+        &DirectStorage::at(&config.data.directory),
+        config,
+        &mut outside,
+    )
+}
+
+/// The values of a platform that the journal needs at a start.
+pub fn host_of(platform: &SharedPlatform) -> Result<Host, Fatal> {
+    let ids = || {
+        Ok(Host {
+            boot_id: platform.boot_id()?,
+            log_buffer_id: LogBufferId(platform.random_id()?),
+            log_buffer_folder: platform.memory_folder().to_owned(),
+        })
+    };
+    ids().map_err(|e| open_fatal(&OpenError::Ids(e)))
+}
+
+/// Said once: from then on, the folder knows its place. With several voters, the others notice a copy. A node that votes alone, or runs alone, has nobody
+/// who could.
+const COPIED: &str = "this data folder was copied or restored here after its last run. MAKE SURE THAT NO NODE RUNS WITH THE ORIGINAL, now or later: both would take \
+                      orders, and those of one of them would be lost";
+
+const ROLLED_BACK: &str = "recovery: the stream files had messages that the log does not have: the journal has lost its end, or was replaced by an \
+                           older copy. A new timeline starts";
+
+/// Like [`recover`], in any storage. `data` is the folder with everything that this node keeps on a disk.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "spawns no thread if `uses_one_thread`"
+)]
+pub fn recover_in<S: Storage>(
+    data: &S,
+    config: &Config,
+    outside: &mut Outside<'_>,
+) -> Result<Recovered<S>, Fatal> {
+    let (host, report) = (outside.host.clone(), outside.report);
+    let begun = Stopwatch::start(&outside.platform);
+    let storage = data.open_folder(JOURNAL_FOLDER).map_err(|e| {
+        let fatal = storage_fatal(&e);
+        let hint = match config.cluster.is_group() {
+            true => {
+                "put the old journal back, or give `lockstep cluster replace NODE` on the leader: a node that has lost its journal \
+                 never comes back under its number. A new node needs `lockstep format --config FILE` once"
+            }
+            false => "`lockstep format --config FILE` makes a journal, once",
+        };
+        Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
+    })?;
+    refuse_unfinished(&storage).map_err(|e| folder_fatal(&e))?;
+    let open = OpenOptions {
+        policy: policy(config, &storage),
+        allow_volatile: config.acknowledge.allow_volatile,
+    };
+    // The lock is taken before anything is changed, including the stream files.
+    let folder = JournalFolder::open(storage.clone(), open).map_err(|e| folder_fatal(&e))?;
+    (outside.reserve_address)()?;
+    let root = data.create_folder(STREAM_FOLDER);
+    let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
+    streams.keep(&config.streams);
+    let life = StreamLife::new(data.clone(), host.boot_id);
+    // In a copied folder, the stream files may be older or newer than the log.
+    let wrote_last = |load: HardStateLoad| {
+        !load.is_copy && life.wrote_last(&load.state, &storage, folder.meta())
+    };
+    let load = HardStateLoad::read(&storage, folder.meta());
+    if load
+        .as_ref()
+        .is_ok_and(|load| load.is_copy && load.state.policy.is_some())
+    {
+        report(COPIED);
+    }
+    if load.is_ok_and(wrote_last) {
+        streams.continue_files();
+    }
+    // A replica's streams may be ahead of what it knows to be committed, and its peers notice a rollback.
+    let extent = (outside.decides == Decides::Alone).then(|| life.keep_extent(streams.root()));
+    let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
+    let capacity = outside.platform.capacity();
+    let mut begin = begin::begin(&storage, folder.meta(), &mut streams, capacity, &report)?;
+    let start = poison::Start {
+        decides: outside.decides,
+        boot: host.boot_id,
+        program: &|| outside.platform.program(),
+        report,
+    };
+    let left_out = poison::left_out(&storage, folder.meta(), &begin.from, &start)?;
+    let unlogged = poison::unlogged(&storage, folder.meta(), &left_out)?;
+    begin.replayer = (begin.replayer)
+        .in_group(outside.decides == Decides::InGroup)
+        .without(left_out.clone());
+    let snapshot_ms = begun.elapsed_ms();
+    let options = StartOptions {
+        open,
+        host: Some(host),
+        log_buffer_path: config.data.log_buffer.clone(),
+        ring_length: config.journal.log_buffer_bytes,
+        ring_length_min: config.journal.log_buffer_bytes_min(),
+        from: begin.from,
+        witness_index: begin.witness_index,
+        decides: outside.decides,
+        held_sequence: (left_out.poison.as_ref()).map_or(u64::MAX, |poison| poison.sequence),
+    };
+    let replayed = if outside.uses_one_thread {
+        let replay = Replay::new(begin.replayer, &mut streams, report, begun);
+        replay.run_alone(folder, &options, snapshot_ms)?
+    } else if streams.is_continuing() {
+        let replay = Replay::new(begin.replayer, &mut streams, report, begun);
+        replay.run(folder, &options, snapshot_ms)?
+    } else {
+        let (mut beside, writer) = beside::pair();
+        std::thread::scope(|scope| {
+            let writing = scope.spawn(|| writer.run(&mut streams));
+            let replay = Replay::new(begin.replayer, &mut beside, report, begun);
+            let replayed = replay.run(folder, &options, snapshot_ms);
+            drop(beside);
+            match writing.join() {
+                Ok(written) => written.and(replayed),
+                Err(panic) => std::panic::resume_unwind(panic),
+            }
+        })?
+    };
+    let Replayed {
+        mut journal,
+        machine,
+        terms,
+        members,
+    } = replayed;
+    let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
+    streams.settle(machine.sessions().map(sent))?;
+    streams.remove_later_than(&machine.day().session_name)?;
+    streams.forget_damage();
+    if let Some(extent) = extent {
+        let replayed = StreamExtent::of(streams.root(), day_folder(&machine.day().session_name));
+        // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
+        if extent > replayed.map_err(|e| storage_fatal(&e))? {
+            report(ROLLED_BACK);
+            journal.note_data_loss().map_err(|e| storage_fatal(&e))?;
+        }
+        life.clear_extent();
+    }
+    // If this fails, the next start takes longer.
+    let _ = life.begin(journal.buffer.identity().log_buffer_id);
+    let reader = streams.readers();
+    let mut log = open_log(&mut journal, outside.decides, (terms, members))?;
+    log.hold = poison::hold(&storage, &left_out);
+    report(&described(&log.buffer, config.journal.log_buffer_bytes));
+    Ok(Recovered {
+        machine,
+        log,
+        streams,
+        reader,
+        finish: Finish { journal, life },
+        unlogged,
+    })
+}
+
+/// What this node acknowledges by. A group keeps its policy in the log, and its members remember it.
+fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
+    // Recovery reports what cannot be read.
+    let group = || {
+        let meta = read_meta(storage).ok()?;
+        let load = HardStateLoad::read(storage, &meta).ok()?;
+        Some(load.state.group).filter(GroupMembers::is_group)
+    };
+    match config.cluster.is_group().then(group).flatten() {
+        Some(group) if group.is_replicated => AcknowledgementPolicy::Replicated,
+        Some(_) => AcknowledgementPolicy::Durable,
+        None => journal_policy(config.acknowledge.policy),
+    }
+}
+
+fn described(buffer: &LogBuffer, wanted_bytes: u64) -> String {
+    let locked = if buffer.memory_locked() {
+        "locked"
+    } else {
+        "not locked (`ulimit -l` is too low)"
+    };
+    let (length, memory) = (buffer.identity().ring_length, buffer.memory());
+    let mut text = format!("log buffer: {} MiB, {locked}, in {memory}", length >> 20);
+    if length < wanted_bytes {
+        let wanted = wanted_bytes >> 20;
+        text += &format!(
+            "; `journal.log_buffer_bytes` asks for {wanted} MiB, but the file system of {} has no room for that: \
+             enlarge it (docker run --shm-size={}m; mount -o remount,size=…)",
+            buffer.path().display(),
+            2 * wanted
+        );
+    }
+    text
+}
+
+/// Adds the terms of the batches before the snapshot that are still in the journal. Without them this node, as the leader,
+/// could not send these batches to a node that was down for long.
+fn whole_history<S: Storage>(
+    journal: &Journal<S>,
+    mut terms: Vec<(u64, u64)>,
+) -> Result<Vec<(u64, u64)>, Fatal> {
+    let Some(first) = terms.first().copied().filter(|(index, _)| *index > 1) else {
+        return Ok(terms);
+    };
+    let folder = &journal.folder;
+    let mut all =
+        terms_before(folder.storage(), folder.meta(), first).map_err(|e| read_fatal(&e))?;
+    if all.last().is_some_and(|last| last.1 == first.1) {
+        terms.remove(0);
+    }
+    all.append(&mut terms);
+    Ok(all)
+}
+
+/// Creates the parts that read and write the log. `terms` and `members`: see [`MemberLog`].
+fn open_log<S: Storage>(
+    journal: &mut Journal<S>,
+    decides: Decides,
+    (terms, members): (Vec<(u64, u64)>, Option<MembersRecord>),
+) -> Result<OpenLog<S>, Fatal> {
+    let buffer = Arc::clone(&journal.buffer);
+    let consensus_reader = buffer.reader().map_err(|e| log_buffer_fatal(&e))?;
+    let engine_reader = buffer
+        .committed_reader()
+        .map_err(|e| log_buffer_fatal(&e))?;
+    let (term, member) = match decides {
+        Decides::Alone => {
+            // The term is on disk before it is used, so no two runs can seal batches in the same term.
+            let term = journal.begin_term().map_err(|e| storage_fatal(&e))?;
+            (term, None)
+        }
+        Decides::InGroup => {
+            let member = member_log(journal, whole_history(journal, terms)?, members)?;
+            (member.hard_state.state().term, Some(member))
+        }
+    };
+    // In a group the follower says it, which has the right to write first.
+    let lineage = lineage(journal.folder.storage(), journal.folder.meta())?;
+    let appender = buffer.appender(lineage).map_err(|e| log_buffer_fatal(&e))?;
+    Ok(OpenLog {
+        term,
+        loss_term: journal.hard_state.state().loss_term,
+        tail: journal.recovery.tail,
+        committed: journal.recovery.committed,
+        buffer,
+        appender,
+        consensus_reader,
+        engine_reader,
+        writer: journal.writer(),
+        preparer: journal.preparer(),
+        storage: journal.folder.storage().clone(),
+        meta: *journal.folder.meta(),
+        member,
+        hold: None,
+    })
+}
+
+/// The lineage in which this node's log goes on.
+fn lineage<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Lineage, Fatal> {
+    let load = HardStateLoad::read(storage, meta);
+    let load = load.map_err(|e| open_fatal(&OpenError::HardState(e)))?;
+    Ok(meta.lineage.numbered(load.state.group.lineage))
+}
+
+fn member_log<S: Storage>(
+    journal: &Journal<S>,
+    terms: Vec<(u64, u64)>,
+    members: Option<MembersRecord>,
+) -> Result<MemberLog<S>, Fatal> {
+    let follower = journal.buffer.follower();
+    let mut follower = follower.map_err(|e| log_buffer_fatal(&e))?;
+    // This must come before the appender is taken. Otherwise the appender would be active.
+    let resumed = follower.resume();
+    assert!(resumed.is_ok(), "nobody else writes to a new log buffer");
+    let hard_state = HardStateFile::open(journal.folder.storage(), journal.folder.meta());
+    Ok(MemberLog {
+        follower,
+        hard_state: hard_state.map_err(|e| open_fatal(&OpenError::HardState(e)))?,
+        terms,
+        members,
+        owed_index: journal.recovery.owed_index,
+        has_truncated_tail: journal.recovery.has_truncated_tail,
+    })
+}
+
+#[cfg(test)]
+mod tests;

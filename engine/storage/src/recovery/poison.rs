@@ -1,0 +1,237 @@
+//! What a start does about a record whose application aborted the last run (`lockstep_pipeline::poison`).
+
+use lockstep_journal::folder::{
+    AcknowledgementPolicy, HardStateLoad, JournalFolder, JournalMeta, OpenOptions,
+};
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::recovery::Decides;
+use lockstep_journal::storage::Storage;
+use lockstep_journal::{BootId, LogTail};
+use lockstep_pipeline::journal::{folder_fatal, read_fatal, storage_fatal};
+use lockstep_pipeline::poison::{
+    Decision, Hold, LeftOut, Poison, Skip, add_skip, forget_poison, note_logged, read_poison,
+    read_skips, skip_in,
+};
+use lockstep_record::{Record, Sequence};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+
+/// A record has room for this many characters of who decided, and why.
+const BY_LENGTH_MAX: usize = 500;
+
+/// What the start knows of itself.
+pub(super) struct Start<'a> {
+    pub decides: Decides,
+    pub boot: BootId,
+    pub program: &'a dyn Fn() -> [u8; 16],
+    pub report: fn(&str),
+}
+
+/// Decisions of operators that the log does not have yet, because they were made while the node was stopped.
+#[derive(Debug)]
+pub struct Unlogged<S> {
+    pub skips: Vec<Skip>,
+    journal: S,
+}
+
+impl<S: Storage> Unlogged<S> {
+    /// The log has them now: pairs of the record that was taken out, and of the one that says so.
+    pub fn note(&self, logged: &[(u64, u64)]) -> Result<(), Fatal> {
+        note_logged(&self.journal, logged)
+    }
+}
+
+/// What the log has of a record.
+#[derive(Default)]
+struct Found {
+    /// Kind and sender; `None`: the log on the disk does not have it.
+    what: Option<String>,
+    skip: Option<Skip>,
+}
+
+fn find<S: Storage>(journal: &S, meta: &JournalMeta, sequence: u64) -> Result<Found, Fatal> {
+    let committed = match HardStateLoad::read(journal, meta) {
+        Ok(load) => load.state.commit_index,
+        // Recovery says what is wrong with it.
+        Err(_) => 0,
+    };
+    let reader = JournalReader::new(journal.clone(), meta, ReadOptions::ALL);
+    let mut reader = reader.seek_sequence(sequence).map_err(|e| read_fatal(&e))?;
+    let (mut found, mut committed, mut said_by) = (Found::default(), committed, 0);
+    while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
+        committed = committed.max(batch.header.commit_index);
+        let first = Sequence(batch.header.first_sequence);
+        if found.what.is_none() {
+            found.what = describe(batch.body(), first, sequence);
+        } else if found.skip.is_none() {
+            found.skip = skip_in(batch.body(), first, sequence);
+            said_by = batch.header.index;
+        }
+        if found.skip.is_some() && committed >= said_by {
+            return Ok(found);
+        }
+    }
+    // A group may still drop it.
+    found.skip = None;
+    Ok(found)
+}
+
+fn describe(records: &[u8], first: Sequence, wanted: u64) -> Option<String> {
+    let (mut rest, mut sequence) = (records, first.0);
+    while let Ok((record, after)) = Record::parse(rest) {
+        if sequence == wanted {
+            let header = record.header();
+            let kind = header.kind.name().unwrap_or("unknown kind");
+            return Some(match header.source.session.0 {
+                0 => format!("{kind} by the operator or the node"),
+                session => format!("{kind} of session {session}"),
+            });
+        }
+        (rest, sequence) = (after, sequence + 1);
+    }
+    None
+}
+
+/// Says what a replay must leave out. A node alone cannot start without a decision about a poison record.
+pub(super) fn left_out<S: Storage>(
+    journal: &S,
+    meta: &JournalMeta,
+    from: &LogTail,
+    start: &Start<'_>,
+) -> Result<LeftOut, Fatal> {
+    let mut left_out = LeftOut {
+        skips: read_skips(journal)?,
+        poison: None,
+    };
+    let poison = read_poison(journal).map_err(|e| storage_fatal(&e))?;
+    let Some(poison) = poison else {
+        return Ok(left_out);
+    };
+    let sequence = poison.sequence;
+    let forget = || forget_poison(journal).map_err(|e| storage_fatal(&e));
+    let is_decided = left_out.skips.iter().any(|skip| skip.sequence == sequence);
+    if is_decided || sequence < from.next_sequence {
+        forget()?;
+        return Ok(left_out);
+    }
+    let found = find(journal, meta, sequence)?;
+    if let Some(skip) = found.skip {
+        (start.report)(&format!(
+            "recovery: record {sequence} was taken out of the log by {}",
+            skip.by
+        ));
+        add_skip(journal, &skip)?;
+        forget()?;
+        left_out.skips = read_skips(journal)?;
+        return Ok(left_out);
+    }
+    if found.what.is_none() && poison.boot != start.boot {
+        (start.report)(&format!(
+            "recovery: record {sequence} aborted the last run, and the log has lost it since"
+        ));
+        forget()?;
+        return Ok(left_out);
+    }
+    if poison.program != (start.program)() {
+        (start.report)(&format!(
+            "recovery: record {sequence} aborted the last run of another program; this one applies it again"
+        ));
+        forget()?;
+        return Ok(left_out);
+    }
+    let what = found.what.unwrap_or_else(|| "in the log buffer".to_owned());
+    let line = described(journal, &poison, &what, start.decides);
+    if start.decides == Decides::Alone {
+        return Err(Fatal::new(ExitCode::PoisonRecord, line));
+    }
+    (start.report)(&format!("recovery: {line}"));
+    left_out.poison = Some(poison);
+    Ok(left_out)
+}
+
+fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, decides: Decides) -> String {
+    let (sequence, folder) = (poison.sequence, journal.describe());
+    let (does, place) = match decides {
+        Decides::Alone => ("The venue cannot start with it", "here"),
+        Decides::InGroup => (
+            "This node waits before it, and clients are not served",
+            "on the leader",
+        ),
+    };
+    format!(
+        "record {sequence} ({what}) aborted the last run: {}\n{does}. To go on without it, give `lockstep cluster skip {sequence}` \
+         {place}. A corrected release applies it again by itself. If the machine was at fault, for example its memory, remove \
+         {folder}/{} and start again (docs/disaster.md, \"A record stops every node\")",
+        poison.why,
+        lockstep_pipeline::poison::POISON_NAME,
+    )
+}
+
+/// The engine's part, in a group.
+pub(super) fn hold<S: Storage>(journal: &S, left_out: &LeftOut) -> Option<Hold> {
+    let sequence = Sequence(left_out.poison.as_ref()?.sequence);
+    let journal = journal.clone();
+    let keep = move |decision: Decision<'_>| {
+        if let Decision::Skip(skip) = decision {
+            add_skip(&journal, skip)?;
+        }
+        forget_poison(&journal).map_err(|e| storage_fatal(&e))
+    };
+    Some(Hold::new(sequence, Box::new(keep)))
+}
+
+/// Decisions that were made while this node was stopped. It runs alone.
+pub(super) fn unlogged<S: Storage>(
+    journal: &S,
+    meta: &JournalMeta,
+    left_out: &LeftOut,
+) -> Result<Unlogged<S>, Fatal> {
+    let (mut skips, mut logged) = (Vec::new(), Vec::new());
+    for skip in left_out.skips.iter().filter(|skip| skip.logged == 0) {
+        // The last start may have been interrupted after it had written it.
+        match find(journal, meta, skip.sequence)?.skip {
+            Some(found) => logged.push((skip.sequence, found.logged)),
+            None => skips.push(skip.clone()),
+        }
+    }
+    if !logged.is_empty() {
+        note_logged(journal, &logged)?;
+    }
+    let journal = journal.clone();
+    Ok(Unlogged { skips, journal })
+}
+
+/// Takes the poison record of a stopped node out of its log. The node runs alone. `by`: who says so, and why. The next start
+/// writes it into the log.
+pub fn skip_while_stopped<S: Storage>(journal: &S, sequence: u64, by: &str) -> Result<(), Fatal> {
+    let open = OpenOptions {
+        policy: AcknowledgementPolicy::Local,
+        allow_volatile: true,
+    };
+    let folder = JournalFolder::open(journal.clone(), open).map_err(|e| folder_fatal(&e))?;
+    let poison = read_poison(journal).map_err(|e| storage_fatal(&e))?;
+    let named = poison.map(|poison| poison.sequence);
+    if named != Some(sequence) {
+        let what = match (find(journal, folder.meta(), sequence)?.what, named) {
+            (None, _) => format!("the log has no record {sequence}"),
+            (Some(what), Some(named)) => {
+                format!(
+                    "record {sequence} ({what}) is not the one that aborted the last run; record {named} is"
+                )
+            }
+            (Some(what), None) => {
+                format!(
+                    "record {sequence} ({what}) was applied, and no record has aborted the last run"
+                )
+            }
+        };
+        let what = format!("{what}; nothing was done");
+        return Err(Fatal::new(ExitCode::CheckFailed, what));
+    }
+    let skip = Skip {
+        sequence,
+        logged: 0,
+        by: by.chars().take(BY_LENGTH_MAX).collect(),
+    };
+    add_skip(journal, &skip)?;
+    forget_poison(journal).map_err(|e| storage_fatal(&e))
+}

@@ -1,0 +1,853 @@
+//! Rows R21 to R27 of the decision table, on a real folder.
+//!
+//! Whatever happens to snapshots and stream files, recovery reaches the same state and the same stream files, or
+//! refuses and says why.
+
+mod equality;
+mod faults;
+mod member;
+mod memory;
+mod streams;
+
+use super::*;
+use crate::snapshot::{Shadow, SnapshotAgent, SnapshotRequest, take};
+use crate::stream_agent::{StreamSink, StreamStore};
+use crate::streams::StreamSource;
+use lockstep_api::config::{Config, SnapshotConfig, definition, journal_folder, stream_folder};
+use lockstep_api::proposals;
+use lockstep_core::Capacity;
+use lockstep_journal::folder::{FormatOptions, HardState, format};
+use lockstep_journal::segment::segment_name;
+use lockstep_journal::snapshot::{self, snapshot_name};
+use lockstep_journal::{ClusterId, JournalId, Lineage, Published, SealFields};
+use lockstep_record::batch::BatchKind;
+use lockstep_record::command::{DayClose, DayOpen, EnterOrder, Login};
+use lockstep_record::*;
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::counters::{CounterId, Counters};
+use lockstep_runtime::fatal::ExitCode;
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::sync::Mutex;
+use tempfile::TempDir;
+
+/// Reported lines. The tests of this file run one after another.
+static REPORTED: Mutex<Vec<String>> = Mutex::new(Vec::new());
+static ONE_AT_A_TIME: Mutex<()> = Mutex::new(());
+
+fn report(line: &str) {
+    REPORTED.lock().unwrap().push(line.to_owned());
+}
+
+fn reported() -> Vec<String> {
+    std::mem::take(&mut *REPORTED.lock().unwrap())
+}
+
+/// A venue without threads. Tests recover it, run it step by step, and leave it as a kill would.
+struct Venue {
+    folder: TempDir,
+    config: Config,
+}
+
+/// One run of the venue.
+struct Life<S: Storage = DirectStorage> {
+    recovered: Recovered<S>,
+    config: Config,
+    number: u32,
+    /// Bytes to reserve for each batch. If they do not fit in the segment, the log has a gap.
+    reserved: usize,
+}
+
+const DAY: [u8; 10] = *b"DAY0000001";
+
+const FORMAT: FormatOptions = FormatOptions {
+    cluster_id: ClusterId([1; 16]),
+    journal_id: JournalId([2; 16]),
+    lineage: Lineage([3; 16]),
+    segment_data_length: 1 << 20,
+    created: 4,
+};
+
+/// A small venue; `data` is the content of its section `[data]`.
+fn config(data: &str) -> Config {
+    let password = lockstep_api::config::hash_password(
+        &lockstep_wire::soup::Password::new("secret").unwrap(),
+        lockstep_api::config::HashCost::CHEAP,
+    );
+    let text = format!(
+        "[data]\n{data}\
+         [acknowledge]\npolicy = \"durable\"\nallow_volatile = true\n\
+         [network]\nlisten = \"127.0.0.1:0\"\n\
+         [journal]\nsegment_bytes = 1048576\nlog_buffer_bytes = 1048576\nbatch_bytes_max = 65536\n\
+         [bounds]\nopen_orders_max = 1000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\n\
+         price_levels_max = 100\n\
+         [[firm]]\nid = 1\ncode = \"ACME\"\n\
+         [[session]]\nid = 1\nuser = \"alice\"\nfirm = \"ACME\"\npassword_argon2id = {:?}\n\
+         [[instrument]]\nid = 1\nsymbol = \"AAAA\"\n",
+        password.unwrap(),
+    );
+    Config::parse(&text).unwrap()
+}
+
+impl Venue {
+    fn new() -> Self {
+        let folder = tempfile::tempdir().unwrap();
+        let data = format!(
+            "directory = {:?}\nlog_buffer = {:?}\n",
+            folder.path(),
+            folder.path().join("buffer")
+        );
+        let config = config(&data);
+        let storage = DirectStorage::create(&journal_folder(&config)).unwrap();
+        format(&storage, &FORMAT).unwrap();
+        Self { folder, config }
+    }
+
+    fn storage(&self) -> DirectStorage {
+        DirectStorage::open(&journal_folder(&self.config)).unwrap()
+    }
+
+    fn start(&self) -> Life {
+        self.try_start().unwrap()
+    }
+
+    fn try_start(&self) -> Result<Life, Fatal> {
+        let recovered = recover(&self.config, report)?;
+        let numbers = recovered.machine.last_user_ref(SessionId(1), 0);
+        Ok(Life {
+            recovered,
+            config: self.config.clone(),
+            number: numbers,
+            reserved: 0,
+        })
+    }
+
+    /// Takes a snapshot of everything in the folder, as the snapshot helper does.
+    fn snapshot(&self) -> u64 {
+        let storage = self.storage();
+        let meta = read_meta(&storage).unwrap();
+        let mut tell = |line: &str| report(line);
+        let mut shadow = Shadow::start(&storage, &meta, Capacity::default(), &mut tell).unwrap();
+        while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
+        shadow.save().unwrap().facts.tail.index
+    }
+
+    fn stream_files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
+        let mut files = BTreeMap::new();
+        for day in std::fs::read_dir(stream_folder(&self.config)).unwrap() {
+            for file in std::fs::read_dir(day.unwrap().path()).unwrap() {
+                let path = file.unwrap().path();
+                files.insert(path.clone(), std::fs::read(&path).unwrap());
+            }
+        }
+        files
+    }
+
+    fn damage(&self, name: &str, offset: usize) {
+        let path = journal_folder(&self.config).join(name);
+        let mut bytes = std::fs::read(&path).unwrap();
+        bytes[offset] ^= 0x10;
+        std::fs::write(&path, bytes).unwrap();
+    }
+
+    /// Stores the id of another boot in both slots of the hard state. So files that were not synced must be checked.
+    fn reboot(&self) {
+        let path = journal_folder(&self.config).join("hard.state");
+        let mut bytes = std::fs::read(&path).unwrap();
+        for slot in bytes.chunks_mut(4096) {
+            slot[96] ^= 1;
+            slot[112..128].fill(0);
+            let crc = lockstep_journal::Checksum::of(slot);
+            slot[112..128].copy_from_slice(&crc.0);
+        }
+        std::fs::write(&path, bytes).unwrap();
+    }
+
+    fn stream_path(&self, name: &str) -> PathBuf {
+        stream_folder(&self.config).join("DAY0000001").join(name)
+    }
+}
+
+impl<S: Storage> Life<S> {
+    /// Writes, commits and applies one batch.
+    fn batch(&mut self, records: &[Vec<u8>]) {
+        self.seal(BatchKind::Commands, records);
+    }
+
+    fn seal(&mut self, kind: BatchKind, records: &[Vec<u8>]) {
+        let published = self.publish(kind, records);
+        self.drain();
+        self.commit(&published).unwrap();
+    }
+
+    fn drain(&mut self) {
+        let log = &mut self.recovered.log;
+        while !log.writer.is_drained() {
+            log.preparer.do_work();
+            log.writer.do_work().unwrap();
+        }
+    }
+
+    /// Writes the batch only to the log buffer.
+    fn publish(&mut self, kind: BatchKind, records: &[Vec<u8>]) -> Published {
+        let (log, machine) = (&mut self.recovered.log, &self.recovered.machine);
+        let tail = *log.appender.tail();
+        let length: usize = records.iter().map(Vec::len).sum();
+        log.appender.begin(length.max(self.reserved)).unwrap();
+        for record in records {
+            log.appender.push(record).unwrap();
+        }
+        let seal = SealFields {
+            kind: kind as u8,
+            term: log.term,
+            index: tail.index + 1,
+            first_sequence: tail.next_sequence,
+            timestamp: tail.timestamp + 1_000,
+            commit_index: log.buffer.commit_index(),
+            digest_index: machine.last_index().0,
+            digest: machine.digest(),
+            feature_set_version: 0,
+        };
+        log.appender.seal(&seal)
+    }
+
+    /// Commits and applies the batch. An error concerns the stream files.
+    fn commit(&mut self, published: &Published) -> Result<(), Fatal> {
+        let log = &mut self.recovered.log;
+        log.buffer.publish_commit(published.index, published.end());
+        let batch = log.engine_reader.next_committed().unwrap();
+        let info = lockstep_pipeline::engine::batch_info(&batch.header).unwrap();
+        let mut sink = StreamSink::new(&mut self.recovered.streams);
+        let machine = &mut self.recovered.machine;
+        machine.apply(&info, batch.body(), &mut sink).unwrap();
+        while log.consensus_reader.next_published().is_some() {}
+        sink.failure.map_or(Ok(()), Err)
+    }
+
+    fn open_day(&mut self, date: u32) {
+        let records = proposals::proposals(&self.config, &self.recovered.machine);
+        for record in records {
+            self.batch(&[record]);
+        }
+        self.batch(&[day_open(date)]);
+        self.batch(&[login()]);
+        self.number = 0;
+    }
+
+    fn close_day(&mut self) {
+        self.batch(&[day_close()]);
+    }
+
+    /// Enters orders. Every third one trades.
+    fn trade(&mut self, count: u32) {
+        for _ in 0..count {
+            let order = self.next_order();
+            self.batch(&[order]);
+        }
+    }
+
+    fn next_order(&mut self) -> Vec<u8> {
+        let session = self.recovered.machine.session(SessionId(1)).unwrap();
+        self.number += 1;
+        let number = self.number;
+        let order = EnterOrder {
+            price: 10_000 + u64::from(number % 7) * 100,
+            symbol: *b"AAAA    ",
+            user_ref_num: number,
+            quantity: 10 + number % 5,
+            side: if number.is_multiple_of(3) { b'S' } else { b'B' },
+            time_in_force: b'0',
+            display: b'Y',
+            capacity: b'A',
+            intermarket_sweep: b'N',
+            cross_type: b'N',
+            client_order_id: *b"0123456789ABCD",
+            _reserved: [0; 4],
+        };
+        client(&order, session.epoch.0)
+    }
+
+    /// A clean stop: everything is written, and the hard state says so. Returns the state hash and its sequence.
+    fn stop(mut self) -> ([u8; 32], u64) {
+        StreamStore::flush(&mut self.recovered.streams).unwrap();
+        let machine = &self.recovered.machine;
+        let end = (machine.state_hash(), machine.last_sequence().0);
+        let Recovered { log, finish, .. } = self.recovered;
+        drop(log);
+        finish.after_clean_stop().unwrap();
+        end
+    }
+
+    /// Ends without any further step, as a kill does. Returns the state hash and its sequence.
+    fn kill(mut self) -> ([u8; 32], u64) {
+        StreamStore::flush(&mut self.recovered.streams).unwrap();
+        let machine = &self.recovered.machine;
+        (machine.state_hash(), machine.last_sequence().0)
+    }
+}
+
+fn session_name(date: u32) -> [u8; 10] {
+    let mut name = DAY;
+    if date >= 10_000_000 {
+        // Only directories with the name of a real date count as earlier days.
+        name.copy_from_slice(format!("{date:>10}").as_bytes());
+        return name;
+    }
+    name[8] = b'0' + (date / 10 % 10) as u8;
+    name[9] = b'0' + (date % 10) as u8;
+    name
+}
+
+fn day_open(date: u32) -> Vec<u8> {
+    let body = DayOpen {
+        midnight: 0,
+        date,
+        session_name: session_name(date),
+        _reserved: [0; 10],
+    };
+    definition::record(&body, &[], "test")
+}
+
+fn day_close() -> Vec<u8> {
+    definition::record(&DayClose { _reserved: 0 }, &[], "test")
+}
+
+fn login() -> Vec<u8> {
+    let login = Login {
+        connection: 5,
+        requested_number: 0,
+        peer_address: [0; 16],
+        peer_port: 0,
+        user: *b"ALICE ",
+        requested_session: [b' '; 10],
+        _reserved: [0; 14],
+    };
+    client(&login, 0)
+}
+
+fn client<B: Body>(body: &B, epoch: u32) -> Vec<u8> {
+    let source = Source {
+        session: SessionId(1),
+        epoch: ConnectionEpoch(epoch),
+        gateway: Gateway(1),
+    };
+    let mut bytes = vec![0; RECORD_LENGTH_MAX];
+    let length = RecordWriter::new(&mut bytes, source, body).finish();
+    bytes.truncate(length);
+    bytes
+}
+
+/// A killed day with orders, a snapshot in its middle and one before it; and the state that must come back.
+struct Scene {
+    venue: Venue,
+    before_day: u64,
+    in_day: u64,
+    hash: [u8; 32],
+    sequence: u64,
+    streams: BTreeMap<PathBuf, Vec<u8>>,
+    _alone: std::sync::MutexGuard<'static, ()>,
+}
+
+impl Scene {
+    fn new() -> Self {
+        let alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+        let venue = Venue::new();
+        let mut life = venue.start();
+        let records = proposals::proposals(&venue.config, &life.recovered.machine);
+        for record in records {
+            life.batch(&[record]);
+        }
+        let before_day = venue.snapshot();
+        life.open_day(1);
+        life.trade(40);
+        let in_day = venue.snapshot();
+        life.trade(30);
+        let (hash, sequence) = life.kill();
+        let streams = venue.stream_files();
+        assert!(streams.values().map(Vec::len).sum::<usize>() > 4000);
+        reported();
+        Self {
+            venue,
+            before_day,
+            in_day,
+            hash,
+            sequence,
+            streams,
+            _alone: alone,
+        }
+    }
+
+    /// Checks that recovery reaches the same state and files. Returns what it reported.
+    #[track_caller]
+    fn assert_recovers(&self) -> Vec<String> {
+        let life = self.venue.start();
+        let said = reported();
+        assert_eq!(life.kill(), (self.hash, self.sequence), "{said:#?}");
+        assert_eq!(self.venue.stream_files(), self.streams, "{said:#?}");
+        said
+    }
+
+    #[track_caller]
+    fn assert_from(&self, said: &[String], index: u64) {
+        let from = format!("from the snapshot after batch {index},");
+        assert!(said.iter().any(|line| line.contains(&from)), "{said:#?}");
+    }
+}
+
+#[track_caller]
+fn assert_said(said: &[String], what: &str) {
+    assert!(
+        said.iter().any(|line| line.contains(what)),
+        "{what}: {said:#?}"
+    );
+}
+
+#[test]
+fn r21_recovery_begins_behind_the_newest_snapshot() {
+    let scene = Scene::new();
+    let said = scene.assert_recovers();
+    scene.assert_from(&said, scene.in_day);
+    // Do the same once more, after another run that continues in the next segment.
+    let mut life = scene.venue.start();
+    life.recovered.machine.check_invariants().unwrap();
+    life.trade(10);
+    let end = life.kill();
+    let again = scene.venue.start();
+    assert_eq!(again.kill(), end);
+}
+
+#[test]
+fn r22_a_damaged_snapshot_gives_way_to_an_older_one_and_stays_a_witness() {
+    let scene = Scene::new();
+    let name = snapshot_name(scene.in_day);
+    let length = std::fs::metadata(journal_folder(&scene.venue.config).join(&name));
+    let length = length.unwrap().len() as usize;
+    // Damage the header, and the first, last and middle section.
+    for offset in [0, 130, 300, 4096, length / 2, length - 4096] {
+        scene.venue.damage(&name, offset);
+        let said = scene.assert_recovers();
+        assert_said(&said, &name);
+        scene.assert_from(&said, scene.before_day);
+        scene.venue.damage(&name, offset);
+    }
+    // If both snapshots are damaged, the replay starts at the beginning of the log.
+    scene.venue.damage(&name, 200);
+    scene.venue.damage(&snapshot_name(scene.before_day), 5000);
+    let said = scene.assert_recovers();
+    assert!(
+        !said.iter().any(|line| line.contains("from the snapshot")),
+        "{said:#?}"
+    );
+}
+
+/// A log that ends before the batch of a valid snapshot header has lost acknowledged batches.
+#[test]
+fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
+    let scene = Scene::new();
+    let storage = scene.venue.storage();
+    let file = snapshot::SnapshotFile::open(&storage, scene.in_day, ClusterId([1; 16])).unwrap();
+    let end = file.header().facts.tail.position.0 as usize;
+    drop(file);
+    // The state section is damaged, but the header is valid. The log ends before the snapshot's batch.
+    scene.venue.damage(&snapshot_name(scene.in_day), 4096);
+    let path = journal_folder(&scene.venue.config).join(segment_name(0));
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[4096 + end - 600..].fill(0);
+    std::fs::write(&path, bytes).unwrap();
+    std::fs::remove_file(scene.venue.folder.path().join("buffer")).unwrap();
+    let fatal = scene.venue.try_start().err().expect("refused");
+    assert_eq!(fatal.code, ExitCode::JournalDamaged, "{fatal}");
+}
+
+#[test]
+fn r23_a_newer_snapshot_is_passed_over_or_refused() {
+    let scene = Scene::new();
+    let folder = journal_folder(&scene.venue.config);
+    let path = folder.join(snapshot_name(scene.in_day));
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[8] = 9;
+    bytes[112..128].fill(0);
+    let crc = lockstep_journal::Checksum::of(&bytes[..4096]);
+    bytes[112..128].copy_from_slice(&crc.0);
+    std::fs::write(&path, &bytes).unwrap();
+    let said = scene.assert_recovers();
+    assert_said(&said, "newer");
+    scene.assert_from(&said, scene.before_day);
+    // There is no other snapshot, and the beginning of the log is gone.
+    std::fs::remove_file(folder.join(snapshot_name(scene.before_day))).unwrap();
+    let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
+    std::fs::rename(first, later).unwrap();
+    let fatal = scene.venue.try_start().err().expect("refused");
+    assert_eq!(fatal.code, ExitCode::NewerFormat, "{fatal}");
+}
+
+#[test]
+fn r24_without_snapshot_and_begin_the_start_is_refused() {
+    let scene = Scene::new();
+    let folder = journal_folder(&scene.venue.config);
+    let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
+    std::fs::rename(first, later).unwrap();
+    for index in [scene.before_day, scene.in_day] {
+        std::fs::remove_file(folder.join(snapshot_name(index))).unwrap();
+    }
+    let fatal = scene.venue.try_start().err().expect("refused");
+    assert_eq!(fatal.code, ExitCode::JournalDamaged, "{fatal}");
+    assert!(fatal.message.contains("segment 1"), "{fatal}");
+}
+
+#[test]
+fn r25_a_half_written_snapshot_means_nothing() {
+    let scene = Scene::new();
+    let folder = journal_folder(&scene.venue.config);
+    let whole = std::fs::read(folder.join(snapshot_name(scene.in_day))).unwrap();
+    let half = format!("{:016}.snapshot.preparing", scene.in_day + 5);
+    std::fs::write(folder.join(&half), &whole[..whole.len() / 2]).unwrap();
+    let said = scene.assert_recovers();
+    scene.assert_from(&said, scene.in_day);
+    scene.venue.snapshot();
+    assert!(!folder.join(half).exists());
+}
+
+#[test]
+fn r26_damage_before_the_snapshot_is_not_in_the_way() {
+    let scene = Scene::new();
+    scene.venue.damage(&segment_name(0), 4096 + 900);
+    std::fs::remove_file(scene.venue.folder.path().join("buffer")).unwrap();
+    let said = scene.assert_recovers();
+    scene.assert_from(&said, scene.in_day);
+}
+
+/// Stream files follow from the log. Whatever happens to them, they are the same after the next start.
+#[test]
+fn r27_stream_files_that_lack_what_was_sent_are_made_again() {
+    let scene = Scene::new();
+    let stream = scene.venue.stream_path("1.stream");
+    let good = std::fs::read(&stream).unwrap();
+    let reboot = || scene.venue.reboot();
+    let older = |said: &[String]| {
+        assert_said(said, "stream file of session 1");
+        scene.assert_from(said, scene.before_day);
+    };
+    std::fs::remove_file(&stream).unwrap();
+    older(&scene.assert_recovers());
+    std::fs::write(&stream, &good[..100]).unwrap();
+    older(&scene.assert_recovers());
+    // An index follows from its stream, so it costs no snapshot: neither a short one, nor a wrong one after a reboot.
+    let index = scene.venue.stream_path("1.index");
+    std::fs::write(&index, b"").unwrap();
+    scene.assert_from(&scene.assert_recovers(), scene.in_day);
+    std::fs::write(&index, [7; 16]).unwrap();
+    reboot();
+    scene.assert_from(&scene.assert_recovers(), scene.in_day);
+    let mut flipped = good.clone();
+    flipped[50] ^= 1;
+    std::fs::write(&stream, &flipped).unwrap();
+    reboot();
+    older(&scene.assert_recovers());
+    // A file is longer than the snapshot says, and another is of a session that was sent nothing: the first is cut, the
+    // second removed.
+    let mut longer = good.clone();
+    longer.extend([0; 500]);
+    std::fs::write(&stream, &longer).unwrap();
+    std::fs::write(scene.venue.stream_path("7.stream"), b"garbage").unwrap();
+    reboot();
+    let said = scene.assert_recovers();
+    scene.assert_from(&said, scene.in_day);
+}
+
+/// Story: power failed soon after a day had opened. The stream files of the previous day were not synced yet, and the
+/// snapshot from before that day had been removed. So no snapshot could be used, and the node refused to start.
+#[test]
+fn r27_nobody_waits_for_the_stream_files_of_a_day_that_is_over() {
+    let scene = Scene::new();
+    let mut life = scene.venue.start();
+    life.close_day();
+    life.open_day(2);
+    life.trade(10);
+    scene.venue.snapshot();
+    let end = life.kill();
+    let stream = stream_folder(&scene.venue.config).join("DAY0000002/1.stream");
+    let good = std::fs::read(&stream).unwrap();
+    let folder = journal_folder(&scene.venue.config);
+    std::fs::remove_file(folder.join(snapshot_name(scene.before_day))).unwrap();
+    std::fs::remove_dir_all(stream_folder(&scene.venue.config)).unwrap();
+    reported();
+    let life = scene.venue.start();
+    let said = reported();
+    assert_eq!(life.kill(), end, "{said:#?}");
+    scene.assert_from(&said, scene.in_day);
+    assert_said(&said, "stream files of the earlier day DAY0000001 are not");
+    assert_eq!(std::fs::read(&stream).unwrap(), good);
+}
+
+/// After a kill, a start in the same boot continues the stream files. After a restart of the machine, it writes
+/// everything again that no snapshot's checksum proves.
+#[test]
+fn stream_files_of_the_life_before_are_continued_in_the_same_boot_only() {
+    let scene = Scene::new();
+    let stream = scene.venue.stream_path("1.stream");
+    let good = std::fs::read(&stream).unwrap();
+    let mut marked = good.clone();
+    // Only the end of a file is read before it is continued.
+    marked[10] ^= 1;
+    for snapshots in [true, false] {
+        if !snapshots {
+            for index in [scene.before_day, scene.in_day] {
+                scene.venue.damage(&snapshot_name(index), 5000);
+            }
+        }
+        std::fs::write(&stream, &marked).unwrap();
+        scene.venue.start().kill();
+        assert_eq!(std::fs::read(&stream).unwrap(), marked, "{snapshots}");
+        // The last packets did not reach the file.
+        std::fs::write(&stream, &good[..good.len() - 100]).unwrap();
+        scene.assert_recovers();
+        std::fs::write(&stream, &marked).unwrap();
+        scene.venue.reboot();
+        scene.assert_recovers();
+        // An interrupted start does not make the files valid.
+        std::fs::write(&stream, &marked).unwrap();
+        std::fs::remove_file(scene.venue.folder.path().join("streams.life")).unwrap();
+        scene.assert_recovers();
+    }
+}
+
+/// Story: after a clean stop, the next start was slower, because it wrote all stream files after the snapshot again,
+/// though they were complete. Now it continues them, but only if the log still ends where that stop was.
+#[test]
+fn stream_files_are_continued_after_a_clean_stop() {
+    let scene = Scene::new();
+    let end = scene.venue.start().stop();
+    let stream = scene.venue.stream_path("1.stream");
+    let good = std::fs::read(&stream).unwrap();
+    let mut marked = good.clone();
+    // Only the end of a file is read before it is continued.
+    marked[10] ^= 1;
+    let stopped = scene.venue.folder.path().join("stopped");
+    let journal = journal_folder(&scene.venue.config);
+    // Existing files keep their inodes and only get other bytes, because a folder recognises itself by them.
+    let copy = |from: &std::path::Path, to: &std::path::Path| {
+        std::fs::create_dir_all(to).unwrap();
+        for entry in std::fs::read_dir(to).unwrap() {
+            let entry = entry.unwrap();
+            if !from.join(entry.file_name()).exists() {
+                std::fs::remove_file(entry.path()).unwrap();
+            }
+        }
+        for entry in std::fs::read_dir(from).unwrap() {
+            let entry = entry.unwrap();
+            let bytes = std::fs::read(entry.path()).unwrap();
+            std::fs::write(to.join(entry.file_name()), bytes).unwrap();
+        }
+    };
+    copy(&journal, &stopped);
+    let life = scene.venue.folder.path().join("streams.life");
+    let said = std::fs::read(&life).unwrap();
+    // The files are continued: their content is not read, and only the missing part is written.
+    std::fs::write(&stream, &marked).unwrap();
+    assert_eq!(scene.venue.start().stop().1, end.1);
+    assert_eq!(std::fs::read(&stream).unwrap(), marked);
+    std::fs::write(&stream, &good[..good.len() - 100]).unwrap();
+    assert_eq!(scene.venue.start().stop().1, end.1);
+    assert_eq!(std::fs::read(&stream).unwrap(), good);
+    // After a restart of the machine they are not continued.
+    std::fs::write(&stream, &marked).unwrap();
+    scene.venue.reboot();
+    assert_eq!(scene.venue.start().stop().1, end.1);
+    assert_eq!(std::fs::read(&stream).unwrap(), good);
+    // Nor are they with the journal of another time, even if it ended after the same number of batches: only its last
+    // batch differs.
+    for other in [false, true] {
+        copy(&stopped, &journal);
+        std::fs::write(&life, &said).unwrap();
+        if other {
+            let text = String::from_utf8(said.clone()).unwrap();
+            let at = text.find("crc32c:").unwrap() + "crc32c:".len();
+            let first = if text.as_bytes()[at] == b'0' {
+                "1"
+            } else {
+                "0"
+            };
+            let changed = format!("{}{first}{}", &text[..at], &text[at + 1..]);
+            std::fs::write(&life, changed).unwrap();
+        }
+        std::fs::write(&stream, &marked).unwrap();
+        assert_eq!(scene.venue.start().kill(), end);
+        let expected = if other { &good } else { &marked };
+        assert_eq!(&std::fs::read(&stream).unwrap(), expected, "{other}");
+    }
+    // Nor are they if the previous start was killed in its replay, because by then the hard state belongs to that
+    // start.
+    std::fs::write(&life, &said).unwrap();
+    std::fs::write(&stream, &marked).unwrap();
+    assert_eq!(scene.venue.start().kill(), end);
+    assert_eq!(std::fs::read(&stream).unwrap(), good);
+}
+
+/// The disk lost the end of the log, but the stream files have its messages. They must be removed, whichever way the
+/// files are written.
+#[test]
+fn stream_files_end_with_the_log() {
+    let scene = Scene::new();
+    let storage = scene.venue.storage();
+    let file = snapshot::SnapshotFile::open(&storage, scene.in_day, ClusterId([1; 16])).unwrap();
+    let end = file.header().facts.tail.position.0 as usize;
+    let path = journal_folder(&scene.venue.config).join(segment_name(0));
+    let mut bytes = std::fs::read(&path).unwrap();
+    bytes[4096 + end + 2000..].fill(0);
+    std::fs::write(&path, bytes).unwrap();
+    std::fs::remove_file(scene.venue.folder.path().join("buffer")).unwrap();
+    let (hash, sequence) = scene.venue.start().kill();
+    scene.assert_from(&reported(), scene.in_day);
+    assert!(sequence < scene.sequence);
+    let continued = scene.venue.stream_files();
+    assert_ne!(continued, scene.streams);
+    std::fs::remove_dir_all(stream_folder(&scene.venue.config)).unwrap();
+    assert_eq!(scene.venue.start().kill(), (hash, sequence));
+    assert_eq!(scene.venue.stream_files(), continued);
+}
+
+/// Story: a client may still ask for a day that is over. But a snapshot between two days had none of its streams. So
+/// after a start from this snapshot, such a client could log in and then never got any message.
+#[test]
+fn a_closed_day_s_streams_are_there_behind_a_snapshot_between_days() {
+    let scene = Scene::new();
+    let mut life = scene.venue.start();
+    life.close_day();
+    life.kill();
+    let streams = scene.venue.stream_files();
+    assert_ne!(streams, scene.streams, "the end was said too");
+    let between = scene.venue.snapshot();
+    let first = |life: &mut Life| {
+        let mut packets = vec![0; 1 << 16];
+        let read = life.recovered.reader.read(SessionId(1), 1, &mut packets);
+        let (length, count) = read.unwrap();
+        assert!(count > 10, "{count} packets");
+        packets.truncate(length);
+        packets
+    };
+    reported();
+    let mut life = scene.venue.start();
+    scene.assert_from(&reported(), between);
+    let heard = first(&mut life);
+    life.kill();
+    // The result is the same if the files must be written again, for which an older snapshot is needed.
+    std::fs::remove_dir_all(stream_folder(&scene.venue.config)).unwrap();
+    let mut life = scene.venue.start();
+    scene.assert_from(&reported(), scene.before_day);
+    assert_eq!(first(&mut life), heard);
+    assert_eq!(scene.venue.stream_files(), streams);
+    // The next day works as usual.
+    life.open_day(2);
+    life.trade(9);
+    let end = life.kill();
+    let streams = scene.venue.stream_files();
+    let again = scene.venue.start();
+    assert_eq!(again.kill(), end);
+    assert_eq!(scene.venue.stream_files(), streams);
+}
+
+/// Two snapshots of the same batch have the same bytes, whether the snapshot helper replayed the whole log or began at
+/// an older snapshot.
+#[test]
+fn the_same_batch_gives_the_same_bytes() {
+    let scene = Scene::new();
+    let folder = journal_folder(&scene.venue.config);
+    let path = folder.join(snapshot_name(scene.venue.snapshot()));
+    let behind_snapshot = std::fs::read(&path).unwrap();
+    for index in snapshot::list(&scene.venue.storage()).unwrap() {
+        std::fs::remove_file(folder.join(snapshot_name(index))).unwrap();
+    }
+    scene.venue.snapshot();
+    assert_eq!(std::fs::read(&path).unwrap(), behind_snapshot);
+}
+
+/// Runs the snapshot agent step by step: one duty cycle every 60 ms of a simulated clock.
+struct AgentBed {
+    agent: SnapshotAgent<DirectStorage>,
+    request: Arc<SnapshotRequest>,
+    newest: lockstep_runtime::counters::Counter,
+    monotonic_ns: u64,
+}
+
+impl AgentBed {
+    fn new(scene: &Scene, life: &Life) -> Self {
+        let path = scene.venue.folder.path().join("agent.counters");
+        let counters = Counters::create(&path).unwrap();
+        let request = Arc::new(SnapshotRequest::default());
+        let config = SnapshotConfig {
+            every_records: 20,
+            every_seconds: 5,
+            ..SnapshotConfig::default()
+        };
+        let log = &life.recovered.log;
+        let agent = SnapshotAgent::new(
+            scene.venue.storage(),
+            log.meta,
+            config,
+            Arc::clone(&log.buffer),
+            Arc::clone(&request),
+            &counters,
+        );
+        Self {
+            agent,
+            request,
+            newest: counters.counter(CounterId::SnapshotIndex),
+            monotonic_ns: 0,
+        }
+    }
+
+    /// Index of the newest snapshot after some cycles.
+    fn run(&mut self, cycles: u64) -> u64 {
+        for _ in 0..cycles {
+            self.monotonic_ns += 60_000_000;
+            let monotonic_ns = self.monotonic_ns;
+            self.agent.do_work(Now { monotonic_ns }).unwrap();
+        }
+        self.newest.get()
+    }
+}
+
+#[test]
+fn the_agent_takes_snapshots_by_records_by_time_and_when_asked() {
+    let scene = Scene::new();
+    let mut life = scene.venue.start();
+    let mut bed = AgentBed::new(&scene, &life);
+    assert_eq!(bed.run(1), scene.in_day, "what was there");
+    let by_records = bed.run(10);
+    assert_eq!(by_records, life.recovered.machine.last_index().0);
+    life.trade(5);
+    assert_eq!(bed.run(10), by_records, "nothing is due");
+    let ticket = bed.request.ask();
+    assert_eq!(bed.request.result(ticket), None);
+    let asked = bed.run(2);
+    assert_eq!(asked, by_records + 5);
+    assert_eq!(bed.request.result(ticket), Some(Some(asked)));
+    life.trade(1);
+    assert_eq!(bed.run(10), asked, "five seconds have not passed");
+    assert_eq!(bed.run(90), asked + 1, "by time");
+    life.trade(19);
+    assert_eq!(bed.run(10), asked + 1);
+    life.trade(1);
+    assert_eq!(bed.run(10), asked + 21, "by records");
+    drop(bed);
+    let end = life.kill();
+    let again = scene.venue.start();
+    assert_said(&reported(), &format!("after batch {}", asked + 21));
+    assert_eq!(again.kill(), end);
+}
+
+/// A tool takes a snapshot of a folder that no node uses. It contains all batches that are known to be committed. A
+/// second call takes none.
+#[test]
+fn one_is_taken_on_demand_from_outside() {
+    let scene = Scene::new();
+    let buffer = Some(scene.venue.folder.path().join("buffer"));
+    let storage = scene.venue.storage();
+    let mut tell = |line: &str| report(line);
+    let header = take(&storage, buffer.clone(), &mut tell).unwrap().unwrap();
+    assert_eq!(header.facts.tail.next_sequence, scene.sequence + 1);
+    assert_eq!(take(&storage, buffer, &mut tell).unwrap(), None);
+    let said = scene.assert_recovers();
+    scene.assert_from(&said, header.facts.tail.index);
+}

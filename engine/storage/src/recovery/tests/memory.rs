@@ -1,0 +1,184 @@
+//! A node with all its files in memory, on a machine that loses power.
+
+use super::*;
+use lockstep_journal::journal::Host;
+use lockstep_journal::storage::MemoryStorage;
+use lockstep_journal::{BootId, LogBufferId};
+pub(super) use lockstep_random::Random;
+use lockstep_runtime::platform::MachineByHand;
+
+pub(super) struct Machine<S: Storage> {
+    pub disk: S,
+    pub decides: Decides,
+    config: Config,
+    platform: SharedPlatform,
+    boots: u16,
+    starts: u16,
+    /// Log buffers are real files in shared memory.
+    shared_memory: TempDir,
+}
+
+/// A disk with an empty journal.
+pub(super) fn formatted() -> MemoryStorage {
+    formatted_with(FORMAT.segment_data_length)
+}
+
+pub(super) fn formatted_with(segment_data_length: u64) -> MemoryStorage {
+    let disk = MemoryStorage::new();
+    let options = FormatOptions {
+        segment_data_length,
+        ..FORMAT
+    };
+    format(&disk.create_folder(JOURNAL_FOLDER).unwrap(), &options).unwrap();
+    disk
+}
+
+impl<S: Storage> Machine<S> {
+    pub fn new(disk: S) -> Self {
+        Self {
+            disk,
+            decides: Decides::Alone,
+            config: config("directory = \"not on a disk\"\n"),
+            platform: ThisMachine::shared(),
+            boots: 1,
+            starts: 0,
+            shared_memory: tempfile::tempdir().unwrap(),
+        }
+    }
+
+    pub fn start(&mut self) -> Life<S> {
+        self.try_start(self.starts.is_multiple_of(2)).unwrap()
+    }
+
+    pub fn try_start(&mut self, uses_one_thread: bool) -> Result<Life<S>, Fatal> {
+        self.starts += 1;
+        let host = Host {
+            boot_id: BootId(u128::from(self.boots).to_le_bytes()),
+            log_buffer_id: LogBufferId(u128::from(self.starts).to_le_bytes()),
+            log_buffer_folder: self.shared_memory.path().to_owned(),
+        };
+        let mut outside = Outside {
+            host,
+            platform: Arc::clone(&self.platform),
+            report,
+            reserve_address: &mut || Ok(()),
+            uses_one_thread,
+            decides: self.decides,
+        };
+        let recovered = recover_in(&self.disk, &self.config, &mut outside)?;
+        Ok(Life {
+            number: recovered.machine.last_user_ref(SessionId(1), 0),
+            recovered,
+            config: self.config.clone(),
+            reserved: 0,
+        })
+    }
+
+    /// Starts again after a power cut. The content of the memory is lost.
+    pub fn boot(&mut self, disk: S) {
+        self.disk = disk;
+        self.shared_memory = tempfile::tempdir().unwrap();
+        self.boots += 1;
+    }
+}
+
+impl Machine<MemoryStorage> {
+    /// Cuts the power. Memory and any part of the unsynced data are lost.
+    fn cut_power(&mut self, random: &mut Random) {
+        let synced = self.disk.synced_files();
+        let disk = self.disk.power_cut(|| random.below(2) == 0);
+        let journal = disk.open_folder(JOURNAL_FOLDER).unwrap();
+        for (path, file) in &synced {
+            if let Some(name) = path.strip_prefix("journal/") {
+                assert!(file.is_in(&journal.get(name).unwrap()), "{path}");
+            }
+        }
+        self.boot(disk);
+    }
+
+    fn stream(&self) -> Option<Vec<u8>> {
+        let streams = self.disk.open_folder(STREAM_FOLDER).unwrap();
+        streams.open_folder("DAY0000001").ok()?.get("1.stream")
+    }
+}
+
+/// Everything that a node keeps goes through `Storage`, so it also works in memory. Whatever part of the unsynced bytes
+/// and names a power cut takes, the acknowledged state and streams come back.
+#[test]
+fn a_node_in_memory_comes_back_from_kills_and_power_cuts() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    for seed in 0..12 {
+        let mut random = Random(seed);
+        let mut machine = Machine::new(formatted());
+        let mut life = machine.start();
+        life.open_day(1);
+        for round in 0..5 {
+            life.trade(1 + random.below(40) as u32);
+            let end = life.kill();
+            let stream = machine.stream();
+            assert!(stream.as_ref().is_some_and(|stream| !stream.is_empty()));
+            if random.below(2) == 0 {
+                machine.cut_power(&mut random);
+            }
+            let again = machine.start();
+            assert_eq!(again.kill(), end, "seed {seed}, round {round}");
+            assert_eq!(machine.stream(), stream, "seed {seed}, round {round}");
+            life = machine.start();
+        }
+        let end = life.stop();
+        assert_eq!(machine.start().kill(), end, "seed {seed}");
+    }
+    assert!(!std::path::Path::new("not on a disk").exists());
+}
+
+/// Story: a supervisor asked a node to stop while it applied a long log. The node went on until everything was applied, and was
+/// killed before.
+#[test]
+fn a_start_that_applies_the_log_stops_when_it_is_asked_to() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let mut machine = Machine::new(formatted());
+    let mut life = machine.start();
+    life.open_day(1);
+    life.trade(200);
+    let end = life.kill();
+    let asked = MachineByHand::new(1, 0, machine.shared_memory.path());
+    asked.set_must_stop(true);
+    let before = std::mem::replace(&mut machine.platform, Arc::new(asked));
+    for uses_one_thread in [false, true] {
+        let fatal = machine.try_start(uses_one_thread).err();
+        assert!(fatal.as_ref().is_some_and(Fatal::is_stop), "{fatal:?}");
+    }
+    machine.platform = before;
+    assert_eq!(machine.start().kill(), end);
+}
+
+/// One byte in a stream file of the open day was damaged. The client that asked for these messages ended the venue, and ended
+/// it again after each restart, until somebody removed the files by hand.
+#[test]
+fn damaged_stream_files_are_made_again_by_the_next_start() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let mut machine = Machine::new(formatted());
+    let mut life = machine.start();
+    life.open_day(1);
+    life.trade(200);
+    life.kill();
+    let whole = machine.stream().unwrap();
+    let mut damaged = whole.clone();
+    damaged[2] = b'?'; // the first packet's type
+    let streams = machine.disk.open_folder(STREAM_FOLDER).unwrap();
+    let day = streams.open_folder("DAY0000001").unwrap();
+    day.put("1.stream", &damaged);
+
+    let read = |life: &mut Life<MemoryStorage>| {
+        let mut out = vec![0; 8192];
+        life.recovered.reader.read(SessionId(1), 1, &mut out)
+    };
+    let mut life = machine.start();
+    let fatal = read(&mut life).unwrap_err();
+    assert!(fatal.message.contains("the next start"), "{fatal}");
+    life.kill();
+    let mut life = machine.start();
+    assert!(read(&mut life).unwrap().1 > 50);
+    life.kill();
+    assert_eq!(machine.stream(), Some(whole));
+}

@@ -1,0 +1,259 @@
+//! A crash at every operation of the stream store. The log has every message, so the next start must have complete stream files.
+
+use super::memory::{Machine, formatted_with};
+use super::*;
+use crate::keeper::{KeeperParts, KeeperWork};
+use crate::streams::EarlierStreams;
+use lockstep_journal::BootId;
+use lockstep_journal::storage::{Fault, FaultyStorage, MemoryStorage};
+use lockstep_journal::stream::DayEnd;
+use lockstep_runtime::helper::Helper;
+
+const DAYS: [u32; 2] = [20_261_121, 20_261_122];
+const FIRST_BOOT: BootId = BootId(1u128.to_le_bytes());
+
+/// What two days of trading have done until the stream store failed.
+#[derive(Default)]
+struct Run {
+    /// The numbers of the stream store's disk operations.
+    operations: Vec<u64>,
+    newest_snapshot: u64,
+}
+
+impl Run {
+    /// Commits one batch, and writes its messages to the stream files.
+    fn batch(&mut self, life: &mut Life<FaultyStorage>, records: &[Vec<u8>]) -> Result<(), Fatal> {
+        let published = life.publish(BatchKind::Commands, records);
+        life.drain();
+        let before = life.recovered.log.storage.operation_count();
+        life.commit(&published)?;
+        StreamStore::flush(&mut life.recovered.streams)?;
+        let after = life.recovered.log.storage.operation_count();
+        self.operations.extend(before + 1..=after);
+        Ok(())
+    }
+
+    fn snapshot(&mut self, life: &Life<FaultyStorage>) {
+        let (storage, meta) = (life.recovered.log.storage.inner(), &life.recovered.log.meta);
+        let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ()).unwrap();
+        while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
+        self.newest_snapshot = shadow.save().unwrap().facts.tail.index;
+    }
+
+    fn trade(&mut self, life: &mut Life<FaultyStorage>) -> Result<(), Fatal> {
+        for record in proposals::proposals(&life.config, &life.recovered.machine) {
+            self.batch(life, &[record])?;
+        }
+        self.snapshot(life);
+        for date in DAYS {
+            life.number = 0;
+            self.batch(life, &[day_open(date)])?;
+            self.batch(life, &[login()])?;
+            for _ in 0..2 {
+                // More messages than one index entry covers.
+                let orders: Vec<_> = (0..45).map(|_| life.next_order()).collect();
+                self.batch(life, &orders)?;
+                self.snapshot(life);
+            }
+            self.batch(life, &[day_close()])?;
+        }
+        Ok(())
+    }
+}
+
+/// Trades until the fault ends the process. Operation 0: there is none.
+fn crashed(fault: Fault, operation: u64) -> (Machine<FaultyStorage>, Run) {
+    let disk = FaultyStorage::new(formatted_with(128 << 10), fault, operation);
+    let (mut machine, mut run) = (Machine::new(disk), Run::default());
+    let traded = run.trade(&mut machine.try_start(true).unwrap());
+    assert_eq!(traded.is_ok(), operation == 0, "{fault:?} at {operation}");
+    (machine, run)
+}
+
+/// The files of both days, and how much the first day's end says was sent.
+fn files(disk: &MemoryStorage) -> impl PartialEq + use<> {
+    let root = disk.open_folder(STREAM_FOLDER).unwrap();
+    let days = DAYS.map(|date| root.open_folder(&date.to_string()).ok());
+    let end = days[0].as_ref().and_then(|day| DayEnd::read(day).unwrap());
+    let get =
+        |day: &Option<MemoryStorage>| ["1.stream", "1.index"].map(|name| day.as_ref()?.get(name));
+    (days.each_ref().map(get), end.map(|end| end.of(1).packets))
+}
+
+/// Starts, and compares the stream files with those of a replay of the whole log. Returns what the start reported.
+#[track_caller]
+fn assert_complete(machine: &mut Machine<FaultyStorage>, what: &str) -> Vec<String> {
+    reported();
+    let life = machine.try_start(true).unwrap();
+    let said = reported();
+    life.kill();
+    let replayed = machine.disk.inner().copy();
+    replayed.remove_folder(STREAM_FOLDER).unwrap();
+    let journal = replayed.open_folder(JOURNAL_FOLDER).unwrap();
+    for index in snapshot::list(&journal).unwrap() {
+        journal.delete(&snapshot_name(index)).unwrap();
+    }
+    Machine::new(replayed.clone()).start().kill();
+    let is_complete = files(machine.disk.inner()) == files(&replayed);
+    assert!(is_complete, "{what}: {said:#?}");
+    said
+}
+
+/// Story: a kill came between the write of a stream and that of its index. The short index emptied the whole stream, so no snapshot
+/// of the day could be used.
+#[test]
+fn a_kill_at_any_operation_of_the_stream_store_costs_no_snapshot() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let operations = crashed(Fault::Fail, 0).1.operations;
+    assert!(operations.len() > 30);
+    for operation in operations {
+        // An operation other than a write fails without effect.
+        for fault in [Fault::Fail, Fault::ShortWrite] {
+            let (mut machine, run) = crashed(fault, operation);
+            if fault == Fault::ShortWrite && machine.disk.hits()[0].what != "write" {
+                continue;
+            }
+            let said = assert_complete(&mut machine, &format!("{fault:?} at {operation}"));
+            assert_said(
+                &said,
+                &format!("snapshot after batch {},", run.newest_snapshot),
+            );
+        }
+    }
+}
+
+#[test]
+fn a_power_loss_at_any_operation_of_the_stream_store_leaves_complete_streams() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    for operation in crashed(Fault::PowerCut, 0).1.operations {
+        let (mut machine, _) = crashed(Fault::PowerCut, operation);
+        let disk = machine.disk.after_power_cut();
+        machine.boot(disk);
+        assert_complete(&mut machine, &format!("power loss at {operation}"));
+    }
+}
+
+/// Story: the machine rebooted soon after a day had opened, and there was a snapshot of the new day. The previous day's files were not
+/// sealed yet, and clients that asked for their last executions were refused, although the log had them.
+#[test]
+fn an_earlier_day_that_was_unsynced_at_a_reboot_is_verified_or_rebuilt() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let (mut machine, run) = crashed(Fault::Fail, 0);
+    let whole = machine.disk.inner().copy();
+    let mut reboot = |change: &dyn Fn(&MemoryStorage), fault, operation| {
+        let disk = whole.copy();
+        let root = disk.open_folder(STREAM_FOLDER).unwrap();
+        change(&root.open_folder(&DAYS[0].to_string()).unwrap());
+        machine.boot(FaultyStorage::new(disk, fault, operation));
+        if operation != 0 {
+            // The power fails again, during the start.
+            drop(machine.try_start(true));
+            let hit = machine.disk.hits().pop()?;
+            if !hit.path.starts_with(STREAM_FOLDER) {
+                return Some(Vec::new());
+            }
+            let disk = machine.disk.after_power_cut();
+            machine.boot(disk);
+        }
+        Some(assert_complete(
+            &mut machine,
+            &format!("operation {operation}"),
+        ))
+    };
+    let said = reboot(&|day| day.delete("1.index").unwrap(), Fault::Fail, 0).unwrap();
+    assert_said(
+        &said,
+        &format!("snapshot after batch {},", run.newest_snapshot),
+    );
+    let shorten = |day: &MemoryStorage| {
+        let stream = day.get("1.stream").unwrap();
+        day.put("1.stream", &stream[..stream.len() - 10]);
+    };
+    let lose_end = |day: &MemoryStorage| day.delete("ended").unwrap();
+    let zero =
+        |day: &MemoryStorage| day.put("1.stream", &vec![0; day.get("1.stream").unwrap().len()]);
+    for change in [&shorten as &dyn Fn(&MemoryStorage), &lose_end, &zero] {
+        let said = reboot(change, Fault::Fail, 0).unwrap();
+        assert_said(&said, "earlier day 20261121 are incomplete; rebuilding");
+    }
+    let interrupted =
+        (1..).take_while(|operation| reboot(&shorten, Fault::PowerCut, *operation).is_some());
+    assert!(interrupted.count() > 50);
+}
+
+/// The archiver of a node after two days, with the default retention except that it keeps only one snapshot.
+fn archiver(life: &Life<FaultyStorage>, journal: &FaultyStorage) -> KeeperWork<FaultyStorage> {
+    let mut config = life.config.clone();
+    (config.snapshot.keep, config.snapshot.keep_seconds) = (1, 0);
+    config.seal.enabled = true;
+    let (log, root) = (&life.recovered.log, life.recovered.streams.root());
+    let parts = KeeperParts {
+        key: None,
+        archive: None,
+    };
+    let (buffer, platform) = (Arc::clone(&log.buffer), ThisMachine::shared());
+    let streams = (root.clone(), FIRST_BOOT);
+    KeeperWork::new(
+        &config, parts, journal, &log.meta, buffer, platform, streams,
+    )
+    .unwrap()
+}
+
+fn work(helper: &mut impl Helper, seconds: std::ops::Range<u64>) {
+    for tenths in 10 * seconds.start..10 * seconds.end {
+        let monotonic_ns = tenths * 100_000_000;
+        helper.do_work(Now { monotonic_ns });
+    }
+}
+
+#[test]
+fn the_snapshots_of_a_day_stay_until_its_streams_are_synced() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let (mut machine, _) = crashed(Fault::Fail, 0);
+    let life = machine.start();
+    let journal = &life.recovered.log.storage;
+    let mut archiver = archiver(&life, journal);
+    work(&mut archiver, 0..30);
+    assert_eq!(snapshot::list(journal).unwrap().len(), 5);
+    let root = life.recovered.streams.root().clone();
+    let (_gateway, mut library) = EarlierStreams::new(root, &life.config.streams);
+    work(&mut library, 0..1);
+    work(&mut archiver, 30..40);
+    assert_eq!(snapshot::list(journal).unwrap().len(), 2);
+}
+
+/// Story: the process was out of file descriptors for a moment. Nothing was archived or trimmed until the next start, and the disk
+/// filled up.
+#[test]
+fn sealing_and_trimming_resume_after_a_transient_error() {
+    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let (mut machine, _) = crashed(Fault::Fail, 0);
+    let life = machine.start();
+    life.recovered
+        .streams
+        .root()
+        .remove_folder("20261121")
+        .unwrap();
+    let journal = |operation| {
+        FaultyStorage::new(
+            life.recovered.log.storage.inner().copy(),
+            Fault::Fail,
+            operation,
+        )
+    };
+    let healthy = journal(0);
+    let mut counted = archiver(&life, &healthy);
+    let first = healthy.operation_count() + 1;
+    work(&mut counted, 0..3);
+    assert_eq!(snapshot::list(healthy.inner()).unwrap().len(), 2);
+    for operation in first..healthy.operation_count() {
+        let journal = journal(operation);
+        work(&mut archiver(&life, &journal), 0..30);
+        assert_eq!(journal.hits().len(), 1);
+        assert_eq!(
+            snapshot::list(journal.inner()).unwrap().len(),
+            2,
+            "{operation}"
+        );
+    }
+}

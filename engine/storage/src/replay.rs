@@ -1,0 +1,205 @@
+//! Replays a journal through the state machine, for recovery, `journal replay` and tests.
+//!
+//! It compares every digest in the log with the calculated one. A state machine that disagrees with its own log must
+//! not trade. In a group the digests are those of the leaders, of which one may have been wrong: there the nodes compare
+//! their states with each other, and a difference is only noted here.
+
+use lockstep_core::{ApplyError, StateMachine};
+use lockstep_journal::{BatchHeader, BatchView};
+use lockstep_pipeline::engine::{apply_fatal, batch_info};
+use lockstep_pipeline::poison::{Body, LeftOut, mark, without};
+use lockstep_record::event::EventSink;
+use lockstep_record::{BatchInfo, Sequence};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use thiserror::Error;
+
+/// Number of digests that are kept, by batch index. If a header names the digest of an older batch, this digest is not
+/// compared, but counted.
+const DIGESTS_MAX: usize = 1 << 14;
+
+/// A digest in the log that is not the calculated one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error(
+    "batch {said_by} says the digest after batch {index} was {said:016x} with feature set {said_set:x}, replay gives \
+     {calculated:016x} with {calculated_set:x}"
+)]
+pub struct Difference {
+    pub index: u64,
+    pub said_by: u64,
+    pub said: u64,
+    pub calculated: u64,
+    pub said_set: u64,
+    pub calculated_set: u64,
+}
+
+/// Applies batches in order, and checks the digests in the log.
+#[derive(Debug)]
+pub struct Replayer {
+    pub machine: StateMachine,
+    /// Index, digest and feature set.
+    digests: Vec<(u64, u64, u64)>,
+    pub batches: u64,
+    pub records: u64,
+    pub digests_compared: u64,
+    pub digests_too_old: u64,
+    /// The digests in the log are of several nodes.
+    is_of_group: bool,
+    /// The last digest that was compared was another one.
+    difference: Option<Difference>,
+    left_out: LeftOut,
+    /// The first record from here on that is left out; `u64::MAX` = none.
+    next_left_out: u64,
+}
+
+impl Replayer {
+    pub fn new(machine: StateMachine) -> Self {
+        Self {
+            machine,
+            digests: vec![(0, 0, 0); DIGESTS_MAX],
+            batches: 0,
+            records: 0,
+            digests_compared: 0,
+            digests_too_old: 0,
+            is_of_group: false,
+            difference: None,
+            left_out: LeftOut::default(),
+            next_left_out: u64::MAX,
+        }
+    }
+
+    /// Leaves out what an operator has taken out of the log, and ends before a record that would abort this process.
+    pub fn without(mut self, left_out: LeftOut) -> Self {
+        self.leave_out(left_out);
+        self
+    }
+
+    /// The same for the records that follow.
+    pub fn leave_out(&mut self, left_out: LeftOut) {
+        self.next_left_out = left_out.next_from(self.machine.last_sequence().0 + 1);
+        self.left_out = left_out;
+    }
+
+    /// For the log of a group: a digest that differs is noted, and is no error.
+    pub fn in_group(mut self, is_of_group: bool) -> Self {
+        self.is_of_group = is_of_group;
+        self
+    }
+
+    /// In a group: why the present state may be wrong. Once two states have parted they stay different, so a later digest that
+    /// is the same shows that an earlier leader was wrong.
+    pub fn difference(&self) -> Option<&Difference> {
+        self.difference.as_ref()
+    }
+
+    /// Continues after a snapshot. The log may contain the snapshot's digest.
+    pub fn behind_snapshot(machine: StateMachine) -> Self {
+        let mut replayer = Self::new(machine);
+        replayer.keep_digest();
+        replayer
+    }
+
+    /// Applies one batch.
+    pub fn apply(&mut self, batch: &BatchView<'_>, sink: &mut dyn EventSink) -> Result<(), Fatal> {
+        self.apply_with(batch, |machine, info, records| {
+            machine.apply_before(info, records, batch.coming(), sink)
+        })
+    }
+
+    /// Like [`Self::apply`], compiled for one type of sink (`StateMachine::apply_for`).
+    #[inline]
+    pub fn apply_for<S: EventSink>(
+        &mut self,
+        batch: &BatchView<'_>,
+        sink: &mut S,
+    ) -> Result<(), Fatal> {
+        self.apply_with(batch, |machine, info, records| {
+            machine.apply_for(info, records, batch.coming(), sink)
+        })
+    }
+
+    #[inline(always)]
+    fn apply_with(
+        &mut self,
+        batch: &BatchView<'_>,
+        apply: impl FnOnce(&mut StateMachine, &BatchInfo, &[u8]) -> Result<(), ApplyError>,
+    ) -> Result<(), Fatal> {
+        self.check_digest(&batch.header)?;
+        let info = batch_info(&batch.header)?;
+        let rest;
+        let records = match batch.header.next_sequence() > self.next_left_out {
+            false => batch.body(),
+            true => {
+                rest = self.rest_of(batch)?;
+                rest.bytes()
+            }
+        };
+        apply(&mut self.machine, &info, records).map_err(|e| apply_fatal(&e))?;
+        mark::end();
+        self.keep_digest();
+        self.batches += 1;
+        self.records += u64::from(batch.header.record_count);
+        Ok(())
+    }
+
+    /// The records of a batch from which some are left out.
+    #[cold]
+    fn rest_of(&mut self, batch: &BatchView<'_>) -> Result<Body, Fatal> {
+        let header = &batch.header;
+        let poison = self.left_out.poison.as_ref();
+        if let Some(poison) = poison.filter(|p| p.sequence < header.next_sequence()) {
+            let what = format!(
+                "record {} aborted the last run, so it is not applied: {}",
+                poison.sequence, poison.why
+            );
+            return Err(Fatal::new(ExitCode::PoisonRecord, what));
+        }
+        self.next_left_out = self.left_out.next_from(header.next_sequence());
+        let first = Sequence(header.first_sequence);
+        without(batch.body(), first, &self.left_out.skips).map_err(|e| {
+            let what = format!("batch {}: {e}", header.index);
+            Fatal::new(ExitCode::JournalDamaged, what)
+        })
+    }
+
+    #[inline(always)]
+    fn keep_digest(&mut self) {
+        let (index, set) = (
+            self.machine.last_index().0,
+            self.machine.features().set_version,
+        );
+        self.digests[(index as usize) % DIGESTS_MAX] = (index, self.machine.digest(), set);
+    }
+
+    fn check_digest(&mut self, header: &BatchHeader) -> Result<(), Fatal> {
+        if header.digest_index == 0 {
+            return Ok(());
+        }
+        let (index, digest, set) = self.digests[(header.digest_index as usize) % DIGESTS_MAX];
+        if index != header.digest_index {
+            self.digests_too_old += 1;
+            return Ok(());
+        }
+        self.digests_compared += 1;
+        let differs = digest != header.digest || set != header.feature_set_version;
+        self.difference = differs.then_some(Difference {
+            index,
+            said_by: header.index,
+            said: header.digest,
+            calculated: digest,
+            said_set: header.feature_set_version,
+            calculated_set: set,
+        });
+        if let Some(difference) = self.difference.filter(|_| !self.is_of_group) {
+            let what = format!(
+                "replay diverged: {difference}; keep the journal, do not trade on it, and report it"
+            );
+            return Err(Fatal::new(ExitCode::Diverged, what));
+        }
+        Ok(())
+    }
+
+    /// Sequence of the last applied record.
+    pub fn last_sequence(&self) -> Sequence {
+        self.machine.last_sequence()
+    }
+}

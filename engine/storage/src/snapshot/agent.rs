@@ -1,0 +1,267 @@
+//! The snapshot agent: runs a shadow on a thread of its own, inside the node's process.
+//!
+//! It may wait for the disk, so it shares its thread with no other agent. A failed snapshot is reported and tried again
+//! soon: trading does not need it, but without it the next start takes longer.
+
+use super::retry::Retry;
+use super::scrub::Scrub;
+use super::shadow::Shadow;
+use super::trial::{Trial, TrialRequest};
+use lockstep_api::config::SnapshotConfig;
+use lockstep_core::Capacity;
+use lockstep_journal::LogBuffer;
+use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::storage::Storage;
+use lockstep_pipeline::pages::StatePages;
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+/// Highest number of batches applied in one duty cycle.
+const BATCHES_MAX: usize = 256;
+/// Time between two checks for new batches at the end of the segments. Each check maps pages which the journal's next
+/// direct write must drop again.
+const POLL_NS: u64 = 50_000_000;
+const PARK: Duration = Duration::from_nanos(POLL_NS);
+
+/// Asks the agent for a snapshot, which it takes as soon as it has reached the end of the log.
+#[derive(Debug, Default)]
+pub struct SnapshotRequest {
+    wanted: AtomicU64,
+    /// Highest ticket that is finished. It is stored after the next two values.
+    done: AtomicU64,
+    /// Highest ticket whose snapshot failed.
+    failed: AtomicU64,
+    /// Index of the last batch in the newest snapshot. It is stored before `done`.
+    index: AtomicU64,
+    /// Asks the agent to try a feature on all live orders.
+    pub trials: TrialRequest,
+}
+
+impl SnapshotRequest {
+    /// Requests a snapshot. Returns the ticket to wait for.
+    pub fn ask(&self) -> u64 {
+        self.wanted.fetch_add(1, Ordering::AcqRel) + 1
+    }
+
+    /// The result for a ticket. `None`: not finished. `Some(None)`: it failed. Otherwise the index of the last batch in
+    /// the snapshot, which was begun after the ticket was given, or in a newer one.
+    pub fn result(&self, ticket: u64) -> Option<Option<u64>> {
+        if self.done.load(Ordering::Acquire) < ticket {
+            return None;
+        }
+        let failed = self.failed.load(Ordering::Relaxed) >= ticket;
+        Some((!failed).then(|| self.index.load(Ordering::Relaxed)))
+    }
+
+    /// Returns the highest ticket that is not finished, if there is one.
+    fn waiting(&self) -> Option<u64> {
+        let wanted = self.wanted.load(Ordering::Acquire);
+        (wanted > self.done.load(Ordering::Relaxed)).then_some(wanted)
+    }
+
+    fn answer(&self, wanted: u64, taken: Option<u64>) {
+        match taken {
+            Some(index) => self.index.store(index, Ordering::Relaxed),
+            None => self.failed.store(wanted, Ordering::Relaxed),
+        }
+        self.done.store(wanted, Ordering::Release);
+    }
+}
+
+pub struct SnapshotAgent<S: Storage> {
+    storage: S,
+    meta: JournalMeta,
+    config: SnapshotConfig,
+    buffer: Arc<LogBuffer>,
+    request: Arc<SnapshotRequest>,
+    is_of_group: bool,
+    scrub: Scrub,
+    capacity: Capacity,
+    /// `None` before the first duty cycle, and after an error in following the log, until the next attempt.
+    shadow: Option<Shadow<S>>,
+    /// While it is in progress, the shadow stands still.
+    trial: Option<Trial>,
+    retry: Retry,
+    next_poll_ns: u64,
+    next_time_ns: u64,
+    records_at_last: u64,
+    index: Counter,
+    failures: Counter,
+}
+
+impl<S: Storage> std::fmt::Debug for SnapshotAgent<S> {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("SnapshotAgent").finish_non_exhaustive()
+    }
+}
+
+impl<S: Storage> SnapshotAgent<S> {
+    pub fn new(
+        storage: S,
+        meta: JournalMeta,
+        config: SnapshotConfig,
+        buffer: Arc<LogBuffer>,
+        request: Arc<SnapshotRequest>,
+        counters: &Counters,
+    ) -> Self {
+        Self {
+            storage,
+            meta,
+            next_time_ns: config.every_seconds.saturating_mul(1_000_000_000),
+            config,
+            buffer,
+            request,
+            is_of_group: false,
+            scrub: Scrub::new(counters.counter(CounterId::ScrubPasses)),
+            capacity: Capacity::default(),
+            shadow: None,
+            trial: None,
+            retry: Retry::default(),
+            next_poll_ns: 0,
+            records_at_last: 0,
+            index: counters.counter(CounterId::SnapshotIndex),
+            failures: counters.counter(CounterId::SnapshotFailures),
+        }
+    }
+
+    /// Compares the engine's state with that of the log.
+    pub fn scrubbing(mut self, pages: Arc<StatePages>) -> Self {
+        self.scrub.begin(pages);
+        self
+    }
+
+    /// See [`Shadow::in_group`].
+    pub fn in_group(mut self, is_of_group: bool) -> Self {
+        self.is_of_group = is_of_group;
+        self
+    }
+
+    /// Of a program with this capacity.
+    pub fn with_capacity(mut self, capacity: Capacity) -> Self {
+        self.capacity = capacity;
+        self
+    }
+
+    fn begin(&mut self) -> Result<(), Fatal> {
+        let mut report = |line: &str| tracing::warn!("{line}");
+        let shadow = Shadow::start(&self.storage, &self.meta, self.capacity, &mut report)?;
+        let shadow = shadow.in_group(self.is_of_group);
+        self.records_at_last = shadow.tail().next_sequence;
+        self.index.set(shadow.last_saved());
+        self.shadow = Some(shadow);
+        Ok(())
+    }
+
+    fn work(&mut self, now: Now) -> Result<usize, Fatal> {
+        let Some(shadow) = &mut self.shadow else {
+            return self.begin().map(|()| 1);
+        };
+        if let Some(mut trial) = self.trial.take() {
+            match trial.step(shadow.machine()) {
+                true => trial.answer(&self.request.trials),
+                false => self.trial = Some(trial),
+            }
+            return Ok(1);
+        }
+        if now.monotonic_ns < self.next_poll_ns {
+            return Ok(0);
+        }
+        // A request that was made before this check gets a snapshot of everything that the check found, once this is
+        // applied.
+        let wanted = self.request.waiting();
+        let tried = self.request.trials.asked();
+        let committed = self.buffer.commit_index();
+        let stop = self.scrub.stop().unwrap_or(u64::MAX);
+        let applied = shadow.follow(committed.min(stop), BATCHES_MAX)?;
+        self.scrub.compare(shadow)?;
+        // It goes on at once, and not at the next poll.
+        let has_stopped = stop < committed && shadow.tail().index == stop;
+        let caught_up = applied < BATCHES_MAX && !has_stopped;
+        if caught_up {
+            self.next_poll_ns = now.monotonic_ns + POLL_NS;
+            self.trial = tried.map(Trial::new);
+        }
+        let (index, records) = (shadow.tail().index, shadow.tail().next_sequence);
+        let by_records = self.config.every_records != 0
+            && records - self.records_at_last >= self.config.every_records;
+        let by_time = self.config.every_seconds != 0 && now.monotonic_ns >= self.next_time_ns;
+        let asked = wanted.filter(|_| caught_up);
+        let again = self.retry.is_due(now.monotonic_ns);
+        if !(by_records || by_time || again || asked.is_some()) {
+            return Ok(applied + usize::from(has_stopped || self.trial.is_some()));
+        }
+        self.records_at_last = records;
+        let period = self.config.every_seconds.saturating_mul(1_000_000_000);
+        self.next_time_ns = now.monotonic_ns.saturating_add(period);
+        let saved = index == shadow.last_saved() || self.save(now);
+        if saved {
+            self.retry.note_success();
+        }
+        if let Some(wanted) = asked {
+            self.request.answer(wanted, saved.then_some(index));
+        }
+        Ok(applied + 1)
+    }
+
+    /// Writes a snapshot. Returns whether it succeeded.
+    fn save(&mut self, now: Now) -> bool {
+        let Some(shadow) = &mut self.shadow else {
+            return false;
+        };
+        match shadow.save() {
+            Ok(header) => {
+                let index = header.facts.tail.index;
+                self.index.set(index);
+                tracing::info!(index, bytes = header.file_length, "snapshot taken");
+                true
+            }
+            Err(fatal) => {
+                self.failures.add(1);
+                let seconds = self.retry.note_failure(now.monotonic_ns);
+                tracing::error!(again_in_seconds = seconds, "snapshot failed: {fatal}");
+                false
+            }
+        }
+    }
+}
+
+impl<S: Storage> Agent for SnapshotAgent<S> {
+    fn name(&self) -> &'static str {
+        "snapshot"
+    }
+
+    /// This agent is alone on its thread and checks the log only from time to time. A stop unparks the thread.
+    fn park(&mut self, timeout: Duration) -> bool {
+        std::thread::park_timeout(timeout.max(PARK));
+        true
+    }
+
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        if self.shadow.is_none() && self.retry.is_pending() && !self.retry.is_due(now.monotonic_ns)
+        {
+            if let Some(wanted) = self.request.waiting() {
+                self.request.answer(wanted, None);
+            }
+            if let Some(feature) = self.request.trials.asked() {
+                self.request.trials.answer(feature, None);
+            }
+            return Ok(0);
+        }
+        match self.work(now) {
+            // The only other copy of the state disagrees with the log: trading must not continue.
+            Err(fatal) if fatal.code == ExitCode::Diverged => Err(fatal),
+            Err(fatal) => {
+                self.failures.add(1);
+                let seconds = self.retry.note_failure(now.monotonic_ns);
+                tracing::error!(again_in_seconds = seconds, "no snapshots: {fatal}");
+                (self.shadow, self.trial) = (None, None);
+                Ok(0)
+            }
+            other => other,
+        }
+    }
+}

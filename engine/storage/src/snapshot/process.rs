@@ -1,0 +1,165 @@
+//! Snapshots from a separate process: `lockstep snapshotter DIR`, and one snapshot on demand.
+//!
+//! It locks only the snapshot that it writes. It works beside a live node, and on a folder that no node uses.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "runs as a separate process beside the node"
+)]
+
+use super::retry::Retry;
+use super::shadow::Shadow;
+use lockstep_core::Capacity;
+use lockstep_journal::folder::{HardStateLoad, JournalMeta, read_meta};
+use lockstep_journal::journal::own_log_buffer;
+use lockstep_journal::log_buffer::ObservedLogBuffer;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::snapshot::SnapshotHeader;
+use lockstep_journal::storage::Storage;
+use lockstep_journal::{BootId, LogTail};
+use lockstep_pipeline::journal::{folder_fatal, read_fatal};
+use lockstep_runtime::fatal::Fatal;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+const BATCHES_MAX: usize = 4096;
+const POLL: Duration = Duration::from_millis(50);
+
+/// When a process that follows the log takes snapshots.
+#[derive(Clone, Debug)]
+pub struct FollowOptions {
+    /// 0 = no limit by records.
+    pub every_records: u64,
+    /// Zero = no limit by time.
+    pub every: Duration,
+    /// Path of the log buffer, if it is not where the journal says.
+    pub log_buffer: Option<PathBuf>,
+}
+
+/// Finds out which batches are committed, from the log buffer, the hard state and later batches.
+#[derive(Debug)]
+struct CommitWatch<S: Storage> {
+    storage: S,
+    meta: JournalMeta,
+    /// Path of the log buffer, if the hard state does not name it.
+    log_buffer: Option<PathBuf>,
+    scout: JournalReader<S>,
+    commit_index: u64,
+}
+
+impl<S: Storage> CommitWatch<S> {
+    fn new(storage: &S, meta: &JournalMeta, log_buffer: Option<PathBuf>, from: LogTail) -> Self {
+        let options = ReadOptions {
+            from,
+            until: None,
+            verify: true,
+        };
+        Self {
+            storage: storage.clone(),
+            meta: *meta,
+            log_buffer,
+            scout: JournalReader::beside_writer(storage.clone(), meta, options),
+            commit_index: 0,
+        }
+    }
+
+    fn look(&mut self) -> Result<u64, Fatal> {
+        if let Ok(load) = HardStateLoad::read(&self.storage, &self.meta) {
+            self.commit_index = self.commit_index.max(load.state.commit_index);
+            // This is read each time, because a node that starts again has another log buffer.
+            if let Ok(Some(path)) = own_log_buffer(&load, self.log_buffer.as_deref()) {
+                self.look_into(&path);
+            }
+        }
+        while let Some(batch) = self.scout.next_batch().map_err(|e| read_fatal(&e))? {
+            self.commit_index = self.commit_index.max(batch.header.commit_index);
+        }
+        Ok(self.commit_index)
+    }
+}
+
+impl<S: Storage> CommitWatch<S> {
+    fn look_into(&mut self, log_buffer: &Path) {
+        // A log buffer from an earlier boot may name batches that a power failure has destroyed.
+        if let Ok(Some(observed)) = ObservedLogBuffer::open_positions(log_buffer)
+            && BootId::current().is_ok_and(|boot| boot == observed.identity.boot_id)
+        {
+            self.commit_index = self.commit_index.max(observed.commit_index);
+        }
+    }
+}
+
+/// Takes one snapshot of everything that is known to be committed. `None` if the newest snapshot already has it.
+pub fn take<S: Storage>(
+    storage: &S,
+    log_buffer: Option<PathBuf>,
+    report: &mut dyn FnMut(&str),
+) -> Result<Option<SnapshotHeader>, Fatal> {
+    let meta = read_meta(storage).map_err(|e| folder_fatal(&e))?;
+    let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
+    let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
+    let commit_index = watch.look()?;
+    while shadow.follow(commit_index, BATCHES_MAX)? > 0 {}
+    if shadow.tail().index <= shadow.last_saved() {
+        return Ok(None);
+    }
+    shadow.save().map(Some)
+}
+
+/// Follows the log and takes snapshots until `stop` returns true. A failed snapshot is reported and tried again soon.
+pub fn follow<S: Storage>(
+    storage: &S,
+    options: &FollowOptions,
+    report: &mut dyn FnMut(&str),
+    stop: &dyn Fn() -> bool,
+) -> Result<(), Fatal> {
+    let meta = read_meta(storage).map_err(|e| folder_fatal(&e))?;
+    let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
+    let log_buffer = options.log_buffer.clone();
+    let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
+    let (begun, mut retry) = (Instant::now(), Retry::default());
+    let mut due = begun + options.every;
+    let mut records = shadow.tail().next_sequence;
+    let mut commit_index = 0;
+    while !stop() {
+        if shadow.tail().index >= commit_index {
+            commit_index = watch.look()?;
+        }
+        let applied = shadow.follow(commit_index, BATCHES_MAX)?;
+        // A snapshot that is due is taken even if many batches still have to be applied.
+        let tail = *shadow.tail();
+        let by_time = !options.every.is_zero() && Instant::now() >= due;
+        let by_records =
+            options.every_records != 0 && tail.next_sequence - records >= options.every_records;
+        let now_ns = begun.elapsed().as_nanos() as u64;
+        let is_due = by_time || by_records || retry.is_due(now_ns);
+        if is_due && tail.index > shadow.last_saved() {
+            due = Instant::now() + options.every;
+            records = tail.next_sequence;
+            let result = shadow.save();
+            match result {
+                Ok(_) => retry.note_success(),
+                Err(_) => {
+                    retry.note_failure(now_ns);
+                }
+            }
+            report(&saved(result, &tail));
+        }
+        if applied == 0 {
+            // Committed batches may not be in the segments yet.
+            commit_index = 0;
+            std::thread::sleep(POLL);
+        }
+    }
+    Ok(())
+}
+
+fn saved(result: Result<SnapshotHeader, Fatal>, tail: &LogTail) -> String {
+    let (index, sequence) = (tail.index, tail.next_sequence - 1);
+    match result {
+        Ok(header) => {
+            let bytes = header.file_length;
+            format!("snapshot after batch {index}, record {sequence}: {bytes} bytes")
+        }
+        Err(fatal) => format!("snapshot failed: {fatal}"),
+    }
+}

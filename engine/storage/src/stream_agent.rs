@@ -1,0 +1,310 @@
+//! The stream agent: stores all numbered messages of the day for each session, as they were sent. Commits never wait
+//! for it.
+
+use lockstep_pipeline::egress::{self, TAG_CONTROL, TAG_MESSAGE};
+use lockstep_pipeline::poison::mark;
+use lockstep_record::event::{Control, Delivery, Event, EventSink};
+use lockstep_record::{Record, Sequence, SessionId};
+use lockstep_runtime::agent::{Agent, Now};
+use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_runtime::event_log::{self, Happening};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::ring::Consumer;
+use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// Highest number of frames taken in one duty cycle.
+const FRAMES_MAX: usize = 1024;
+/// Messages wait in memory at most this long before they are written to the files.
+const FLUSH_PERIOD_NS: u64 = 100_000_000;
+
+/// If the disk is full, a message waits this long for space before the node stops. In the meantime clients get their
+/// messages from the egress ring, new orders are refused, and somebody may free space.
+const FULL_PATIENCE_NS: u64 = 10_000_000_000;
+const FULL_RETRY_NS: u64 = 50_000_000;
+
+/// The stream files. `lockstep-journal` implements them.
+pub trait StreamStore {
+    fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal>;
+    fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal>;
+    /// Returns whether the store already has this message, so that a replay need not write it again.
+    fn holds(&mut self, session: SessionId, number: u64) -> Result<bool, Fatal>;
+    /// Writes the messages that wait in memory.
+    fn flush(&mut self) -> Result<(), Fatal>;
+    fn holds_unwritten(&self) -> bool;
+}
+
+#[derive(Debug)]
+pub struct StreamAgent<T> {
+    egress: Consumer,
+    store: T,
+    flush_wanted: Arc<AtomicBool>,
+    flush_due_ns: u64,
+    /// Set while a message waits for space on a full disk: since when, and when to try again.
+    full: Option<(u64, u64)>,
+    bytes: Counter,
+}
+
+impl<T: StreamStore> StreamAgent<T> {
+    pub fn new(
+        egress: Consumer,
+        store: T,
+        flush_wanted: Arc<AtomicBool>,
+        counters: &Counters,
+    ) -> Self {
+        let bytes = counters.counter(CounterId::StreamBytes);
+        Self {
+            egress,
+            store,
+            flush_wanted,
+            flush_due_ns: 0,
+            full: None,
+            bytes,
+        }
+    }
+
+    /// Takes a frame. If the disk is full, the frame stays in the ring and is taken when there is space.
+    #[inline]
+    fn take_frame_or_wait(&mut self, now: Now) -> Result<bool, Fatal> {
+        if self.full.is_some_and(|(_, retry)| now.monotonic_ns < retry) {
+            return Ok(false);
+        }
+        match self.take_frame() {
+            Err(fatal) if fatal.code == ExitCode::DiskFull => {
+                let since = self.full.map_or(now.monotonic_ns, |(since, _)| since);
+                if now.monotonic_ns - since >= FULL_PATIENCE_NS {
+                    return Err(fatal);
+                }
+                self.full = Some((since, now.monotonic_ns + FULL_RETRY_NS));
+                Ok(false)
+            }
+            taken => {
+                self.full = None;
+                taken
+            }
+        }
+    }
+
+    fn take_frame(&mut self) -> Result<bool, Fatal> {
+        let Some(frame) = self.egress.peek() else {
+            return Ok(false);
+        };
+        match frame.tag {
+            TAG_MESSAGE => {
+                if let Some(message) = egress::read_message(frame.payload) {
+                    self.bytes.add(message.packet.len() as u64);
+                    self.store
+                        .append(message.session, message.number.0, message.packet)?;
+                }
+            }
+            TAG_CONTROL => {
+                if let Some(control) = egress::read_control(frame.payload) {
+                    if let Control::DayOpened { session_name, .. } = control {
+                        self.store.begin_day(&session_name)?;
+                    }
+                    // This comes last, because a frame that meets a full disk is taken again.
+                    tell_people(&control);
+                }
+            }
+            other => unreachable!("the engine wrote egress tag {other}"),
+        }
+        self.egress.advance();
+        Ok(true)
+    }
+}
+
+/// Reports days, trading states, auctions and changed features to the event log. This agent gets each of them once, and is
+/// not on an order's path.
+fn tell_people(control: &Control) {
+    if let Control::DayOpened { .. }
+    | Control::DayClosed { .. }
+    | Control::InstrumentState { .. }
+    | Control::FeatureChanged { .. }
+    | Control::Uncrossed { .. } = control
+    {
+        event_log::tell(Happening::Market(*control));
+    }
+}
+
+impl<T: StreamStore> Agent for StreamAgent<T> {
+    fn name(&self) -> &'static str {
+        "stream"
+    }
+
+    fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
+        let mut work = 0;
+        while work < FRAMES_MAX && self.take_frame_or_wait(now)? {
+            work += 1;
+        }
+        self.egress.publish();
+        let wanted = self.flush_wanted.load(Ordering::Relaxed);
+        if wanted || now.monotonic_ns >= self.flush_due_ns {
+            self.flush_due_ns = now.monotonic_ns + FLUSH_PERIOD_NS;
+            if wanted {
+                self.flush_wanted.store(false, Ordering::Release);
+            }
+            if self.store.holds_unwritten() {
+                match self.store.flush() {
+                    // The messages stay in memory, and the next flush writes them.
+                    Err(fatal) if fatal.code == ExitCode::DiskFull => {}
+                    flushed => flushed?,
+                }
+                work += 1;
+            }
+        }
+        Ok(work)
+    }
+
+    fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
+        if self.egress.peek().is_some() {
+            return Ok(false);
+        }
+        self.store.flush()?;
+        Ok(true)
+    }
+
+    fn awaits(&self) -> String {
+        "messages on their way to the stream files".to_owned()
+    }
+}
+
+/// Adds missing messages to the day's stream files while the log is replayed.
+#[derive(Debug)]
+pub struct StreamSink<'a, T> {
+    store: &'a mut T,
+    /// The first error. Handling an event cannot return one, so this is checked after each batch.
+    pub failure: Option<Fatal>,
+}
+
+impl<'a, T: StreamStore> StreamSink<'a, T> {
+    pub fn new(store: &'a mut T) -> Self {
+        Self {
+            store,
+            failure: None,
+        }
+    }
+
+    /// Writes the messages that wait in memory.
+    pub fn flush(&mut self) -> Result<(), Fatal> {
+        self.store.flush()
+    }
+
+    fn note(&mut self, result: Result<(), Fatal>) {
+        if let Err(fatal) = result {
+            self.failure.get_or_insert(fatal);
+        }
+    }
+}
+
+impl<T: StreamStore> EventSink for StreamSink<'_, T> {
+    #[inline]
+    fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
+        mark::begin(sequence, record);
+    }
+
+    #[inline]
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        match self.store.holds(to.session, to.number.0) {
+            Ok(false) => {}
+            Ok(true) => return,
+            Err(fatal) => return self.note(Err(fatal)),
+        }
+        let mut packet = [0; SEQUENCED_LENGTH_MAX];
+        let length = encode_sequenced(to, &event, &mut packet);
+        let result = self
+            .store
+            .append(to.session, to.number.0, &packet[..length]);
+        self.note(result);
+    }
+
+    fn control(&mut self, control: &Control) {
+        if let Control::DayOpened { session_name, .. } = control {
+            let result = self.store.begin_day(session_name);
+            self.note(result);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_pipeline::egress::{MESSAGE_HEADER, write_message_header};
+    use lockstep_record::StreamNumber;
+
+    /// Accepts messages while there is room.
+    #[derive(Default)]
+    struct Store {
+        is_full: Arc<AtomicBool>,
+        numbers: Arc<std::sync::Mutex<Vec<u64>>>,
+    }
+
+    impl Store {
+        fn room(&self) -> Result<(), Fatal> {
+            match self.is_full.load(Ordering::Relaxed) {
+                true => Err(Fatal::new(ExitCode::DiskFull, "no space")),
+                false => Ok(()),
+            }
+        }
+    }
+
+    impl StreamStore for Store {
+        fn begin_day(&mut self, _: &[u8; 10]) -> Result<(), Fatal> {
+            self.room()
+        }
+        fn append(&mut self, _: SessionId, number: u64, _: &[u8]) -> Result<(), Fatal> {
+            self.room()?;
+            self.numbers.lock().unwrap().push(number);
+            Ok(())
+        }
+        fn holds(&mut self, _: SessionId, _: u64) -> Result<bool, Fatal> {
+            Ok(false)
+        }
+        fn flush(&mut self) -> Result<(), Fatal> {
+            self.room()
+        }
+        fn holds_unwritten(&self) -> bool {
+            true
+        }
+    }
+
+    /// Story: another program filled the disk for a second. The log had segments in advance and could continue, but the
+    /// venue ended at the first message that did not fit into the stream files.
+    #[test]
+    fn a_disk_that_is_full_for_a_moment_ends_nothing_and_loses_nothing() {
+        let folder = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&folder.path().join("counters")).unwrap();
+        let (mut engine, mut egress) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
+        let store = Store::default();
+        let (is_full, numbers) = (Arc::clone(&store.is_full), Arc::clone(&store.numbers));
+        let egress = egress.pop().unwrap();
+        let mut agent = StreamAgent::new(egress, store, Arc::default(), &counters);
+        let at = |agent: &mut StreamAgent<Store>, ms: u64| {
+            let monotonic_ns = ms * 1_000_000;
+            agent.do_work(Now { monotonic_ns }).map(drop)
+        };
+        let mut send = |number| {
+            let mut frame = vec![0; MESSAGE_HEADER];
+            write_message_header(&mut frame, SessionId(1), StreamNumber(number), 3);
+            frame.extend([0, 1, b'S']);
+            assert!(engine.push(TAG_MESSAGE, &frame));
+        };
+        send(1);
+        at(&mut agent, 1_000).unwrap();
+        is_full.store(true, Ordering::Relaxed);
+        send(2);
+        send(3);
+        for ms in (1_000..10_900).step_by(100) {
+            at(&mut agent, ms).unwrap();
+        }
+        assert_eq!(*numbers.lock().unwrap(), [1]);
+        is_full.store(false, Ordering::Relaxed);
+        at(&mut agent, 10_950).unwrap();
+        assert_eq!(*numbers.lock().unwrap(), [1, 2, 3]);
+        // If the disk stays full, the node stops with the exit code for this.
+        is_full.store(true, Ordering::Relaxed);
+        send(4);
+        at(&mut agent, 20_000).unwrap();
+        assert_eq!(at(&mut agent, 30_000).unwrap_err().code, ExitCode::DiskFull);
+    }
+}

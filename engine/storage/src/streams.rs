@@ -1,0 +1,578 @@
+//! The journal's stream files for the stream agent and the gateway: one folder for each trading day, sessions by id.
+
+mod earlier;
+mod ended;
+mod life;
+
+pub use earlier::{Answer, EarlierStreams, StreamPlace};
+pub use ended::{awaits_seal, date_count, day_bytes, days as day_folders};
+pub use life::{StreamExtent, StreamLife};
+
+use crate::stream_agent::StreamStore;
+use lockstep_api::config::StreamsConfig;
+use lockstep_journal::BootId;
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError, WriteMode, exists};
+use lockstep_journal::stream::{
+    Begin, DayEnd, STREAM_PACKET_LENGTH_MAX, STREAM_SESSIONS_MAX, StreamError, StreamMarks,
+    StreamOptions, StreamProgress, StreamReader, StreamSlot, StreamWriter, cut_to_mark, has_marked,
+};
+use lockstep_pipeline::journal::{storage_code, storage_fatal};
+use lockstep_record::SessionId;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU32, Ordering};
+
+/// Reads stored messages of a session, for a connection that lacks some.
+pub trait StreamSource {
+    /// Called when the gateway learns that a day has begun. From now on, numbers mean messages of that day.
+    fn begin_day(&mut self, session_name: &[u8; 10]);
+    /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they are not
+    /// written yet.
+    fn read(
+        &mut self,
+        session: SessionId,
+        from: u64,
+        out: &mut [u8],
+    ) -> Result<(usize, u64), Fatal>;
+}
+
+/// Number of sessions whose files a reader keeps open. Other files are opened when they are needed.
+pub const OPEN_READERS_MAX: usize = 128;
+
+/// Name of a trading day's folder.
+pub fn day_folder(session_name: &[u8; 10]) -> String {
+    let name = session_name.iter().map(|&b| char::from(b));
+    name.filter(char::is_ascii_alphanumeric).collect()
+}
+
+/// In the folder of streams: a file of the open day is damaged, so the next start makes all of them from the log.
+const DAMAGED: &str = "damaged";
+
+/// As [`stream_fatal`]. After damage the next start must not continue the files.
+fn stream_fatal_in<S: Storage>(root: &S, error: &StreamError) -> Fatal {
+    let fatal = stream_fatal(error);
+    match error {
+        StreamError::Damaged { .. } if root.create(DAMAGED, WriteMode::Buffered).is_ok() => {
+            let message = format!("{}: the next start does", fatal.message);
+            Fatal::new(fatal.code, message)
+        }
+        _ => fatal,
+    }
+}
+
+fn stream_fatal(error: &StreamError) -> Fatal {
+    let code = match error {
+        StreamError::Storage(source) => storage_code(source),
+        StreamError::Damaged { .. } => ExitCode::Io,
+        _ => ExitCode::Setup,
+    };
+    Fatal::new(code, format!("stream files: {error}"))
+}
+
+/// Place of each session's stream in the writer's table: slot plus 1, 0 = none.
+type Slots = Arc<[AtomicU32]>;
+
+/// Writes the streams.
+#[derive(Debug)]
+pub struct DayStreams<S: Storage = DirectStorage> {
+    /// The folder of streams.
+    root: S,
+    /// The present boot. Files are reliable only in this boot, until they are sealed.
+    boot_id: BootId,
+    writer: StreamWriter<S>,
+    /// By session id.
+    own_slots: Vec<Option<StreamSlot>>,
+    slots: Slots,
+    folder: Option<S>,
+    /// The trading session that is being written.
+    session_name: [u8; 10],
+    /// Until [`DayStreams::settle`]: limits for earlier days, which a replay writes again and removes as it continues.
+    keep: Option<StreamsConfig>,
+    unwritten: bool,
+    /// Until [`DayStreams::settle`]: true if the files were written by an earlier process in this boot and can be
+    /// continued.
+    continuing: bool,
+    /// True if the files of the present day are incomplete. Nothing is written until the next day begins.
+    is_given_up: bool,
+    /// Days that have begun since the replay started.
+    begun: Vec<[u8; 10]>,
+}
+
+impl<S: Storage> DayStreams<S> {
+    /// Uses the folder `root`, for as many sessions as stream files can hold.
+    pub fn new(root: S, boot_id: BootId) -> Result<Self, Fatal> {
+        let options = StreamOptions {
+            sessions_max: STREAM_SESSIONS_MAX,
+            ..StreamOptions::default()
+        };
+        Ok(Self {
+            root,
+            boot_id,
+            writer: StreamWriter::new(options),
+            own_slots: vec![None; STREAM_SESSIONS_MAX],
+            slots: (0..STREAM_SESSIONS_MAX)
+                .map(|_| AtomicU32::new(0))
+                .collect(),
+            folder: None,
+            session_name: [b' '; 10],
+            keep: None,
+            unwritten: false,
+            continuing: false,
+            is_given_up: false,
+            begun: Vec::new(),
+        })
+    }
+
+    /// The folder of streams, with a folder for each day.
+    pub fn root(&self) -> &S {
+        &self.root
+    }
+
+    /// Call it before a replay, which may begin weeks ago: only these days are kept while it runs.
+    pub fn keep(&mut self, config: &StreamsConfig) {
+        self.keep = Some(config.clone());
+    }
+
+    /// Keeps the files of this number of sessions open for writing. Others are opened for each write.
+    pub fn keep_open(&mut self, sessions_max: usize) {
+        self.writer.keep_open(sessions_max);
+    }
+
+    /// Call it before a replay if the files are correct: then only missing messages are added. Does nothing if an earlier
+    /// process has found one of them damaged.
+    pub fn continue_files(&mut self) {
+        self.continuing = exists(&self.root, DAMAGED) == Ok(false);
+    }
+
+    /// Undoes [`Self::continue_files`]: the replay keeps only what a snapshot's checksums prove.
+    pub fn rewrite_files(&mut self) {
+        self.continuing = false;
+    }
+
+    pub fn is_continuing(&self) -> bool {
+        self.continuing
+    }
+
+    /// Returns a session whose file does not contain what the marks say was sent, if there is one. For files that are
+    /// continued, only the length is checked.
+    pub fn lacking(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
+        // An empty directory would look like a day that a power loss has emptied, so none is created here.
+        let folder = match self.root.open_folder(&day_folder(marks.session_name())) {
+            Err(StorageError::NotFound { .. }) => {
+                return Ok(marks.iter().next().map(|(session, _)| session));
+            }
+            opened => opened.map_err(|e| storage_fatal(&e))?,
+        };
+        for (session, mark) in marks.iter() {
+            let has = has_marked(&folder, session, mark, !self.continuing);
+            if !has.map_err(|e| stream_fatal(&e))? {
+                return Ok(Some(session));
+            }
+        }
+        Ok(None)
+    }
+
+    fn day(&self, session_name: &[u8; 10]) -> Result<S, Fatal> {
+        let folder = self.root.create_folder(&day_folder(session_name));
+        folder.map_err(|e| storage_fatal(&e))
+    }
+
+    /// Continues a day after a snapshot. The files must not lack anything. Unless they are continued, they are cut to
+    /// the length in the marks. Returns a session whose file cannot be continued, if there is one.
+    pub fn resume(&mut self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
+        let folder = self.day(marks.session_name())?;
+        if !self.continuing {
+            self.remove_unmarked(&folder, marks)?;
+            DayEnd::forget(&folder).map_err(|e| storage_fatal(&e))?;
+        }
+        self.forget_sessions();
+        self.session_name = *marks.session_name();
+        self.folder = Some(folder.clone());
+        self.writer
+            .begin_day(folder.clone(), Begin::Resume)
+            .map_err(|e| stream_fatal(&e))?;
+        for (session, mark) in marks.iter() {
+            if !self.continuing {
+                cut_to_mark(&folder, session, mark).map_err(|e| stream_fatal(&e))?;
+            }
+            let slot = self.add_session(SessionId(session))?;
+            let end = self.writer.end_of(slot, mark.packets);
+            if end.map_err(|e| stream_fatal_in(&self.root, &e))? != Some(mark.stored_length()) {
+                // The files are not correct, so from now on their content must be checked.
+                self.continuing = false;
+                return Ok(Some(session));
+            }
+        }
+        self.begun.push(*marks.session_name());
+        Ok(None)
+    }
+
+    /// Use this instead of [`Self::resume`] if the day is known to be over. Its files stay as they are, and the replay
+    /// writes nothing until the next day begins.
+    pub fn give_up_day(&mut self) {
+        self.forget_sessions();
+        self.folder = None;
+        self.is_given_up = true;
+        // Files of later days must be checked, too.
+        self.continuing = false;
+    }
+
+    /// Call it after [`Self::settle`]: the next start may continue the files.
+    pub fn forget_damage(&self) {
+        // Failing that, the next start makes them from the log again.
+        let _ = self.root.delete(DAMAGED);
+    }
+
+    /// Ends a replay. Cuts each session's file to the number of messages that the state says were sent.
+    pub fn settle(&mut self, sent: impl Iterator<Item = (u32, u64)>) -> Result<(), Fatal> {
+        self.continuing = false;
+        self.keep = None;
+        self.begun.clear();
+        let Some(folder) = self.folder.clone() else {
+            return Ok(());
+        };
+        StreamStore::flush(self)?;
+        let sent: BTreeMap<u32, u64> = sent.filter(|(_, count)| *count != 0).collect();
+        for name in folder.list().map_err(|e| storage_fatal(&e))? {
+            let Some((session, "stream" | "index")) = name.split_once('.') else {
+                continue;
+            };
+            let known = |session: u32| sent.contains_key(&session) || self.slot(session).is_some();
+            if !session.parse().is_ok_and(known) {
+                folder.delete(&name).map_err(|e| storage_fatal(&e))?;
+            }
+        }
+        let unsent = (0..STREAM_SESSIONS_MAX as u32)
+            .filter(|session| self.slot(*session).is_some() && !sent.contains_key(session));
+        let unsent: Vec<_> = unsent.map(|session| (session, 0)).collect();
+        unsent
+            .into_iter()
+            .chain(sent)
+            .try_for_each(|(session, count)| self.settle_session(session, count))
+    }
+
+    fn settle_session(&mut self, session: u32, count: u64) -> Result<(), Fatal> {
+        let slot = match self.slot(session) {
+            Some(slot) => slot,
+            None => self.add_session(SessionId(session))?,
+        };
+        let cut = self.writer.cut(slot, count);
+        cut.map_err(|e| stream_fatal_in(&self.root, &e))?;
+        let has = self.writer.next_number(slot) - 1;
+        if has == count {
+            return Ok(());
+        }
+        let what = format!(
+            "stream files: session {session} was sent {count} packets, its file has {has}; remove the folder of \
+             the day and start again: it is made from the log"
+        );
+        Err(Fatal::new(ExitCode::Io, what))
+    }
+
+    fn slot(&self, session: u32) -> Option<StreamSlot> {
+        self.own_slots.get(session as usize).copied().flatten()
+    }
+
+    /// Removes the files of sessions which had no messages at the time of the snapshot.
+    fn remove_unmarked(&self, folder: &S, marks: &StreamMarks) -> Result<(), Fatal> {
+        for name in folder.list().map_err(|e| storage_fatal(&e))? {
+            let Some((session, "stream" | "index")) = name.split_once('.') else {
+                continue;
+            };
+            let marked = |session: u32| marks.iter().any(|(id, _)| id == session);
+            if !session.parse().is_ok_and(marked) {
+                folder.delete(&name).map_err(|e| storage_fatal(&e))?;
+            }
+        }
+        Ok(())
+    }
+
+    fn forget_sessions(&mut self) {
+        self.slots
+            .iter()
+            .for_each(|slot| slot.store(0, Ordering::Release));
+        self.own_slots.fill(None);
+    }
+
+    /// Creates the gateway's reading side. Call it while no day is being begun.
+    pub fn readers(&self) -> DayReaders<S> {
+        let progress = Arc::clone(self.writer.progress());
+        DayReaders {
+            root: self.root.clone(),
+            day: None,
+            folder: self.folder.clone(),
+            expected_day: progress.day(),
+            readers: (0..STREAM_SESSIONS_MAX).map(|_| None).collect(),
+            open: Vec::with_capacity(OPEN_READERS_MAX),
+            slots: Arc::clone(&self.slots),
+            progress,
+        }
+    }
+
+    #[cold]
+    fn add_session(&mut self, session: SessionId) -> Result<StreamSlot, Fatal> {
+        let slot = self
+            .writer
+            .add_session(session.0)
+            .map_err(|e| stream_fatal(&e))?;
+        self.own_slots[session.0 as usize] = Some(slot);
+        self.slots[session.0 as usize].store(slot.index() as u32 + 1, Ordering::Release);
+        Ok(slot)
+    }
+}
+
+impl<S: Storage> StreamStore for DayStreams<S> {
+    fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal> {
+        self.end_day(session_name)?;
+        let folder = self.day(session_name)?;
+        self.forget_sessions();
+        self.is_given_up = false;
+        self.session_name = *session_name;
+        self.folder = Some(folder.clone());
+        // If a name comes twice, the existing files can only belong to the later day.
+        let begin = if self.continuing && !self.begun.contains(session_name) {
+            self.begun.push(*session_name);
+            Begin::Resume
+        } else {
+            DayEnd::forget(&folder).map_err(|e| storage_fatal(&e))?;
+            Begin::Fresh
+        };
+        self.writer
+            .begin_day(folder, begin)
+            .map_err(|e| stream_fatal(&e))
+    }
+
+    #[inline]
+    fn holds(&mut self, session: SessionId, number: u64) -> Result<bool, Fatal> {
+        if !self.continuing {
+            return Ok(false);
+        }
+        let slot = match self.slot(session.0) {
+            Some(slot) => slot,
+            None if self.is_given_up => return Ok(true),
+            // `append` reports sessions beyond what the files can hold.
+            None if session.0 as usize >= STREAM_SESSIONS_MAX => return Ok(false),
+            None => self.add_session(session)?,
+        };
+        Ok(number < self.writer.next_number(slot))
+    }
+
+    #[inline]
+    fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal> {
+        let slot = match self.own_slots.get(session.0 as usize) {
+            Some(Some(slot)) => *slot,
+            Some(None) if self.is_given_up => return Ok(()),
+            Some(None) => self.add_session(session)?,
+            None => {
+                let error = StreamError::TooManySessions {
+                    max: STREAM_SESSIONS_MAX,
+                };
+                return Err(stream_fatal(&error));
+            }
+        };
+        self.unwritten = true;
+        self.writer
+            .append(slot, number, packet)
+            .map(drop)
+            .map_err(|e| stream_fatal(&e))
+    }
+
+    fn flush(&mut self) -> Result<(), Fatal> {
+        if self.folder.is_some() {
+            self.writer.flush_all().map_err(|e| stream_fatal(&e))?;
+        }
+        self.unwritten = false;
+        Ok(())
+    }
+
+    fn holds_unwritten(&self) -> bool {
+        self.unwritten
+    }
+}
+
+/// Reads streams. Belongs to one thread.
+#[derive(Debug)]
+pub struct DayReaders<S: Storage = DirectStorage> {
+    root: S,
+    /// Name of the day's folder. It is opened when the writer has begun the day.
+    day: Option<String>,
+    folder: Option<S>,
+    /// The writer's day that this side knows. Nothing is read while only one side has begun a day, so that a number of
+    /// one day never gets a message of another.
+    expected_day: u64,
+    readers: Vec<Option<Box<StreamReader<S>>>>,
+    /// Sessions with an open file, oldest first.
+    open: Vec<u32>,
+    slots: Slots,
+    progress: Arc<StreamProgress>,
+}
+
+/// The writer's count of days rises when it starts to begin a day, and again when it has begun it.
+const DAY_STEP: u64 = 2;
+
+impl<S: Storage> DayReaders<S> {
+    fn open_folder(&mut self) -> Result<(), Fatal> {
+        if self.folder.is_none()
+            && let Some(day) = &self.day
+        {
+            let folder = self.root.open_folder(day);
+            self.folder = Some(folder.map_err(|e| storage_fatal(&e))?);
+        }
+        Ok(())
+    }
+
+    fn close_oldest(&mut self) {
+        if !self.open.is_empty() {
+            let oldest = self.open.remove(0);
+            self.readers[oldest as usize] = None;
+        }
+    }
+
+    fn open_reader(&mut self, session: SessionId) -> Result<bool, StreamError> {
+        let (Some(folder), Some(slot)) = (&self.folder, self.slots.get(session.0 as usize)) else {
+            return Ok(false);
+        };
+        let Some(slot) = slot.load(Ordering::Acquire).checked_sub(1) else {
+            return Ok(false);
+        };
+        let slot = StreamSlot::from_index(slot as usize);
+        let progress = Arc::clone(&self.progress);
+        let reader = StreamReader::live(folder, session.0, slot, progress)?;
+        if self.open.len() == OPEN_READERS_MAX {
+            self.close_oldest();
+        }
+        self.open.push(session.0);
+        self.readers[session.0 as usize] = Some(Box::new(reader));
+        Ok(true)
+    }
+}
+
+impl<S: Storage> StreamSource for DayReaders<S> {
+    fn begin_day(&mut self, session_name: &[u8; 10]) {
+        self.day = Some(day_folder(session_name));
+        self.folder = None;
+        self.expected_day += DAY_STEP;
+        self.readers.iter_mut().for_each(|reader| *reader = None);
+        self.open.clear();
+    }
+
+    fn read(
+        &mut self,
+        session: SessionId,
+        from: u64,
+        out: &mut [u8],
+    ) -> Result<(usize, u64), Fatal> {
+        if self.progress.day() != self.expected_day || out.len() < STREAM_PACKET_LENGTH_MAX {
+            return Ok((0, 0));
+        }
+        self.open_folder()?;
+        let known = self
+            .readers
+            .get(session.0 as usize)
+            .is_some_and(Option::is_some);
+        if !known {
+            match self.open_reader(session) {
+                Ok(true) => {}
+                Ok(false) => return Ok((0, 0)),
+                // One client waits until others have finished; the venue continues.
+                Err(StreamError::Storage(error)) if error.is_out_of_descriptors() => {
+                    self.close_oldest();
+                    return Ok((0, 0));
+                }
+                Err(error) => return Err(stream_fatal(&error)),
+            }
+        }
+        let Some(reader) = &mut self.readers[session.0 as usize] else {
+            return Ok((0, 0));
+        };
+        match reader.read(from, out) {
+            Ok(read) => Ok((read.length, read.count)),
+            // The writer has begun the next day in the meantime. This side will learn of it.
+            Err(StreamError::DayOver) => Ok((0, 0)),
+            Err(error) => Err(stream_fatal_in(&self.root, &error)),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_journal::storage::MemoryStorage;
+
+    fn packet(number: u64) -> Vec<u8> {
+        let mut packet = vec![0, 61, b'S'];
+        packet.resize(63, number as u8);
+        packet
+    }
+
+    /// If the gateway learns of a new day before the stream store does, it must not get the old day's messages under
+    /// the new day's numbers, nor the reverse.
+    #[test]
+    fn days_are_never_mixed() {
+        let mut streams = DayStreams::new(MemoryStorage::new(), BootId::ZERO).unwrap();
+        let mut readers = streams.readers();
+        let mut out = vec![0; 8192];
+        let session = SessionId(7);
+        streams.begin_day(b"  20261121").unwrap();
+        for number in 1..=3 {
+            streams.append(session, number, &packet(number)).unwrap();
+        }
+        streams.flush().unwrap();
+        assert_eq!(
+            readers.read(session, 1, &mut out).unwrap(),
+            (0, 0),
+            "it has not heard of the day"
+        );
+        readers.begin_day(b"  20261121");
+        assert_eq!(readers.read(session, 2, &mut out).unwrap(), (126, 2));
+        assert_eq!(&out[..63], packet(2));
+        assert_eq!(
+            readers.read(SessionId(8), 1, &mut out).unwrap(),
+            (0, 0),
+            "said nothing"
+        );
+        readers.begin_day(b"  20261122");
+        assert_eq!(
+            readers.read(session, 1, &mut out).unwrap(),
+            (0, 0),
+            "the store is behind"
+        );
+        streams.begin_day(b"  20261122").unwrap();
+        assert_eq!(
+            readers.read(session, 1, &mut out).unwrap(),
+            (0, 0),
+            "nothing said yet"
+        );
+        streams.append(session, 1, &packet(77)).unwrap();
+        streams.flush().unwrap();
+        assert_eq!(readers.read(session, 1, &mut out).unwrap(), (63, 1));
+        assert_eq!(&out[..63], packet(77));
+    }
+
+    /// If more sessions read than files may be open, each still gets its own messages.
+    #[test]
+    fn readers_are_bounded() {
+        let mut streams = DayStreams::new(MemoryStorage::new(), BootId::ZERO).unwrap();
+        streams.begin_day(b"  20261121").unwrap();
+        for id in 1..=300 {
+            streams
+                .append(SessionId(id), 1, &packet(u64::from(id)))
+                .unwrap();
+        }
+        streams.flush().unwrap();
+        let mut readers = streams.readers();
+        let mut out = vec![0; 4096];
+        for round in 0..2 {
+            for id in 1..=300 {
+                assert_eq!(
+                    readers.read(SessionId(id), 1, &mut out).unwrap(),
+                    (63, 1),
+                    "{round}"
+                );
+                assert_eq!(&out[..63], packet(u64::from(id)));
+                assert!(readers.open.len() <= OPEN_READERS_MAX);
+            }
+        }
+    }
+}

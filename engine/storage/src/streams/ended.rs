@@ -1,0 +1,201 @@
+//! Completes the stream folder at the end of a trading day, and decides how long such folders are kept.
+
+use super::{DayStreams, day_folder, stream_fatal};
+use crate::stream_agent::StreamStore;
+use lockstep_api::config::StreamsConfig;
+use lockstep_journal::BootId;
+use lockstep_journal::storage::{Storage, StorageError};
+use lockstep_journal::stream::{DayEnd, StreamMark, StreamMarks};
+use lockstep_pipeline::journal::storage_fatal;
+use lockstep_record::SessionName;
+use lockstep_runtime::fatal::Fatal;
+
+impl<S: Storage> DayStreams<S> {
+    /// Ends a day because another one begins: writes down what was sent, for logins that ask for this day.
+    pub(super) fn end_day(&mut self, next: &[u8; 10]) -> Result<(), Fatal> {
+        let (Some(folder), day) = (self.folder.clone(), self.session_name) else {
+            return Ok(());
+        };
+        if day == *next {
+            return Ok(());
+        }
+        StreamStore::flush(self)?;
+        let mut marks = StreamMarks::default();
+        marks.begin_day(&day);
+        for (session, written) in self.writer.written() {
+            if let Some(mark) = marks.of(session) {
+                *mark = StreamMark::of_file(written);
+            }
+        }
+        let end = DayEnd::unsealed(self.boot_id, marks);
+        let known = DayEnd::read(&folder).map_err(|e| storage_fatal(&e))?;
+        if !known.is_some_and(|known| known.is_sealed() && known.counts_as(&end)) {
+            end.write(&folder).map_err(|e| stream_fatal(&e.into()))?;
+        }
+        if let Some(keep) = &self.keep {
+            let next = String::from_utf8_lossy(next).trim().to_owned();
+            // If this fails, the disk is only fuller than necessary. A fault of the disk appears elsewhere soon.
+            let _ = prune(&self.root, keep, &next);
+        }
+        Ok(())
+    }
+
+    /// Ends a replay. Removes the folders of sessions after `current`, which the log does not have: they would be taken for the
+    /// current one. If the log was only behind, they are written again.
+    pub fn remove_later_than(&self, current: &[u8; 10]) -> Result<(), Fatal> {
+        let current = day_folder(current);
+        let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
+        let mut later = days.iter().filter(|day| **day > current);
+        match date_of(&current) {
+            Some(_) => later.try_for_each(|day| self.root.remove_folder(day)),
+            None => Ok(()),
+        }
+        .map_err(|e| storage_fatal(&e))
+    }
+
+    /// Returns the days before `current` whose files a crash has left incomplete, oldest first. Call it before a replay.
+    pub fn incomplete_days(&self, current: &[u8; 10]) -> Result<Vec<String>, Fatal> {
+        let current = day_folder(current);
+        if let Some(keep) = &self.keep {
+            // A crash may have interrupted the removal of an expired day, which must not be rebuilt.
+            let _ = prune(&self.root, keep, &current);
+        }
+        let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
+        let mut incomplete = Vec::new();
+        for day in days.into_iter().rev().filter(|day| *day < current) {
+            let folder = self.root.open_folder(&day).map_err(|e| storage_fatal(&e))?;
+            if !DayEnd::recover(&folder, self.boot_id).map_err(|e| stream_fatal(&e))? {
+                incomplete.push(day);
+            }
+        }
+        Ok(incomplete)
+    }
+}
+
+/// The latest day that ended in this boot and is not synced yet. After a power loss it may have to be rebuilt from the log.
+pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<String>, StorageError> {
+    for day in days(root)? {
+        let end = match root.open_folder(&day) {
+            Err(StorageError::NotFound { .. }) => None,
+            opened => DayEnd::read(&opened?)?,
+        };
+        if end.is_some_and(|end| !end.is_sealed() && end.holds_in(boot_id)) {
+            return Ok(Some(day));
+        }
+    }
+    Ok(None)
+}
+
+/// Names of the folders of trading sessions ([`SessionName`]), latest first. Other folders below `root` are ignored.
+pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
+    let mut names = root.list()?;
+    names.retain(|name| date_of(name).is_some());
+    names.reverse();
+    Ok(names)
+}
+
+fn date_of(name: &str) -> Option<u32> {
+    SessionName::parse(name.as_bytes()).map(|name| name.date)
+}
+
+/// Number of different dates among the names from [`days`].
+pub fn date_count(days: &[String]) -> usize {
+    days.chunk_by(|a, b| date_of(a) == date_of(b)).count()
+}
+
+/// Removes the folders of days before `current` that the configuration does not keep. Returns their names.
+pub fn prune<S: Storage>(
+    root: &S,
+    keep: &StreamsConfig,
+    current: &str,
+) -> Result<Vec<String>, StorageError> {
+    let mut removed = Vec::new();
+    let mut bytes = day_bytes(root, current);
+    let before = days(root)?.into_iter().filter(|day| day.as_str() < current);
+    let (mut dates, mut last_date) = (0, date_of(current));
+    for day in before {
+        bytes += day_bytes(root, &day);
+        if date_of(&day) != last_date {
+            dates += 1;
+            last_date = date_of(&day);
+        }
+        let too_many = dates > keep.keep_days;
+        let too_much = keep.keep_bytes != 0 && bytes > keep.keep_bytes;
+        if too_many || too_much {
+            root.remove_folder(&day)?;
+            removed.push(day);
+        }
+    }
+    Ok(removed)
+}
+
+/// Size of a day's files. Files that cannot be read do not count.
+pub fn day_bytes<S: Storage>(root: &S, day: &str) -> u64 {
+    let Ok(folder) = root.open_folder(day) else {
+        return 0;
+    };
+    let names = folder.list().unwrap_or_default();
+    let lengths = names.iter().filter_map(|name| folder.examine(name).ok());
+    lengths.map(|facts| facts.length).sum()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_journal::storage::MemoryStorage;
+
+    fn left(keep: &StreamsConfig, current: &str) -> Vec<String> {
+        let root = MemoryStorage::new();
+        for day in ["20261101", "20261102", "20261103", "20261104", "notes"] {
+            let folder = root.create_folder(day).unwrap();
+            folder.put("1.stream", &[0; 100]);
+        }
+        prune(&root, keep, current).unwrap();
+        let notes = root.open_folder("notes").unwrap();
+        assert!(notes.get("1.stream").is_some());
+        days(&root).unwrap()
+    }
+
+    /// Story: stream files stayed for ever, until the disk was full.
+    #[test]
+    fn days_go_by_number_and_by_size_and_never_the_current_one() {
+        let keep = |keep_days, keep_bytes| StreamsConfig {
+            keep_days,
+            keep_bytes,
+            ..StreamsConfig::default()
+        };
+        assert_eq!(
+            left(&keep(2, 0), "20261104"),
+            ["20261104", "20261103", "20261102"]
+        );
+        assert_eq!(left(&keep(0, 1), "20261104"), ["20261104"]);
+        assert_eq!(left(&keep(9, 250), "20261104"), ["20261104", "20261103"]);
+        // A replay writes an old day again, and must not touch later ones.
+        assert_eq!(
+            left(&keep(0, 0), "20261102"),
+            ["20261104", "20261103", "20261102"]
+        );
+    }
+
+    /// Story: the session of a reopened date has a letter in its name, and its folder was not recognised. It stayed for
+    /// ever, and clients could not get the messages that they had missed.
+    #[test]
+    fn the_sessions_of_one_date_are_kept_and_go_together() {
+        let root = MemoryStorage::new();
+        for day in ["20261101", "20261102", "20261102B", "20261102C", "20261103"] {
+            root.create_folder(day).unwrap();
+        }
+        let keep = StreamsConfig {
+            keep_days: 1,
+            ..StreamsConfig::default()
+        };
+        assert_eq!(prune(&root, &keep, "20261103").unwrap(), ["20261101"]);
+        assert_eq!(
+            days(&root).unwrap(),
+            ["20261103", "20261102C", "20261102B", "20261102"]
+        );
+        assert_eq!(date_count(&days(&root).unwrap()), 2);
+        let removed = prune(&root, &keep, "20261104").unwrap();
+        assert_eq!(removed, ["20261102C", "20261102B", "20261102"]);
+    }
+}

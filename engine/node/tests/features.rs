@@ -243,7 +243,7 @@ fn a_value_or_guard_that_cannot_be_meant_is_refused_or_warned_about() {
     let guard = r#","guards":[{"counts":"rejects","most":3,"window_ns":1000}]"#;
     let reference = r#"{"set_reference_price":{"symbol":"AAAA","price":1000000}}"#;
     for (name, value, more, expected) in [
-        ("price_max", "0.0001", "", "tick size is larger"),
+        ("price_max", "0.0001", "", "tick size exceeds this limit"),
         ("price_max", "0.05", "", "leaves AAAA only 5 prices"),
         ("quantity_max", "1", "", "more than one lot in AAAA"),
         ("looks_max", "5", guard, "from 1000 to 5 causes none"),

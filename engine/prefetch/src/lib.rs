@@ -1,26 +1,26 @@
-//! Asks the processor to load a cache line before it is needed.
+//! Software prefetch of cache lines.
 //!
-//! It is a separate crate, so that its callers need no unsafe code. A prefetch changes only the speed: it never reads a
-//! value, writes, faults or waits.
+//! This is a separate crate so that its callers need no unsafe code. A prefetch affects only speed:
+//! it never reads a value, writes, faults or blocks.
 #![no_std]
 #![allow(unsafe_code)]
 
-/// Prefetches the cache line in which an element begins. If `at` is beyond the end, it prefetches the last element's
-/// line, so that there is no branch on `at`.
+/// Prefetches the first cache line of `elements[at]`. An out-of-range `at` is clamped to the last
+/// element, without a branch.
 #[inline(always)]
 pub fn prefetch<T>(elements: &[T], at: usize) {
     let last = elements.len().wrapping_sub(1);
-    ask(elements.as_ptr().wrapping_add(at.min(last)));
+    hint(elements.as_ptr().wrapping_add(at.min(last)));
 }
 
-/// Prefetches the cache line in which a value begins.
+/// Prefetches the first cache line of `value`.
 #[inline(always)]
 pub fn prefetch_line<T>(value: &T) {
-    ask(value);
+    hint(value);
 }
 
 #[inline(always)]
-fn ask<T>(address: *const T) {
+fn hint<T>(address: *const T) {
     #[cfg(target_arch = "x86_64")]
     {
         use core::arch::x86_64::{_MM_HINT_T0, _mm_prefetch};
@@ -31,9 +31,9 @@ fn ask<T>(address: *const T) {
     let _ = address;
 }
 
-/// Counts the orders, levels and nodes that the core visits, in debug builds. Tests use this to check that the work of
-/// a request does not grow with the number of resting orders. It is here because the core itself must not hold data
-/// that its log does not determine. Other builds count nothing.
+/// Counts the orders, levels and tree nodes that the core visits, in debug builds only. Tests use
+/// it to check that the cost of a request does not grow with the number of resting orders. The
+/// counter lives here because the core must hold no state that the log does not determine.
 pub mod work {
     #[cfg(debug_assertions)]
     static STEPS: core::sync::atomic::AtomicU64 = core::sync::atomic::AtomicU64::new(0);
@@ -57,7 +57,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_place_is_a_fault() {
+    fn no_index_causes_a_fault() {
         let values = [1u64, 2, 3];
         for at in [0, 2, 3, usize::MAX] {
             prefetch(&values, at);

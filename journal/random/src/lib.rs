@@ -1,39 +1,40 @@
-//! Random numbers that follow from a seed: the same on every machine and in every version.
+//! Seeded pseudo-random numbers, identical on every machine and in every release.
 //!
-//! The generator is SplitMix64 (Steele, Lea, Flood 2014), which accepts every seed and has a period of 2^64. The state
-//! machine draws from it, and seeds of simulated runs name their faults by it, so its numbers must never change. Never
-//! use them for secrets.
+//! The generator is SplitMix64 (Steele, Lea, Flood 2014), which accepts every seed and has a period
+//! of 2^64. The state machine draws from it, and simulator seeds reproduce their faults through it,
+//! so its output must never change. It is not cryptographically secure.
 #![no_std]
 #![forbid(unsafe_code)]
 
-/// A generator. The field is its whole state: whoever keeps it can go on with the same numbers.
+/// A generator. The field is its entire state: restoring it resumes the same sequence.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Random(pub u64);
 
 impl Random {
-    /// What each number adds to the state.
+    /// The state increment per draw (SplitMix64's gamma).
     pub const STEP: u64 = 0x9e37_79b9_7f4a_7c15;
 
+    /// Returns a uniformly distributed 64-bit value.
     #[inline]
-    #[allow(clippy::should_implement_trait)] // A generator is no iterator: it never ends.
+    #[allow(clippy::should_implement_trait)] // Infinite, so it returns no `Option`.
     pub const fn next(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(Self::STEP);
         mix(self.0)
     }
 
-    /// `0..bound`, for a bound of at least 1; the bias is below `bound / 2^64`.
+    /// Returns a value in `0..bound`, for `bound >= 1`. The bias is below `bound / 2^64`.
     #[inline]
     pub const fn below(&mut self, bound: u64) -> u64 {
         share(self.next(), bound)
     }
 
-    /// One of at least one.
+    /// Returns a random element. Panics if the slice is empty.
     pub fn pick<'a, T>(&mut self, of: &'a [T]) -> &'a T {
         &of[self.below(of.len() as u64) as usize]
     }
 }
 
-/// Spreads the bits of `word`: each of them changes about half of the result's.
+/// The SplitMix64 finalizer: each input bit flips about half of the output bits.
 #[inline]
 pub const fn mix(mut word: u64) -> u64 {
     word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -41,7 +42,7 @@ pub const fn mix(mut word: u64) -> u64 {
     word ^ (word >> 31)
 }
 
-/// `0..bound`, in proportion to `word`.
+/// Scales `word` from `0..2^64` to `0..bound`.
 #[inline]
 pub const fn share(word: u64, bound: u64) -> u64 {
     ((word as u128 * bound as u128) >> 64) as u64
@@ -51,9 +52,9 @@ pub const fn share(word: u64, bound: u64) -> u64 {
 mod tests {
     use super::*;
 
-    /// Of the reference implementation.
+    /// The expected values come from the reference implementation.
     #[test]
-    fn the_published_first_numbers_come_out() {
+    fn matches_reference_output() {
         let mut random = Random(0);
         assert_eq!(random.next(), 0xe220_a839_7b1d_cdaf);
         assert_eq!(random.next(), 0x6e78_9e6a_a1b9_65f4);
@@ -70,7 +71,7 @@ mod tests {
     }
 
     #[test]
-    fn every_value_of_a_small_range_comes_about_as_often() {
+    fn small_range_is_roughly_uniform() {
         let mut random = Random(0);
         let mut seen = [0; 4];
         for _ in 0..400 {

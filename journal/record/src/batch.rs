@@ -6,12 +6,12 @@ use crate::{LogIndex, Sequence, Term, Timestamp};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum BatchKind {
-    /// Records of clients, operators and the system. It may be empty: an idle leader writes empty batches when a
-    /// deadline is due.
+    /// Client, operator and system records. May be empty: an idle leader writes empty batches when
+    /// a deadline is due.
     Commands = 1,
-    /// A leader begins its term. All connections of earlier terms are over.
+    /// The first batch of a leader's term. It ends all connections of earlier terms.
     TermStart = 2,
-    /// Change of the group's membership. Not written by a solo node.
+    /// A cluster membership change. A single node never writes one.
     Membership = 3,
     /// Like `TermStart`, but auctions that were due before it do not trade: their instruments are halted instead.
     TermStartAfterOutage = 5,
@@ -23,6 +23,7 @@ impl BatchKind {
         matches!(self, Self::TermStart | Self::TermStartAfterOutage)
     }
 
+    /// Decodes the stored byte; `None` if this build does not know the kind.
     pub const fn from_u8(value: u8) -> Option<Self> {
         match value {
             1 => Some(Self::Commands),
@@ -34,16 +35,22 @@ impl BatchKind {
     }
 }
 
-/// The part of a batch header that may influence an outcome. It is the same on every node.
+/// The batch header fields that may influence an outcome. They are identical on every node.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BatchInfo {
+    /// Determines whether the batch also starts a term or changes the membership.
     pub kind: BatchKind,
+    /// The term of the leader that wrote the batch.
     pub term: Term,
+    /// The batch's Raft log index.
     pub index: LogIndex,
     /// Sequence of the first record. In an empty batch, the sequence of the next record.
     pub first_sequence: Sequence,
+    /// Number of records; may be 0.
     pub record_count: u32,
-    /// The only time that the state machine knows. It strictly increases over the log.
+    /// The state machine's only source of time. It strictly increases along the log.
     pub timestamp: Timestamp,
+    /// Identifies the features that were active after the batch that the header's digest covers;
+    /// 0 = none. It is a consistency check, not the feature set that applies to this batch.
     pub feature_set_version: u64,
 }

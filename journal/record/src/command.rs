@@ -1,10 +1,15 @@
 //! The bodies of all commands: one rkyv type for each kind and version.
 //!
-//! Fields hold the client's values unchanged, even if they are illegal. Only the state machine accepts or rejects them,
-//! so every node gives the same answer. Text keeps its padding of spaces. The offset of every field is checked at
-//! compile time.
+//! Fields hold the client's values unchanged, even invalid ones. Only the state machine accepts or
+//! rejects them, so every node produces the same response. Text keeps its space padding. Field
+//! offsets are checked at compile time, and `_reserved` fields are written as zeros.
+//!
+//! Client requests use the field names, letters and units of OUCH 5.0, documented in
+//! `lockstep_wire::ouch`; prices are in 1/10,000. In operator records, `session`, `firm` and
+//! `instrument` are the ids assigned by [`DefineSession`], [`DefineFirm`] and [`DefineInstrument`].
+//! `docs/matching.md` specifies the effect of each command.
 
-// rkyv's derive makes a resolver type for each body. It has no Debug, and no other code sees it.
+// rkyv derives a resolver type without `Debug` for each body. No other code uses it.
 #![allow(missing_debug_implementations)]
 
 use crate::record::{Body, Kind, Policy};
@@ -23,7 +28,11 @@ macro_rules! bodies {
         #[derive(Archive, Serialize, Deserialize, Clone, Copy, PartialEq, Eq, Debug)]
         #[rkyv(derive(Debug))]
         pub struct $name {
-            $( $(#[$field_doc])* pub $field: $type, )*
+            $(
+                $(#[$field_doc])*
+                #[doc = concat!("\n\nBody offset ", stringify!($offset), ".")]
+                pub $field: $type,
+            )*
         }
 
         const _: () = {
@@ -67,31 +76,35 @@ macro_rules! bodies {
 }
 
 bodies! {
-    /// A login whose password the gateway has checked. The state machine decides whether the requested session and
-    /// number exist, gives the connection its epoch, and ends an older connection.
+    /// A login whose password the gateway has verified. The state machine checks the requested
+    /// session and sequence number, assigns the connection its epoch, and ends any older
+    /// connection.
     Login / ArchivedLogin = LOGIN v 1 Halt, 64 bytes {
-        /// The gateway's handle of the connection. The answer repeats it.
+        /// The gateway's connection handle, echoed in the response.
         0 connection: u64,
-        /// The next message number that the client wants; 0 = only new messages.
+        /// The requested sequence number; 0 = new messages only.
         8 requested_number: u64,
         /// Address of the client, IPv6 or IPv4-mapped, in network order. Used only for audits.
         16 peer_address: [u8; 16],
         32 peer_port: u16,
+        /// In upper case, padded right with spaces.
         34 user: [u8; 6],
-        /// The trading session that the client wants; spaces = the current one.
+        /// The requested trading session; spaces = the current one.
         40 requested_session: [u8; 10],
         50 _reserved: [u8; 14],
     }
 
     /// The client sent a logout request.
     Logout / ArchivedLogout = LOGOUT v 1 Halt, 8 bytes {
+        /// The connection handle from [`Login`].
         0 connection: u64,
     }
 
-    /// The connection ended. Reason: 1 peer closed, 2 timed out, 3 protocol violation, 4 I/O error,
-    /// 5 the node's stop.
+    /// The connection ended without a logout.
     Disconnect / ArchivedDisconnect = DISCONNECT v 1 Halt, 16 bytes {
+        /// The connection handle from [`Login`].
         0 connection: u64,
+        /// 1 closed by the peer, 2 timeout, 3 protocol violation, 4 I/O error, 5 node shutdown.
         8 reason: u8,
         9 _reserved: [u8; 7],
     }
@@ -112,7 +125,8 @@ bodies! {
         44 _reserved: [u8; 4],
     }
 
-    /// OUCH `U`: replaces an order. Quantity is the total of the chain, including executed shares.
+    /// OUCH `U`: replaces an order. `quantity` is the total of the chain, including the executed
+    /// quantity.
     ReplaceOrder / ArchivedReplaceOrder = REPLACE_ORDER v 1 Reject, 40 bytes {
         0 price: u64,
         8 original_user_ref_num: u32,
@@ -125,8 +139,8 @@ bodies! {
         37 _reserved: [u8; 3],
     }
 
-    /// OUCH `X`: cancels an order or reduces it. Quantity is the new total of the chain; 0 cancels everything that is
-    /// open.
+    /// OUCH `X`: cancels or reduces an order. `quantity` is the new total of the chain; 0 cancels
+    /// the whole open quantity.
     CancelOrder / ArchivedCancelOrder = CANCEL_ORDER v 1 Reject, 8 bytes {
         0 user_ref_num: u32,
         4 quantity: u32,
@@ -159,13 +173,13 @@ bodies! {
         4 firm: [u8; 4],
     }
 
-    /// OUCH `Q`: asks for the next order number.
+    /// OUCH `Q`: requests the next usable UserRefNum.
     AccountQuery / ArchivedAccountQuery = ACCOUNT_QUERY v 1 Reject, 8 bytes {
         0 _reserved: u64,
     }
 
-    /// Sets the highest numbers of orders, instruments and so on. Reaching one causes a reject. It is the first record
-    /// of every log; later ones may only raise the bounds.
+    /// Sets the capacity limits; a request that would exceed one is rejected. It is the first
+    /// record of every log, and later ones may only raise the limits.
     SetBounds / ArchivedSetBounds = SET_BOUNDS v 1 Halt, 32 bytes {
         /// Live orders in all books.
         0 open_orders_max: u32,
@@ -211,14 +225,15 @@ bodies! {
         20 _reserved: [u8; 12],
     }
 
-    /// Opens a trading day. User reference numbers and outbound message numbers start again.
+    /// Opens a trading day and resets UserRefNums and outbound sequence numbers.
     DayOpen / ArchivedDayOpen = DAY_OPEN v 1 Halt, 32 bytes {
-        /// The midnight from which times in messages count, in ns since the Unix epoch.
+        /// The midnight from which message timestamps count, in ns since the Unix epoch.
         0 midnight: u64,
         /// YYYYMMDD.
         8 date: u32,
-        /// SoupBinTCP session name of the day, padded left with spaces. After a [`StartTimeline`] the state machine
-        /// derives the name itself, and this one only tells a reopening from a repeated opening.
+        /// The day's SoupBinTCP session name, padded left with spaces. After a [`StartTimeline`]
+        /// the state machine derives the name itself, and this field only distinguishes a reopening
+        /// from a duplicate.
         12 session_name: [u8; 10],
         22 _reserved: [u8; 10],
     }
@@ -240,20 +255,21 @@ bodies! {
         20 _reserved: u32,
     }
 
-    /// Sets an instrument's trading state at once: b'C' closed, b'P' pre-open, b'O' opening auction, b'T'
-    /// continuous trading, b'H' halted, b'V' volatility auction, b'L' closing auction.
+    /// Sets an instrument's trading state immediately.
     SetInstrumentState / ArchivedSetInstrumentState = SET_INSTRUMENT_STATE v 1 Halt, 8 bytes {
         0 instrument: u32,
+        /// `C` closed, `P` pre-open, `O` opening auction, `T` continuous trading, `H` halted, `V`
+        /// volatility auction, `L` closing auction.
         4 state: u8,
         5 _reserved: [u8; 3],
     }
 
-    /// Begins an auction which ends by itself.
+    /// Starts an auction that ends automatically.
     StartAuction / ArchivedStartAuction = START_AUCTION v 1 Halt, 16 bytes {
         0 instrument: u32,
         /// Duration of the call phase, in ms; at most a day.
         4 duration_ms: u32,
-        /// Highest random time that is added to the duration, in ms; at most an hour.
+        /// Maximum random extension of the call phase, in ms; at most an hour.
         8 random_end_ms: u32,
         /// The auction: b'O', b'V' or b'L'.
         12 state: u8,
@@ -273,13 +289,14 @@ bodies! {
         16 date: u32,
         /// Times of day from this one on, in ms, are on the evening before the date; all ones = none.
         20 evening_ms: u32,
-        /// Closing auctions and closes are earlier by this time, in ms. Used for half days.
+        /// Closing auctions and closes move earlier by this many ms. Used for half days.
         24 early_ms: u32,
         28 _reserved: u32,
     }
 
-    /// Sets the times of day, in ms, at which an instrument changes its state; all ones = not by itself. They follow
-    /// each other within a trading day, which may begin on the evening before its date.
+    /// Sets the times of day, in ms, of an instrument's state transitions; all ones = no scheduled
+    /// transition. They ascend within a trading day, which may begin on the evening before its
+    /// date.
     SetSchedule / ArchivedSetSchedule = SET_SCHEDULE v 1 Halt, 32 bytes {
         0 instrument: u32,
         4 pre_open_ms: u32,
@@ -289,13 +306,13 @@ bodies! {
         16 closing_auction_ms: u32,
         /// Also ends the call phase of the closing auction.
         20 closed_ms: u32,
-        /// Highest random time by which a call phase ends later than scheduled, in ms; at most an hour.
+        /// Maximum random extension of a call phase, in ms; at most an hour.
         24 random_end_ms: u32,
         28 _reserved: u32,
     }
 
-    /// Sets the reference price: the static collar lies around it, and it decides between auction prices which are
-    /// otherwise equal.
+    /// Sets the reference price, which centres the static collar and breaks ties between auction
+    /// prices.
     SetReferencePrice / ArchivedSetReferencePrice = SET_REFERENCE_PRICE v 1 Halt, 16 bytes {
         /// In 1/10,000, a multiple of the tick size; 0 = none.
         0 price: u64,
@@ -320,7 +337,7 @@ bodies! {
         6 _reserved: [u8; 2],
     }
 
-    /// Cancels all live orders that match every field. A field which is 0 matches everything.
+    /// Cancels all live orders that match every field. A field that is 0 matches everything.
     OperatorMassCancel / ArchivedOperatorMassCancel = OPERATOR_MASS_CANCEL v 1 Halt, 16 bytes {
         0 session: u32,
         4 firm: u32,
@@ -332,7 +349,7 @@ bodies! {
         15 side: u8,
     }
 
-    /// Cancels the open shares of one order.
+    /// Cancels the open quantity of one order.
     OperatorCancel / ArchivedOperatorCancel = OPERATOR_CANCEL v 1 Halt, 24 bytes {
         /// If not 0, it must be the order's reference.
         0 reference: u64,
@@ -342,7 +359,8 @@ bodies! {
         17 _reserved: [u8; 7],
     }
 
-    /// Breaks a trade of the day: both sides are told, and their positions are corrected.
+    /// Breaks a trade of the current day: both sides receive Broken Trade, and their positions are
+    /// corrected.
     BreakTrade / ArchivedBreakTrade = BREAK_TRADE v 1 Halt, 16 bytes {
         0 match_number: u64,
         /// `E` erroneous, `C` consent, `S` supervisory, `X` external.
@@ -354,16 +372,20 @@ bodies! {
     SetLimits / ArchivedSetLimits = SET_LIMITS v 1 Halt, 56 bytes {
         /// Price times quantity of one order, in 1/10,000.
         0 order_notional_max: u64,
-        /// Price times open shares of all live orders, in 1/10,000.
+        /// Price times open quantity, summed over all live orders, in 1/10,000.
         8 open_notional_max: u64,
         /// For a firm, in each instrument: net position if all its buys traded and none of its sells.
         16 long_max: u64,
         /// For a firm, in each instrument: short position if all its sells traded and none of its buys.
         24 short_max: u64,
-        /// For a firm, in each instrument: shares bought and sold today plus shares open on both sides.
+        /// For a firm, in each instrument: quantity bought and sold today plus the open quantity on
+        /// both sides.
         32 gross_max: u64,
+        /// Quantity of one order, over its whole chain of replacements.
         40 order_quantity_max: u32,
+        /// Number of live orders.
         44 open_orders_max: u32,
+        /// The session or firm, according to `scope`.
         48 id: u32,
         /// b'S' session, b'F' firm.
         52 scope: u8,
@@ -375,18 +397,19 @@ bodies! {
         /// Length of the window in ns.
         0 window: u64,
         8 session: u32,
+        /// Maximum number of requests per window.
         12 messages_max: u32,
     }
 
-    /// Sets the market-maker protection for all orders of a session, or for one group of them. Its counts begin at 0.
-    /// If both limits are 0, the protection is removed.
+    /// Sets market-maker protection for all orders of a session, or for one group of them, and
+    /// resets its counters. If both limits are 0, the protection is removed.
     SetProtection / ArchivedSetProtection = SET_PROTECTION v 1 Halt, 32 bytes {
         /// Length of the window in ns.
         0 window: u64,
-        /// Highest number of shares executed in a window; 0 = no limit.
+        /// Maximum executed quantity per window; 0 = no limit.
         8 quantity_max: u64,
         16 session: u32,
-        /// Highest number of executions in a window; 0 = no limit.
+        /// Maximum number of executions per window; 0 = no limit.
         20 executions_max: u32,
         24 group_id: u16,
         /// 1: for orders of `group_id` (where 0 means orders without a group); 0: for all orders of the session.
@@ -394,7 +417,7 @@ bodies! {
         27 _reserved: [u8; 5],
     }
 
-    /// Resets a tripped protection: new orders are accepted again, and it counts from 0.
+    /// Resets a tripped protection and its counters, so that new orders are accepted again.
     ResetProtection / ArchivedResetProtection = RESET_PROTECTION v 1 Halt, 8 bytes {
         0 session: u32,
         4 group_id: u16,
@@ -405,7 +428,7 @@ bodies! {
 
     /// Sets the net position that a firm has in an instrument, in addition to today's trades.
     SetPosition / ArchivedSetPosition = SET_POSITION v 1 Halt, 16 bytes {
-        /// In shares; a negative value is a short position.
+        /// A quantity; negative for a short position.
         0 position: i64,
         8 firm: u32,
         12 instrument: u32,
@@ -417,84 +440,88 @@ bodies! {
         4 _reserved: [u8; 4],
     }
 
-    /// Sets the sizes of the tables for risk; 0 = nothing is kept. They may only rise.
+    /// Sets the capacities of the risk tables; 0 disables a table. They may only be raised.
     SetRiskBounds / ArchivedSetRiskBounds = SET_RISK_BOUNDS v 1 Halt, 16 bytes {
-        /// Highest number of pairs of firm and instrument with a position.
+        /// Maximum number of (firm, instrument) pairs with a position.
         0 positions_max: u32,
-        /// Number of the latest trades that can be broken.
+        /// Number of most recent trades that can be broken.
         4 trades_max: u32,
-        /// Highest number of market-maker protections of all sessions together.
+        /// Maximum number of market-maker protections over all sessions.
         8 protections_max: u32,
         12 _reserved: [u8; 4],
     }
 
-    /// Sets the grace period after a change of leader. Sessions with cancel-on-disconnect which do not log in again in
-    /// this time lose their orders; 0 = until the next day opens. The period also runs from the start of a day.
+    /// Sets the grace period after a leader change. Sessions with cancel-on-disconnect that do not
+    /// log in again within it lose their orders; 0 = until the next day opens. The period also runs
+    /// from the start of a day.
     SetGrace / ArchivedSetGrace = SET_GRACE v 1 Halt, 8 bytes {
         /// In ns.
         0 grace: u64,
     }
 
-    /// Tells the next leader what it must know to operate the venue. It influences no order. Each leader of a group
-    /// writes it before it serves clients, so it also shows that the leader has applied its definitions.
+    /// Passes operational state to the next leader. It affects no order. Each leader of a cluster
+    /// writes it before serving clients, so it also shows that the leader has applied its
+    /// definitions.
     Handover / ArchivedHandover = HANDOVER v 1 Halt, 8 bytes {
-        /// When the open day closes, as an operator has announced, in ns since the Unix epoch; 0 = not announced.
+        /// The close time announced by an operator, in ns since the Unix epoch; 0 = not announced.
         0 closes_at: u64,
     }
 
-    /// Gives a feature of matching a value, from the next record on. It also describes the feature; name, text and first
-    /// release are parts.
+    /// Sets the value of a matching feature, from the next record on. The record also describes the
+    /// feature; its name, description and first release are parts.
     ActivateFeature / ArchivedActivateFeature = ACTIVATE_FEATURE v 1 Halt, 48 bytes {
+        /// The new value, interpreted according to `value_type`.
         0 value: u64,
-        /// The values that the feature can have.
+        /// The minimum allowed value.
         8 lowest: u64,
+        /// The maximum allowed value.
         16 highest: u64,
-        /// The value without the feature: how matching worked before there was one.
+        /// The value while the feature is inactive: the behaviour before it was introduced.
         24 default_value: u64,
         32 feature: u32,
         /// 0: the feature applies to the whole venue.
         36 instrument: u32,
-        /// What the value is: `F` 0 or 1, `N` whole number, `P` decimal in 1/10,000, `L` one of the letters that a part names, `T`
-        /// text in a part.
+        /// `F` flag (0 or 1), `N` integer, `P` decimal in 1/10,000, `L` one of the letters listed
+        /// in a part, `T` text in a part.
         40 value_type: u8,
-        /// `V`: it has one value for the venue. `I`: an instrument can have a value of its own.
+        /// `V`: one value for the venue. `I`: instruments can override it.
         41 scope: u8,
         /// 1: live orders get a new field.
         42 migrates: u8,
-        /// 1: taking it back cancels the orders that only this feature knows.
+        /// 1: reverting the feature cancels the orders that depend on it.
         43 withdraws: u8,
         /// The feature that must be active before this one; 0 = none.
         44 needs: u32,
     }
 
-    /// Takes a feature back, from the next record on: it has its default value again.
+    /// Reverts a feature to its default value, from the next record on.
     RevertFeature / ArchivedRevertFeature = REVERT_FEATURE v 1 Halt, 8 bytes {
         0 feature: u32,
         /// 0: the feature applies to the whole venue.
         4 instrument: u32,
     }
 
-    /// Makes an active feature permanent: it keeps its value, and nothing takes it back.
+    /// Makes an active feature permanent: it keeps its value and can no longer be reverted.
     FinaliseFeature / ArchivedFinaliseFeature = FINALISE_FEATURE v 1 Halt, 8 bytes {
         0 feature: u32,
         /// 0: the feature applies to the whole venue.
         4 instrument: u32,
     }
 
-    /// Confirms what another operator has asked for, if the venue wants two.
+    /// Confirms another operator's pending change under the two-person rule.
     ConfirmFeature / ArchivedConfirmFeature = CONFIRM_FEATURE v 1 Halt, 8 bytes {
-        /// 0: the change back to one operator.
+        /// 0: confirms the return to one operator.
         0 feature: u32,
         4 _reserved: [u8; 4],
     }
 
-    /// Sets how many operators a change of the rules needs: 1 or 2.
+    /// Sets how many operators must approve a feature change: 1 or 2.
     SetFeatureOperators / ArchivedSetFeatureOperators = SET_FEATURE_OPERATORS v 1 Halt, 8 bytes {
         0 operators: u8,
         1 _reserved: [u8; 7],
     }
 
-    /// Sets which fields a session is sent. Exists only with the feature `attribution`.
+    /// Sets which optional fields a session receives. Requires the feature `attribution`.
     SetProtocolLevel / ArchivedSetProtocolLevel = SET_PROTOCOL_LEVEL v 1 Reject, 8 bytes {
         0 session: u32,
         /// 0 or 1.
@@ -502,57 +529,59 @@ bodies! {
         5 _reserved: [u8; 3],
     }
 
-    /// The members of the group, and what it acknowledges by. Only consensus reads it. It is the one record of a batch of the
-    /// kind `Membership`, and is valid when that is committed. The first three fields have ids of nodes in ascending order, then
-    /// zeros.
+    /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only
+    /// record of a `Membership` batch and takes effect when that batch is committed. The first
+    /// three fields hold node ids in ascending order, then zeros.
     SetMembers / ArchivedSetMembers = SET_MEMBERS v 1 Ignore, 192 bytes {
         0 voters: [u64; 7],
-        /// The voters before a change that is in progress.
+        /// The outgoing voters during joint consensus.
         56 leaving_voters: [u64; 7],
-        /// They have the log and no vote.
+        /// Nodes that replicate the log without voting.
         112 learners: [u64; 7],
         /// `D` durable, `R` replicated.
         168 policy: u8,
-        /// The learners that stay without a vote: bit 0 is the first one.
+        /// Bitmap of the learners that are never promoted automatically; bit 0 is `learners[0]`.
         169 standbys: u8,
-        /// 1: the leaving voters become standbys.
+        /// 1: the outgoing voters become standbys.
         170 leaving_stay: u8,
         171 _reserved: [u8; 5],
-        /// 0: the group's first history. Another number: an operator has forced a node to go on alone, and a new one began.
+        /// 0 for the cluster's first timeline. Each forced promotion starts one with another id.
         176 lineage: u64,
-        /// The highest id of any present or former member.
+        /// The highest id of any current or former node.
         184 highest_node: u64,
     }
 
-    /// What a member of the group says of its program. The leader writes it when the member connects and the log does not
-    /// know it yet.
+    /// A node's release and capabilities. The leader writes it when the node connects and the log
+    /// does not yet have them.
     ReportMember / ArchivedReportMember = REPORT_MEMBER v 1 Halt, 288 bytes {
         0 node: u64,
-        /// The first 16 bytes of the program's SHA-256.
+        /// The first 16 bytes of the binary's SHA-256.
         8 program: [u8; 16],
-        /// By number, from 1: 0 = the program does not have the feature, else a checksum of the feature's name, type and
-        /// range.
+        /// Indexed by feature number, from 1: 0 if the binary lacks the feature, else a checksum of
+        /// its name, type and range.
         24 features: [u8; 256],
+        /// Major, minor and patch version.
         280 release: [u16; 3],
-        /// The newest layout of the state's image that it reads.
+        /// The newest state image version that the binary can read.
         286 image_version: u16,
     }
 
-    /// The audit record of an operator's cluster command; command and operator are parts. It changes no state, and does not say
-    /// whether the command succeeded: the membership records and terms that follow it do.
+    /// The audit record of an operator's cluster command; command and operator are parts. It
+    /// changes no state and does not record the outcome, which the following membership records and
+    /// terms show.
     ClusterCommand / ArchivedClusterCommand = CLUSTER_COMMAND v 1 Ignore, 8 bytes {
         /// The node that received the command.
         0 node: u64,
     }
 
-    /// An operator has taken a record out of the log, because applying it aborts the process. A replay applies this kind also
-    /// in the place of the record that was taken out.
+    /// An operator has removed a record from the log because applying it aborts the process. Replay
+    /// also applies this kind in place of the removed record.
     SkipRecord / ArchivedSkipRecord = SKIP_RECORD v 1 Halt, 24 bytes {
-        /// The record that was taken out.
+        /// The sequence number of the removed record.
         0 sequence: u64,
-        /// Only in the place of that record: the session that had sent it.
+        /// The session that sent the removed record. Set only where this record replaces it.
         8 session: u32,
-        /// The number that the client gave to its request, and its channel; 0 = the request had none.
+        /// The UserRefNum of the removed request; 0 if it had none.
         12 user_ref_num: u32,
         16 user_ref_idx: u8,
         17 _reserved: [u8; 7],
@@ -560,7 +589,8 @@ bodies! {
 }
 
 impl SetMembers {
-    /// A new group in which these nodes vote (0 = none), and which acknowledges what is durable.
+    /// The membership of a new cluster with these voters (0 = unused slot) and the policy
+    /// `durable`.
     pub fn of_voters(voters: [u64; 7]) -> Self {
         Self {
             voters,

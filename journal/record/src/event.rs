@@ -1,16 +1,18 @@
-//! The results of the state machine: numbered events for a session's outbound stream, and controls for the node.
+//! The output of the state machine: sequenced events for a session's outbound stream, and controls
+//! for the node.
 //!
-//! An event says what happened, independently of a protocol; an encoder turns it into an OUCH message. Events exist
-//! only on the engine's stack and are never stored.
+//! Events are independent of the wire protocol; an encoder turns each into an OUCH message. They
+//! exist only on the engine's stack and are never stored. Letter codes are those of OUCH 5.0.
 
 use crate::{
     ConnectionEpoch, Gateway, InstrumentId, MatchNumber, OrderReference, Parts, Price, Record,
     Sequence, SessionId, StreamNumber, Timestamp,
 };
 
-/// The destination, number and time of a numbered event.
+/// The destination, sequence number and time of an event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Delivery {
+    /// The session whose stream receives the event, whether or not it is connected.
     pub session: SessionId,
     /// Number on the session's outbound stream of the trading day, from 1, without gaps.
     pub number: StreamNumber,
@@ -18,170 +20,268 @@ pub struct Delivery {
     pub time_ns: u64,
 }
 
-/// An order as the client knows it: (session, index, number).
+/// The client's id of an order or request, unique within its session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct UserRef {
+    /// OUCH UserRefNum: chosen by the client, increasing within each `index`.
     pub number: u32,
     /// OUCH option 28 (UserRefIdx); 0 if the client does not use it.
     pub index: u8,
 }
 
+/// The Order State field of Accepted and Replaced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum OrderState {
+    /// The order is open; executions or cancels follow.
     Live = b'L',
     /// Accepted and cancelled at once. No other event follows for this order.
     Dead = b'D',
 }
 
-/// The terms of an order that Accepted and Replaced repeat.
+/// The order fields that Accepted and Replaced echo.
 #[derive(Clone, Copy, Debug)]
 pub struct OrderTerms<'a> {
+    /// The order's id; in Replaced, that of the replacement.
     pub user_ref: UserRef,
     /// The letter in OUCH: `B`, `S`, `T` or `E`.
     pub side: u8,
+    /// 1 to 999,999.
     pub quantity: u32,
+    /// Padded right with spaces.
     pub symbol: [u8; 8],
+    /// The limit price, or a market price ([`Price::is_market`]).
     pub price: Price,
+    /// `0` day, `3` IOC, `6` GTT or GTD.
     pub time_in_force: u8,
+    /// `Y` or `A` displayed, `N` hidden.
     pub display: u8,
+    /// Assigned by the venue; a replacement gets a new one.
     pub order_reference: OrderReference,
+    /// `A` agency, `P` principal, `R` riskless principal, `O` other.
     pub capacity: u8,
+    /// Always `N`: intermarket sweep orders are rejected.
     pub intermarket_sweep: u8,
+    /// `N` continuous trading, or the one auction that the order is for: `O` opening, `C` closing,
+    /// `H` volatility.
     pub cross_type: u8,
+    /// Whether further events about the order follow.
     pub state: OrderState,
+    /// OUCH ClOrdID, echoed unchanged.
     pub client_order_id: [u8; 14],
-    /// The options as accepted. The encoder sends those with OUCH tags back.
+    /// The options as accepted. The encoder echoes those with OUCH tags.
     pub options: Parts<'a>,
 }
 
+/// A new order passed all checks. Its executions, if any, follow.
 #[derive(Clone, Copy, Debug)]
 pub struct Accepted<'a> {
+    /// The instrument that the symbol resolved to; not sent to the client.
     pub instrument: InstrumentId,
+    /// The order as accepted.
     pub terms: OrderTerms<'a>,
 }
 
+/// An order was replaced and lost its time priority.
 #[derive(Clone, Copy, Debug)]
 pub struct Replaced<'a> {
+    /// The original order's instrument; not sent to the client.
     pub instrument: InstrumentId,
+    /// UserRefNum of the replaced order, which is no longer live.
     pub original: u32,
-    /// The terms; `quantity` is what is open now.
+    /// The replacement; `quantity` is its open quantity.
     pub terms: OrderTerms<'a>,
 }
 
-/// Reasons of a Canceled message. The value is the letter on the wire.
+/// Reasons of a Canceled message (OUCH 5.0). The value is the letter on the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum CancelReason {
+    /// A regulatory restriction. Not sent by this venue.
     Regulatory = b'D',
+    /// The trading day closed, or the order's auction ended without an uncrossing.
     Closed = b'E',
+    /// A post-only order would have been repriced for Regulation NMS. Not sent by this venue.
     PostOnlyNms = b'F',
+    /// A post-only order would have traded.
     PostOnlyContra = b'G',
+    /// Cancelled because of a halt. Not sent by this venue, where orders survive a halt.
     Halted = b'H',
+    /// The remainder of an IOC, market or auction-only order, or an order whose MinQty cannot be
+    /// filled.
     ImmediateOrCancel = b'I',
+    /// The remainder would have traded beyond a price collar.
     MarketCollar = b'K',
-    /// *Ours*: the order needs more executions than the feature `work_max` allows.
+    /// Venue extension: the order needs more executions than the feature `work_max` allows.
     WorkLimit = b'L',
-    /// *Ours*: executing the order would exceed a notional limit of its session or firm.
+    /// Venue extension: executing the order would exceed a notional limit of its session or firm.
     NotionalLimit = b'N',
+    /// Self-trade prevention; reported in [`SelfMatchCanceled`].
     SelfMatch = b'Q',
+    /// Cancelled by an operator, or because the instrument was retired.
     Supervisory = b'S',
+    /// The order's expiry time has passed.
     Timeout = b'T',
+    /// Requested by the client, or the result of an invalid replace.
     User = b'U',
-    /// *Ours*: the venue took back the feature without which this kind of order does not exist.
+    /// Venue extension: the feature that this order type depends on was reverted.
     Withdrawn = b'W',
+    /// Nasdaq's opening price protection. Not sent by this venue.
     OpenProtection = b'X',
+    /// Cancel-on-disconnect, market-maker protection, or no free price level for a triggered stop.
     System = b'Z',
 }
 
+/// An order's open quantity was reduced. The order stays live if any is left.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Canceled {
+    /// The affected order.
     pub user_ref: UserRef,
-    /// Shares that this cancel removed.
+    /// The quantity that this cancel removed, not the remainder.
     pub quantity: u32,
+    /// Who or what caused the cancel.
     pub reason: CancelReason,
 }
 
+/// Self-trade prevention reduced an order (OUCH AIQ Canceled). No Canceled follows for that
+/// quantity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SelfMatchCanceled {
+    /// The affected order.
     pub user_ref: UserRef,
+    /// The quantity that the order lost.
     pub decrement: u32,
+    /// The quantity that would have traded.
     pub quantity_prevented: u32,
+    /// The price of the prevented trade: that of the resting order.
     pub price: Price,
+    /// `A` for the resting order, `R` for the aggressor.
     pub liquidity: u8,
+    /// The mode: `N` cancel newest, `O` cancel oldest, `B` cancel both, `D` decrement.
     pub strategy: u8,
 }
 
+/// One side of a trade.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Executed {
+    /// The order that traded.
     pub user_ref: UserRef,
+    /// The quantity of this execution, not the cumulative one.
     pub quantity: u32,
+    /// The resting order's price, or the auction price.
     pub price: Price,
     /// `A` added, `R` removed liquidity; auctions and hidden orders have other letters.
     pub liquidity: u8,
+    /// The trade's id, identical for both sides.
     pub match_number: MatchNumber,
 }
 
-/// An execution of a session whose protocol level has the other side's firm.
+/// An execution for a session whose protocol level includes the counterparty.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ExecutedWith {
+    /// The fields that every protocol level receives.
     pub executed: Executed,
     /// The firm of the other order; spaces if that order is anonymous.
     pub counterparty: [u8; 4],
 }
 
+/// An operator broke a trade. Both sides receive it; the quantity does not return to the orders.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Broken {
+    /// The order that traded. It may no longer be live.
     pub user_ref: UserRef,
+    /// The trade's id from [`Executed`].
     pub match_number: MatchNumber,
+    /// `E` erroneous, `C` consent, `S` supervisory, `X` external.
     pub reason: u8,
+    /// OUCH ClOrdID.
     pub client_order_id: [u8; 14],
 }
 
-/// Reasons of a Rejected message (OUCH 5.0). The value is the code on the wire.
+/// Reasons of a Rejected message (OUCH 5.0). The value is the code on the wire. `docs/matching.md`,
+/// "Order entry", lists the checks in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u16)]
 pub enum RejectReason {
+    /// No day is open, or the instrument is closed or retired.
     DestinationClosed = 0x02,
+    /// Display is not `Y`, `A` or `N`.
     InvalidDisplay = 0x03,
+    /// The iceberg options MaxFloor or RandomReserves do not fit the order.
     InvalidMaxFloor = 0x04,
+    /// PriceType is not `L`, `R`, `P`, `M` or `m`.
     InvalidPegType = 0x05,
+    /// Not sent by this venue.
     FatFinger = 0x06,
+    /// The instrument is halted.
     Halted = 0x07,
+    /// The order is an intermarket sweep order (ISO).
     IsoNotAllowed = 0x08,
+    /// Side is not `B`, `S`, `T` or `E`.
     InvalidSide = 0x09,
+    /// An operator removed the request from the log ([`SkipRecord`](crate::command::SkipRecord)).
     ProcessingError = 0x0A,
+    /// Not sent by this venue.
     CancelPending = 0x0B,
+    /// The session may not trade for the firm.
     FirmNotAuthorized = 0x0C,
+    /// MinQty without IOC, above the quantity, or not a multiple of the lot size.
     InvalidMinQuantity = 0x0D,
+    /// Not sent by this venue.
     NoClosingReferencePrice = 0x0E,
+    /// Invalid options, time in force or capacity; order entry is disabled; or a capacity limit is
+    /// reached.
     Other = 0x0F,
+    /// Not sent by this venue.
     CancelNotAllowed = 0x10,
+    /// The peg options do not fit the order or the trading state.
     PeggingNotAllowed = 0x11,
+    /// Not sent by this venue.
     CrossedMarket = 0x12,
+    /// The quantity is 0, too large, or not a multiple of the lot size.
     InvalidQuantity = 0x13,
+    /// The cross type does not fit the order or the trading state.
     InvalidCrossOrder = 0x14,
+    /// Not sent by this venue.
     ReplaceNotAllowed = 0x15,
+    /// The order has the option Route.
     RoutingNotAllowed = 0x16,
+    /// No instrument has the symbol.
     InvalidSymbol = 0x17,
+    /// Not sent by this venue.
     RetailNotAllowed = 0x1A,
+    /// Not sent by this venue.
     InvalidMidpointPostOnlyPrice = 0x1B,
+    /// The price is 0, off tick, too high or beyond a collar, or the stop options are inconsistent.
     InvalidPrice = 0x1D,
+    /// The order would exceed a position limit of the firm.
     SharesExceedThreshold = 0x1E,
+    /// The order would exceed the open notional limit.
     ExceedsMaxNotional = 0x1F,
+    /// The order would exceed the limit on open orders.
     RiskAggregateExposure = 0x20,
+    /// Not sent by this venue.
     RiskRestrictedStock = 0x22,
+    /// Not sent by this venue.
     RiskShortSellRestricted = 0x23,
+    /// Not sent by this venue.
     RiskFatFinger = 0x26,
+    /// Not sent by this venue.
     RiskLocateRequired = 0x27,
+    /// Not sent by this venue.
     RiskSymbolMessageRate = 0x28,
+    /// The session exceeded its throttle.
     RiskPortMessageRate = 0x29,
+    /// Not sent by this venue.
     RiskMarketOrderNotAllowed = 0x2C,
+    /// The order exceeds the order notional limit.
     RiskSingleOrderNotional = 0x30,
+    /// The order exceeds the order quantity limit.
     RiskMaxQuantity = 0x31,
 }
 
 impl RejectReason {
+    /// Every reason, in ascending order of code.
     pub const ALL: &[Self] = &[
         Self::DestinationClosed,
         Self::InvalidDisplay,
@@ -223,88 +323,134 @@ impl RejectReason {
     ];
 }
 
+/// A request was rejected. Its UserRefNum is consumed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Rejected {
+    /// The rejected request.
     pub user_ref: UserRef,
+    /// The first check that failed.
     pub reason: RejectReason,
-    /// Spaces if the request has none.
+    /// OUCH ClOrdID; spaces if the request has none.
     pub client_order_id: [u8; 14],
 }
 
+/// A stop order was triggered, or a post-only order was repriced.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PriorityUpdate {
+    /// The affected order.
     pub user_ref: UserRef,
+    /// The price from now on.
     pub price: Price,
+    /// As in [`OrderTerms::display`].
     pub display: u8,
+    /// The order's reference from now on.
     pub order_reference: OrderReference,
 }
 
+/// The response to Modify Order. The order keeps its priority.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Modified {
+    /// The modified order.
     pub user_ref: UserRef,
+    /// `B`, `S`, `T` or `E`.
     pub side: u8,
-    /// Shares that are open now.
+    /// The open quantity after the change.
     pub quantity: u32,
 }
 
+/// An iceberg order was replenished, or an order was carried into a new trading session. Each field
+/// that is `Some` becomes an OUCH option.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Restated {
+    /// The restated order.
     pub user_ref: UserRef,
+    /// `R`: refresh of the display.
     pub reason: u8,
+    /// 0 for an order that displays nothing.
     pub display_quantity: Option<u32>,
+    /// Set when the order is carried into a new trading session.
     pub display_price: Option<Price>,
+    /// The order's reference; set when it is carried into a new trading session.
     pub secondary_reference: Option<OrderReference>,
     /// The whole open quantity, if it is not the displayed one and a recovery may have lost messages about the order.
     pub open_quantity: Option<u32>,
 }
 
+/// A Mass Cancel was accepted. One Canceled per matching order follows.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct MassCancelResponse {
+    /// The Mass Cancel request.
     pub user_ref: UserRef,
+    /// The firm code, padded right with spaces.
     pub firm: [u8; 4],
+    /// Spaces = all instruments.
     pub symbol: [u8; 8],
 }
 
-/// Answer to DisableEntry (`G`) and EnableEntry (`K`).
+/// The response to Disable Order Entry (`G`) and Enable Order Entry (`K`).
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct EntryResponse {
+    /// The request.
     pub user_ref: UserRef,
+    /// The firm code, padded right with spaces.
     pub firm: [u8; 4],
 }
 
+/// The response to Account Query. It follows the responses to all earlier requests of the session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AccountQueryResponse {
     /// `number` is the next one that the client may use on channel `index`.
     pub next: UserRef,
 }
 
+/// The event code of a System Event message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum SystemEventCode {
+    /// The first message of a trading day's stream.
     StartOfDay = b'S',
+    /// The last message of a trading day's stream.
     EndOfDay = b'E',
 }
 
-/// A numbered event on a session's outbound stream. Each becomes one OUCH message.
+/// A sequenced event on a session's outbound stream. Each becomes one OUCH message.
 #[derive(Clone, Copy, Debug)]
 pub enum Event<'a> {
+    /// `S` System Event.
     System(SystemEventCode),
+    /// `A` Order Accepted.
     Accepted(&'a Accepted<'a>),
+    /// `U` Order Replaced.
     Replaced(&'a Replaced<'a>),
+    /// `C` Order Canceled.
     Canceled(&'a Canceled),
+    /// `D` AIQ Canceled.
     SelfMatchCanceled(&'a SelfMatchCanceled),
+    /// `E` Order Executed.
     Executed(&'a Executed),
+    /// `E` Order Executed, with the option Counterparty.
     ExecutedWith(&'a ExecutedWith),
+    /// `B` Broken Trade.
     Broken(&'a Broken),
+    /// `J` Rejected.
     Rejected(&'a Rejected),
+    /// `P` Cancel Pending. The state machine does not emit it.
     CancelPending(UserRef),
+    /// `I` Cancel Reject. The state machine does not emit it.
     CancelReject(UserRef),
+    /// `T` Order Priority Update.
     PriorityUpdate(&'a PriorityUpdate),
+    /// `M` Order Modified.
     Modified(&'a Modified),
+    /// `R` Order Restated.
     Restated(&'a Restated),
+    /// `X` Mass Cancel Response.
     MassCancelResponse(&'a MassCancelResponse),
+    /// `G` Disable Order Entry Response.
     DisableResponse(&'a EntryResponse),
+    /// `K` Enable Order Entry Response.
     EnableResponse(&'a EntryResponse),
+    /// `Q` Account Query Response.
     AccountQueryResponse(&'a AccountQueryResponse),
 }
 
@@ -319,25 +465,29 @@ impl<'a> Event<'a> {
     }
 }
 
+/// Why a login was rejected. Only `A` and `S` exist in SoupBinTCP; see [`Self::letter`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum LoginRejectReason {
-    /// `A`: the gateway answers this for a wrong password, the state machine for an unknown session id.
+    /// `A`: a wrong password (detected by the gateway) or an unknown session id (by the state
+    /// machine).
     NotAuthorized = b'A',
-    /// `S`: the client wants another trading session or a number above the next one, or no day is open.
+    /// `S`: the client requested another trading session or a sequence number above the next one,
+    /// or no day is open.
     SessionNotAvailable = b'S',
-    /// The client wants an earlier trading session of its own. A gateway that has the stream sends it; any other
-    /// gateway answers `S`.
+    /// The client requested an earlier trading session. A gateway that has the stream replays it;
+    /// any other gateway responds with `S`.
     EarlierSession = b'E',
     /// Like `EarlierSession`, for a session from before a recovery with possible data loss. The client may have received more
     /// messages than its stream has now.
     EarlierTimeline = b'T',
-    /// The client wants a session that began after the fork, in the lost part of the log. None of its messages remain.
+    /// The client requested a session that began after the fork, in the lost part of the log. None
+    /// of its messages remain.
     LostSession = b'L',
 }
 
 impl LoginRejectReason {
-    /// The letter that the client gets.
+    /// The reject code sent to the client.
     pub const fn letter(self) -> u8 {
         match self {
             Self::NotAuthorized => b'A',
@@ -349,17 +499,18 @@ impl LoginRejectReason {
     }
 }
 
+/// Why the state machine ended a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ConnectionEnd {
     /// A newer login of the same session was accepted.
     Superseded,
-    /// The client asked to log out.
+    /// The client logged out.
     Logout,
     /// An operator disconnected the session, or gave it another user or firm.
     Operator,
 }
 
-/// Why an operator's record was refused as a whole. A number never gets a second meaning.
+/// Why an operator's record was refused as a whole. Numbers are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u16)]
 pub enum Refusal {
@@ -367,13 +518,13 @@ pub enum Refusal {
     Unspecified = 1,
     /// It has a part that this build does not know and may not ignore.
     UnknownPart = 2,
-    /// It did not come from the operator.
+    /// The record's source is not an operator.
     NotOperator = 3,
     /// The id is 0.
     OutOfBounds = 4,
     /// Another entry has that name.
     Taken = 5,
-    /// It names what is not defined.
+    /// It refers to an undefined firm, session or instrument.
     Undefined = 6,
     /// A field's value is not allowed.
     Value = 7,
@@ -385,33 +536,33 @@ pub enum Refusal {
     NoDay = 10,
     /// The date is not after the last day's, or its midnight is in the future.
     Date = 11,
-    /// Bounds may only be raised.
+    /// Capacity limits may only be raised.
     BoundLowered = 12,
     /// The order is not live.
     NotLive = 13,
     /// No trade has this match number.
     NotKnown = 14,
-    /// The table of instruments' own feature values is full.
+    /// The table of per-instrument feature values is full.
     Full = 15,
-    /// The trading state may not follow the instrument's present one.
+    /// The transition from the instrument's current trading state is not allowed.
     State = 16,
     /// The feature has this value already.
     FeatureUnchanged = 17,
-    /// The value is the feature's default, to which a revert goes back.
+    /// The value is the feature's default, which is set by a revert.
     FeatureDefault = 18,
     /// The feature is not active.
     FeatureInactive = 19,
-    /// An instrument's lot is larger than the new limit.
+    /// An instrument's lot size exceeds the new limit.
     FeatureLot = 20,
-    /// The time for a feature's change is over.
+    /// The scheduled time of the change has passed.
     FeatureTime = 21,
     /// A guard is not valid, or there are too many.
     FeatureGuard = 22,
     /// The feature is final.
     FeatureFinal = 23,
-    /// A feature that this one needs is not active, or not final.
+    /// A prerequisite feature is not active, or not final.
     FeatureNeeds = 24,
-    /// Another active feature needs this one.
+    /// Another active feature depends on this one.
     FeatureNeeded = 25,
     /// The feature cannot have a value for one instrument, or the instrument is not defined.
     FeatureScope = 26,
@@ -429,27 +580,28 @@ pub enum Refusal {
     ProtectionCapacity = 32,
     /// The trade is not among the latest `trades_max`.
     TradeCapacity = 33,
-    /// The trade was broken before.
+    /// The trade is already broken.
     TradeBroken = 34,
     /// The trade belongs to an earlier trading session.
     TradeOfEarlierDay = 35,
-    /// A member of the group has not reported that it has the feature.
+    /// A node has not reported support for the feature.
     FeatureMember = 40,
-    /// Another operator's change waits for its confirmation.
+    /// Another operator's change is awaiting confirmation.
     FeatureAsked = 41,
-    /// No such change waits for a confirmation.
+    /// No such change is awaiting confirmation.
     FeatureNotAsked = 42,
-    /// Who asked for a change cannot confirm it.
+    /// The operator who requested a change cannot confirm it.
     FeatureSameOperator = 43,
-    /// The last change of the feature was taken back already.
+    /// The feature's last change is already reverted.
     FeatureRestored = 44,
     /// An instrument's tick size is larger than the new price limit.
     FeatureTick = 45,
-    /// The activation excepts a node that is not in the cluster.
+    /// The activation exempts a node that is not in the cluster.
     FeatureNode = 46,
 }
 
 impl Refusal {
+    /// Every refusal, in ascending order of number.
     pub const ALL: &[Self] = &[
         Self::Unspecified,
         Self::UnknownPart,
@@ -495,25 +647,26 @@ impl Refusal {
         Self::FeatureNode,
     ];
 
+    /// Decodes a refusal's number; `None` if this build does not know it.
     pub fn from_u16(value: u16) -> Option<Self> {
         Self::ALL.iter().copied().find(|r| *r as u16 == value)
     }
 
-    /// In words, for people.
+    /// The error message for an operator.
     pub const fn text(self) -> &'static str {
         match self {
-            Self::Unspecified => "out of range, or it contradicts the state",
-            Self::UnknownPart => "it holds a part that this build does not know",
-            Self::NotOperator => "it did not come from the operator",
+            Self::Unspecified => "a value is out of range or conflicts with the current state",
+            Self::UnknownPart => "the record has a part that this release does not support",
+            Self::NotOperator => "the record did not come from an operator",
             Self::OutOfBounds => "the id is 0; ids begin at 1",
             Self::Taken => "another entry has that name",
-            Self::Undefined => "it names what is not defined",
+            Self::Undefined => "it refers to something that is not defined",
             Self::Value => "a value is not allowed",
             Self::LiveOrders => "live orders depend on what it would change",
             Self::DayOpen => "a day is open",
             Self::NoDay => "no day is open",
             Self::Date => "the date is not after the last day's",
-            Self::BoundLowered => "bounds may only be raised",
+            Self::BoundLowered => "capacity limits may only be raised",
             Self::NotLive => "no such order is live",
             Self::NotKnown => "no trade has this match number",
             Self::Full => {
@@ -527,7 +680,7 @@ impl Refusal {
             Self::TradeCapacity => {
                 "the trade is no longer stored, or a recovery lost it: the number of stored trades is bounds.trades_max"
             }
-            Self::TradeBroken => "this trade was broken already",
+            Self::TradeBroken => "this trade is already broken",
             Self::TradeOfEarlierDay => {
                 "the trade is from before the last close (also after reopen-day): settle it outside the venue"
             }
@@ -535,8 +688,10 @@ impl Refusal {
             Self::FeatureUnchanged => "the feature has this value already",
             Self::FeatureDefault => "this is the value without the feature: revert it instead",
             Self::FeatureInactive => "the feature is not active",
-            Self::FeatureLot => "an instrument's lot is larger, so it could not trade",
-            Self::FeatureTime => "the time for the change is over",
+            Self::FeatureLot => {
+                "an instrument's lot size exceeds this limit, so it could not trade"
+            }
+            Self::FeatureTime => "the scheduled time has passed",
             Self::FeatureGuard => "a guard is not valid, or there are more than four",
             Self::FeatureFinal => "the feature is final: it keeps its value",
             Self::FeatureNeeds => "a feature that this one needs is not active, or not final",
@@ -547,18 +702,20 @@ impl Refusal {
             Self::UnknownKind => {
                 "this command needs a feature that is not active, or a newer release"
             }
-            Self::FeatureMember => "a member of the group has not reported that it has the feature",
-            Self::FeatureAsked => "the change of another operator waits for its confirmation",
+            Self::FeatureMember => "a node has not reported support for the feature",
+            Self::FeatureAsked => "another operator's change is awaiting confirmation",
             Self::FeatureNotAsked => "no such change waits for a confirmation",
-            Self::FeatureSameOperator => "another user must confirm it than the one who asked",
-            Self::FeatureRestored => "the last change was taken back already",
-            Self::FeatureTick => "an instrument's tick size is larger, so it could not trade",
-            Self::FeatureNode => "it excepts a node that is not in the cluster",
+            Self::FeatureSameOperator => "another user must confirm it, not the requester",
+            Self::FeatureRestored => "the last change is already reverted",
+            Self::FeatureTick => {
+                "an instrument's tick size exceeds this limit, so it could not trade"
+            }
+            Self::FeatureNode => "the exempted node is not in the cluster",
         }
     }
 }
 
-/// Why a feature of matching got another value.
+/// What happened to a matching feature.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum FeatureChange {
@@ -566,9 +723,10 @@ pub enum FeatureChange {
     Activated = b'A',
     /// An operator reverted it: it has its default value again, or the one before the last change.
     Reverted = b'R',
-    /// It will change at a later time.
+    /// A change was scheduled.
     Planned = b'P',
-    /// It will not change after all: a command dropped or replaced the plan, or the change was refused when it was due.
+    /// A scheduled change was cancelled: a command dropped or replaced it, or it was refused when
+    /// due.
     Dropped = b'D',
     /// One of its guards reverted it.
     Guarded = b'G',
@@ -576,11 +734,12 @@ pub enum FeatureChange {
     Warned = b'W',
     /// An operator made it permanent. Its value stays the same.
     Finalised = b'F',
-    /// An instrument's own value ended, because the instrument was retired.
+    /// A per-instrument value was removed because the instrument was retired.
     Retired = b'E',
 }
 
 impl FeatureChange {
+    /// Decodes the letter; `None` if this build does not know it.
     pub const fn from_u8(letter: u8) -> Option<Self> {
         match letter {
             b'A' => Some(Self::Activated),
@@ -596,14 +755,21 @@ impl FeatureChange {
     }
 }
 
-/// What the state machine reports to the node, apart from the numbered streams. It uses no message number.
+/// Output of the state machine for the node rather than for a client. It consumes no sequence
+/// number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Control {
+    /// The gateway sends Login Accepted and starts the session's stream.
     LoginAccepted {
+        /// The gateway that owns the connection.
         gateway: Gateway,
+        /// The handle from the `Login` record.
         connection: u64,
+        /// The session that logged in.
         session: SessionId,
+        /// The epoch that this connection's records must carry.
         epoch: ConnectionEpoch,
+        /// The current trading session, padded left with spaces.
         session_name: [u8; 10],
         /// Number of the first message on this connection. The replay starts there.
         first_number: StreamNumber,
@@ -611,89 +777,123 @@ pub enum Control {
         /// replayed.
         next_number: StreamNumber,
     },
+    /// The login failed. An older connection of the session is unaffected.
     LoginRejected {
+        /// The gateway that owns the connection.
         gateway: Gateway,
+        /// The handle from the `Login` record.
         connection: u64,
+        /// Determines whether the gateway sends Login Rejected or replays an earlier session.
         reason: LoginRejectReason,
     },
-    /// A connection is over. The node closes it, and sends `Z` first if a newer login has replaced it.
+    /// The node closes the connection, after sending `Z` if a newer login superseded it.
     ConnectionEnded {
+        /// The gateway that owns the connection.
         gateway: Gateway,
+        /// The handle from the `Login` record.
         connection: u64,
+        /// The session, which outlives the connection.
         session: SessionId,
+        /// The epoch of the ended connection.
         epoch: ConnectionEpoch,
+        /// Determines whether `Z` is sent.
         why: ConnectionEnd,
     },
     /// A trading session has begun: a day has opened, or a new timeline continues the open day. New outbound streams begin at
     /// number 1.
     DayOpened {
+        /// YYYYMMDD.
         date: u32,
+        /// The origin of message timestamps, in ns since the Unix epoch.
         midnight: u64,
+        /// The SoupBinTCP session name, padded left with spaces.
         session_name: [u8; 10],
     },
     /// The trading day has closed, and the streams are complete. The node sends `Z` on every connection and closes it.
-    DayClosed { session_name: [u8; 10] },
+    DayClosed {
+        /// The trading session that ended, padded left with spaces.
+        session_name: [u8; 10],
+    },
     /// An instrument's trading state has changed.
     InstrumentState {
+        /// The instrument that changed state.
         instrument: InstrumentId,
         /// The letter that `SetInstrumentState` uses.
         state: u8,
     },
-    /// What an auction would do if it traded now.
+    /// The indicative price and imbalance of an auction in its call phase.
     Indication {
+        /// The instrument in auction.
         instrument: InstrumentId,
         /// 0 = nothing would trade.
         price: Price,
-        /// Shares that would trade.
+        /// The paired quantity.
         quantity: u64,
-        /// Shares at this price or better which find no counterpart.
+        /// The unmatched quantity at this price or better.
         imbalance: u64,
-        /// Side of these shares: `B`, `S`; `N` = there are none.
+        /// `B` buy, `S` sell, `N` no imbalance.
         imbalance_side: u8,
     },
-    /// An auction has traded. Its executions were reported before.
+    /// An auction has uncrossed. Its executions precede this control.
     Uncrossed {
+        /// The instrument that was in auction.
         instrument: InstrumentId,
+        /// The price of all of the auction's trades.
         price: Price,
+        /// The total traded quantity, counted once per trade.
         quantity: u64,
         /// The same letter as in the executions: `O` opening, `C` closing, `H` after a halt or a volatility auction.
         cross_type: u8,
     },
-    /// A feature of matching has another value from the next record on.
+    /// A matching feature changed, with effect from the next record, or a change was scheduled or
+    /// dropped.
     FeatureChanged {
+        /// The feature's number.
         feature: u32,
         /// The instrument for which it changed; 0 = the whole venue.
         instrument: InstrumentId,
+        /// The previous value.
         before: u64,
+        /// The new or scheduled value.
         after: u64,
-        /// When a planned change takes effect; 0 = when the next day opens, or the change was not planned.
+        /// When a scheduled change takes effect; 0 = when the next day opens, or the change was not
+        /// scheduled.
         at: Timestamp,
+        /// The kind of change.
         why: FeatureChange,
-        /// Why a planned change is dropped; `None`: an operator dropped it, or nothing is dropped.
+        /// Why a scheduled change was dropped; `None` if an operator dropped it or nothing was
+        /// dropped.
         refusal: Option<Refusal>,
     },
     /// An operator's record with an `OPERATOR_REQUEST` part has been applied, or refused as a whole.
     OperatorAnswered {
+        /// The value of the `OPERATOR_REQUEST` part.
         request: u64,
+        /// The record's sequence number in the log.
         sequence: Sequence,
+        /// `None` if the record was applied.
         refusal: Option<Refusal>,
     },
 }
 
-/// Receives everything that the state machine reports, in order. Its methods must not fail or block.
+/// Receives all output of the state machine, in order. Its methods must not fail or block.
 pub trait EventSink {
-    /// Receives the record whose events follow. Events before the first record of a batch come from the passing of
-    /// time. Tools use this to connect causes and effects. A node's sinks only note the sequence, which costs one store.
+    /// Called before a record's events. Events before the first record of a batch are caused by
+    /// timers. Tools use this to attribute events to records; a node's sinks only store the
+    /// sequence number.
     #[inline(always)]
     fn record(&mut self, _sequence: Sequence, _record: &Record<'_>) {}
+    /// Receives the next event of a session's stream. Borrowed data is valid only during the call.
     fn deliver(&mut self, to: &Delivery, event: Event<'_>);
+    /// Receives a control, in order with the events.
     fn control(&mut self, control: &Control);
-    /// Called for each step of a long loop that may report no event, so that a node can tell slow work from a hang.
+    /// Called for each step of a long loop that may emit no event, so that a node can distinguish
+    /// slow work from a hang.
     #[inline(always)]
     fn progress(&mut self) {}
 }
 
-/// A sink that is chosen at run time.
+/// Allows choosing the sink at run time.
 impl EventSink for &mut dyn EventSink {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         (**self).record(sequence, record);

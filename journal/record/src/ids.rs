@@ -1,4 +1,4 @@
-//! Identifiers and units. All are integers: prices in 1/10,000, quantities in shares, times in ns.
+//! Identifiers and units. All are integers: prices in 1/10,000, times in ns.
 
 macro_rules! newtype {
     ($($(#[$doc:meta])* $name:ident($inner:ty);)*) => {$(
@@ -16,27 +16,27 @@ macro_rules! newtype {
 }
 
 newtype! {
-    /// An OUCH port. 0 is no client: it marks records of the operator and of the system.
+    /// An OUCH port. 0 marks operator and system records.
     SessionId(u32);
-    /// A member firm (an account). 0 means none.
+    /// A participant firm (an account). 0 means none.
     FirmId(u32);
     /// An instrument; at most 65,535, because it is the ITCH stock locate. 0 means none.
     InstrumentId(u32);
-    /// Number of a session's login. Records with an older epoch are ignored. 0: never logged in.
+    /// Counts a session's logins. Records with an older epoch are ignored. 0: never logged in.
     ConnectionEpoch(u32);
-    /// A part of the order books. Always 0 today.
+    /// A shard of the order books. Currently always 0.
     Partition(u16);
     /// Number of a record in the log, from 1; never reset.
     Sequence(u64);
     /// Number of a batch in the log, from 1 (the Raft index); never reset.
     LogIndex(u64);
-    /// Number of a leader's period (the Raft term).
+    /// A Raft term.
     Term(u64);
     /// Nanoseconds since the Unix epoch, UTC.
     Timestamp(u64);
     /// The venue's id of an order; never reset or reused. See [`PARTITION_SHIFT`].
     OrderReference(u64);
-    /// Number of a trade, which both sides get; never reset or reused. See [`PARTITION_SHIFT`].
+    /// The id of a trade, reported to both sides; never reset or reused. See [`PARTITION_SHIFT`].
     MatchNumber(u64);
     /// Unsigned price in 1/10,000 of the currency unit, as on the wire.
     Price(u64);
@@ -46,16 +46,17 @@ newtype! {
 
 /// The top 8 bits of an order reference and of a match number are reserved for its [`Partition`].
 pub const PARTITION_SHIFT: u32 = 56;
-/// The highest value with which a timeline starts these numbers. It leaves 2^48 of them within the partition.
+/// The highest first order reference or match number of a timeline. It leaves 2^48 values within
+/// the partition.
 pub const FIRST_NUMBER_MAX: u64 = (1 << PARTITION_SHIFT) - (1 << 48);
 
 impl SessionId {
-    /// Stands for the operator and the system, which have no client session.
+    /// The source of operator and system records, which have no client session.
     pub const NONE: Self = Self(0);
 }
 
 impl Price {
-    /// 200,000.0000: the price that the venue reports for a market order which waits for an auction.
+    /// 200,000.0000: the price reported for a market order that is waiting for an auction.
     pub const MARKET: Self = Self(2_000_000_000);
 
     /// Returns whether this price means "market". Only two values do. Any other price above the highest limit price is
@@ -70,11 +71,14 @@ impl Price {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u8)]
 pub enum Side {
+    /// Bids; the highest price has priority.
     Buy = 0,
+    /// Offers; the lowest price has priority.
     Sell = 1,
 }
 
 impl Side {
+    /// The side that an order of this side trades against.
     pub const fn opposite(self) -> Self {
         match self {
             Self::Buy => Self::Sell,

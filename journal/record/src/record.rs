@@ -5,7 +5,7 @@
 //!   0  u32  length          whole record: header + body + parts; multiple of 8
 //!   4  u16  kind
 //!   6  u8   version         of the body's schema
-//!   7  u8   policy          what a reader that does not know the kind must do
+//!   7  u8   policy          how a reader handles an unknown kind
 //!   8  u32  session         source session; 0 = operator or system
 //!  12  u32  epoch           connection epoch of the source session
 //!  16  u16  partition       0
@@ -13,7 +13,7 @@
 //!  20  u16  body_length     multiple of 8; the parts begin at 24 + body_length
 //!  22  u16  reserved        0
 //! part header, 8 bytes, then the value, then zeros to a multiple of 8
-//!   0  u16  tag             1..=255 OUCH option tags; 256.. ours
+//!   0  u16  tag             1..=255 OUCH option tags; 256.. internal
 //!   2  u8   policy
 //!   3  u8   reserved        0
 //!   4  u32  length          of the value, without padding
@@ -22,27 +22,31 @@
 use crate::{ConnectionEpoch, Partition, SessionId};
 use thiserror::Error;
 
+/// Bytes before a record's body.
 pub const RECORD_HEADER_LENGTH: usize = 24;
+/// Bytes before a part's value.
 pub const PART_HEADER_LENGTH: usize = 8;
-/// Longest record. It bounds the slots of rings and the smallest batch that a log buffer must hold.
+/// Maximum record length in bytes. It determines the size of ring slots and the smallest batch that
+/// a log buffer must hold.
 pub const RECORD_LENGTH_MAX: usize = 4096;
 
 const _: () =
     assert!(RECORD_LENGTH_MAX.is_multiple_of(8) && RECORD_LENGTH_MAX <= u16::MAX as usize);
 
-/// What a reader must do with a kind, version or part that it does not know.
+/// How a reader must handle an unknown kind, version or part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum Policy {
-    /// Answer with a typed reject.
+    /// Respond with a typed reject.
     Reject = 0,
     /// Skip it.
     Ignore = 1,
-    /// Stop the node, because its state would differ from other nodes.
+    /// Stop the node, because its state would diverge from its peers'.
     Halt = 2,
 }
 
 impl Policy {
+    /// Decodes the stored byte; `None` if it is not a policy.
     pub const fn from_u8(value: u8) -> Option<Self> {
         match value {
             0 => Some(Self::Reject),
@@ -53,13 +57,14 @@ impl Policy {
     }
 }
 
-/// Record kinds. A number never gets a second meaning.
+/// A record kind. Numbers are never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct Kind(pub u16);
 
 impl Kind {
-    /// Returns the place of the UserRefNum in the body of a client's request. It is the same in later versions of a body,
-    /// and new kinds have it at 0. So a program can reject by its number a request that it does not know.
+    /// Returns the offset of the UserRefNum in the body of a client's request. It is the same in
+    /// later versions of a body, and 0 in new kinds, so an older release can still reject an
+    /// unknown request by its UserRefNum.
     pub const fn user_ref_at(self) -> Option<usize> {
         match self {
             Self::ENTER_ORDER => Some(16),
@@ -70,65 +75,112 @@ impl Kind {
         }
     }
 
-    // Session life
+    // Session life cycle
+    /// Body: [`Login`](crate::command::Login).
     pub const LOGIN: Self = Self(1);
+    /// Body: [`Logout`](crate::command::Logout).
     pub const LOGOUT: Self = Self(2);
+    /// Body: [`Disconnect`](crate::command::Disconnect).
     pub const DISCONNECT: Self = Self(3);
     // Order entry
+    /// Body: [`EnterOrder`](crate::command::EnterOrder).
     pub const ENTER_ORDER: Self = Self(16);
+    /// Body: [`ReplaceOrder`](crate::command::ReplaceOrder).
     pub const REPLACE_ORDER: Self = Self(17);
+    /// Body: [`CancelOrder`](crate::command::CancelOrder).
     pub const CANCEL_ORDER: Self = Self(18);
+    /// Body: [`ModifyOrder`](crate::command::ModifyOrder).
     pub const MODIFY_ORDER: Self = Self(19);
+    /// Body: [`MassCancel`](crate::command::MassCancel).
     pub const MASS_CANCEL: Self = Self(20);
+    /// Body: [`DisableEntry`](crate::command::DisableEntry).
     pub const DISABLE_ENTRY: Self = Self(21);
+    /// Body: [`EnableEntry`](crate::command::EnableEntry).
     pub const ENABLE_ENTRY: Self = Self(22);
+    /// Body: [`AccountQuery`](crate::command::AccountQuery).
     pub const ACCOUNT_QUERY: Self = Self(23);
     // Operator
+    /// Body: [`SetBounds`](crate::command::SetBounds).
     pub const SET_BOUNDS: Self = Self(64);
+    /// Body: [`DefineFirm`](crate::command::DefineFirm).
     pub const DEFINE_FIRM: Self = Self(65);
+    /// Body: [`DefineSession`](crate::command::DefineSession).
     pub const DEFINE_SESSION: Self = Self(66);
+    /// Body: [`DefineInstrument`](crate::command::DefineInstrument).
     pub const DEFINE_INSTRUMENT: Self = Self(67);
+    /// Body: [`DayOpen`](crate::command::DayOpen).
     pub const DAY_OPEN: Self = Self(68);
+    /// Body: [`DayClose`](crate::command::DayClose).
     pub const DAY_CLOSE: Self = Self(69);
+    /// Body: [`SetInstrumentState`](crate::command::SetInstrumentState).
     pub const SET_INSTRUMENT_STATE: Self = Self(70);
+    /// Body: [`StartAuction`](crate::command::StartAuction).
     pub const START_AUCTION: Self = Self(71);
+    /// Body: [`SetSchedule`](crate::command::SetSchedule).
     pub const SET_SCHEDULE: Self = Self(72);
+    /// Body: [`SetReferencePrice`](crate::command::SetReferencePrice).
     pub const SET_REFERENCE_PRICE: Self = Self(73);
+    /// Body: [`SetDayTimes`](crate::command::SetDayTimes).
     pub const SET_DAY_TIMES: Self = Self(74);
     // Recovery
+    /// Body: [`StartTimeline`](crate::command::StartTimeline).
     pub const START_TIMELINE: Self = Self(77);
-    // Protection, by the operator
+    // Supervision and risk
+    /// Body: [`OperatorDisconnect`](crate::command::OperatorDisconnect).
     pub const OPERATOR_DISCONNECT: Self = Self(79);
+    /// Body: [`SetEntryState`](crate::command::SetEntryState).
     pub const SET_ENTRY_STATE: Self = Self(80);
+    /// Body: [`OperatorMassCancel`](crate::command::OperatorMassCancel).
     pub const OPERATOR_MASS_CANCEL: Self = Self(81);
+    /// Body: [`OperatorCancel`](crate::command::OperatorCancel).
     pub const OPERATOR_CANCEL: Self = Self(82);
+    /// Body: [`BreakTrade`](crate::command::BreakTrade).
     pub const BREAK_TRADE: Self = Self(83);
+    /// Body: [`SetLimits`](crate::command::SetLimits).
     pub const SET_LIMITS: Self = Self(84);
+    /// Body: [`SetThrottle`](crate::command::SetThrottle).
     pub const SET_THROTTLE: Self = Self(85);
+    /// Body: [`SetProtection`](crate::command::SetProtection).
     pub const SET_PROTECTION: Self = Self(86);
+    /// Body: [`ResetProtection`](crate::command::ResetProtection).
     pub const RESET_PROTECTION: Self = Self(87);
+    /// Body: [`SetPosition`](crate::command::SetPosition).
     pub const SET_POSITION: Self = Self(88);
+    /// Body: [`RetireInstrument`](crate::command::RetireInstrument).
     pub const RETIRE_INSTRUMENT: Self = Self(89);
+    /// Body: [`SetRiskBounds`](crate::command::SetRiskBounds).
     pub const SET_RISK_BOUNDS: Self = Self(90);
+    /// Body: [`SetGrace`](crate::command::SetGrace).
     pub const SET_GRACE: Self = Self(91);
-    // From one leader to the next
+    // Leader handover
+    /// Body: [`Handover`](crate::command::Handover).
     pub const HANDOVER: Self = Self(92);
-    // The group of nodes
+    // Cluster
+    /// Body: [`SetMembers`](crate::command::SetMembers).
     pub const SET_MEMBERS: Self = Self(93);
+    /// Body: [`ReportMember`](crate::command::ReportMember).
     pub const REPORT_MEMBER: Self = Self(94);
+    /// Body: [`ClusterCommand`](crate::command::ClusterCommand).
     pub const CLUSTER_COMMAND: Self = Self(110);
     // Repair
+    /// Body: [`SkipRecord`](crate::command::SkipRecord).
     pub const SKIP_RECORD: Self = Self(95);
-    // Rules of matching
+    // Matching features
+    /// Body: [`ActivateFeature`](crate::command::ActivateFeature).
     pub const ACTIVATE_FEATURE: Self = Self(96);
+    /// Body: [`RevertFeature`](crate::command::RevertFeature).
     pub const REVERT_FEATURE: Self = Self(97);
+    /// Body: [`FinaliseFeature`](crate::command::FinaliseFeature).
     pub const FINALISE_FEATURE: Self = Self(98);
+    /// Body: [`ConfirmFeature`](crate::command::ConfirmFeature).
     pub const CONFIRM_FEATURE: Self = Self(99);
+    /// Body: [`SetFeatureOperators`](crate::command::SetFeatureOperators).
     pub const SET_FEATURE_OPERATORS: Self = Self(100);
-    // Kinds that only a feature knows. Without it, a program handles them as unknown.
+    // Kinds that require a feature. While it is inactive, they are handled as unknown.
+    /// Body: [`SetProtocolLevel`](crate::command::SetProtocolLevel).
     pub const SET_PROTOCOL_LEVEL: Self = Self(101);
 
-    /// The kind's name for people and for JSON. `None` if this build does not know the kind.
+    /// The kind's name in messages and JSON; `None` if this build does not know the kind.
     pub const fn name(self) -> Option<&'static str> {
         Some(match self {
             Self::LOGIN => "login",
@@ -183,71 +235,97 @@ impl Kind {
     }
 }
 
-/// Tag of an extension part. 1..=255 are the OUCH option tags, including the venue's own; tags from 256 on are not
-/// options of clients.
+/// Tag of an extension part. 1..=255 are the OUCH option tags, including the venue's own; clients
+/// cannot send tags from 256 on.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct PartTag(pub u16);
 
 impl PartTag {
     // OUCH 5.0 option tags. Integers are little-endian here and have the same width as on the wire.
+    /// Four characters: the code of the firm that the order is entered for.
     pub const FIRM: Self = Self(2);
+    /// u32: the minimum quantity of an IOC order. Equal to the order's quantity, it means FOK.
     pub const MIN_QUANTITY: Self = Self(3);
+    /// A letter: `R` retail, `N` not retail.
     pub const CUSTOMER_TYPE: Self = Self(4);
+    /// u32: the display quantity of an iceberg order.
     pub const MAX_FLOOR: Self = Self(5);
+    /// A letter: `L` limit, `R` primary peg, `P` market peg, `M` or `m` midpoint peg.
     pub const PRICE_TYPE: Self = Self(6);
+    /// i32: added to the peg's reference price, in 1/10,000.
     pub const PEG_OFFSET: Self = Self(7);
+    /// u64. Discretion is not supported; only the default value is accepted.
     pub const DISCRETION_PRICE: Self = Self(9);
+    /// A letter; see [`Self::DISCRETION_PRICE`].
     pub const DISCRETION_PRICE_TYPE: Self = Self(10);
+    /// i32; see [`Self::DISCRETION_PRICE`].
     pub const DISCRETION_PEG_OFFSET: Self = Self(11);
+    /// A letter: `P` post-only, `N` not.
     pub const POST_ONLY: Self = Self(12);
+    /// u32: the maximum random deviation of an iceberg order's display quantity.
     pub const RANDOM_RESERVES: Self = Self(13);
+    /// Four characters. Routing is not supported, so the order is rejected.
     pub const ROUTE: Self = Self(14);
+    /// u32: the lifetime of a GTT order, in seconds from acceptance.
     pub const EXPIRE_TIME: Self = Self(15);
+    /// A letter: `Y`, `N` or blank.
     pub const TRADE_NOW: Self = Self(16);
+    /// A letter. Handling instructions are not supported; only the default value is accepted.
     pub const HANDLE_INST: Self = Self(17);
+    /// u16: the client's order group, for mass cancels and market-maker protection.
     pub const GROUP_ID: Self = Self(24);
+    /// A letter: `Y` if a short sale has a locate, else `N`.
     pub const SHARES_LOCATED: Self = Self(25);
+    /// Four characters: the broker that provided the locate.
     pub const LOCATE_BROKER: Self = Self(26);
+    /// A letter: the new side in Replace Order, or a filter in Mass Cancel.
     pub const SIDE: Self = Self(27);
+    /// u8: the channel; each channel of a session has its own UserRefNums.
     pub const USER_REF_IDX: Self = Self(28);
     // The venue's own options.
+    /// u64: the trigger price of a stop order, in 1/10,000.
     pub const STOP_PRICE: Self = Self(200);
+    /// A letter: `N` none, `S` stop, `T` trailing stop.
     pub const STOP_KIND: Self = Self(201);
+    /// i32: the distance of a trailing stop's trigger from the best trade price, in 1/10,000.
     pub const TRAIL_OFFSET: Self = Self(202);
+    /// A letter: `N` cancel newest, `O` cancel oldest, `B` cancel both, `D` decrement.
     pub const SELF_TRADE_PREVENTION: Self = Self(203);
+    /// u64: the expiry of a GTD order, in ns since the Unix epoch.
     pub const EXPIRE_DATE_TIME: Self = Self(204);
+    /// A letter: `Y` discloses the order's firm to its counterparties. Requires the feature
+    /// `attribution`.
     pub const ATTRIBUTED: Self = Self(205);
-    // Ours
+    // Internal tags
     /// UTF-8 text that identifies the operator who gave the command.
     pub const OPERATOR: Self = Self(256);
     /// u32 id of a firm for which a session may enter orders in addition to its own; repeatable.
     pub const PERMITTED_FIRM: Self = Self(257);
     /// u32 self-trade group in a session's definition. Orders of sessions in one group do not trade with each other.
     pub const SELF_TRADE_GROUP: Self = Self(258);
-    /// Self-trade prevention mode in a session's definition: a letter of the option `SELF_TRADE_PREVENTION`, for orders
-    /// which choose none.
+    /// In a session's definition: the default `SELF_TRADE_PREVENTION` letter of its orders.
     pub const SELF_TRADE_MODE: Self = Self(259);
     // Parts of an instrument's definition
-    /// u32: highest distance between a trade and the reference price, in 1/10,000 of that price; 0 or absent = no
-    /// limit.
+    /// u32: maximum distance between a trade and the reference price, in 1/10,000 of that price; 0
+    /// or absent = no limit.
     pub const STATIC_COLLAR: Self = Self(270);
-    /// u32: highest distance between a trade and the last trade's price, in 1/10,000 of that price; 0 or absent = no
-    /// limit.
+    /// u32: maximum distance between a trade and the last trade price, in 1/10,000 of that price; 0
+    /// or absent = no limit.
     pub const DYNAMIC_COLLAR: Self = Self(271);
     /// What happens to an order that would trade beyond a collar: `R` it is rejected (the default), `V` a volatility
     /// auction starts.
     pub const COLLAR_ACTION: Self = Self(272);
     /// u32: duration of the volatility auction that a collar causes, in ms.
     pub const AUCTION_DURATION: Self = Self(273);
-    /// u32: highest random time that is added to this duration, in ms.
+    /// u32: maximum random extension of that auction, in ms.
     pub const AUCTION_RANDOM_END: Self = Self(274);
     /// u32: time between two indications during an auction, in ms; 0 or absent = only one, at the beginning.
     pub const INDICATION_INTERVAL: Self = Self(275);
-    /// A tick size from a price on: u32 price, u32 tick size, both in 1/10,000. In an instrument's definition;
-    /// repeatable, by price.
+    /// A tick table band in an instrument's definition: u32 lowest price, u32 tick size, both in
+    /// 1/10,000. Repeatable, in ascending order of price.
     pub const TICK_BAND: Self = Self(280);
 
-    // Parts of a feature's activation, for people and for tools that do not know the feature
+    // Parts of a feature's activation, for operators and for tools that do not know the feature
     /// The feature's name: `a` to `z`, digits and `_`.
     pub const FEATURE_NAME: Self = Self(290);
     /// What the feature changes, as a line of text.
@@ -255,48 +333,53 @@ impl PartTag {
     /// The first release that has the feature.
     pub const FEATURE_RELEASE: Self = Self(292);
 
-    /// u64: when a feature changes, in ns since the Unix epoch; 0 = when the next day opens. Without it, at once.
+    /// u64: when a feature changes, in ns since the Unix epoch; 0 = when the next day opens. Absent
+    /// = immediately.
     pub const FEATURE_AT: Self = Self(293);
-    /// A guard of the new value; up to four: u64 window in ns, u32 most, u16 reject code or 0, u8 what is counted, u8 firms,
-    /// u64 lifetime in ns, u8 1 if it only warns.
+    /// A guard on the new value; up to four: u64 window in ns, u32 threshold, u16 reject code or 0,
+    /// u8 metric, u8 firms, u64 lifetime in ns, u8 1 if it only warns.
     pub const FEATURE_GUARD: Self = Self(294);
-    /// u8 1 in an `ActivateFeature` of the value in force: it removes the guards of that value.
+    /// u8 1 in an `ActivateFeature` of the current value: removes the guards of that value.
     pub const FEATURE_NO_GUARDS: Self = Self(310);
-    /// u64 node of the group that need not have the feature; repeatable. It stops when the feature is activated.
+    /// u64 id of a node that is exempt from supporting the feature; repeatable. That node stops
+    /// when the feature is activated.
     pub const FEATURE_WITHOUT: Self = Self(295);
-    /// u8 1 in a `RevertFeature`: it drops only what is planned or waits for a second operator. The value in force stays.
+    /// u8 1 in a `RevertFeature`: drops only a scheduled or unconfirmed change and keeps the
+    /// current value.
     pub const FEATURE_PLAN: Self = Self(299);
-    /// u8 1 in a `RevertFeature`: it takes back only the last change, so the value before it is in force again.
+    /// u8 1 in a `RevertFeature`: reverts only the last change, restoring the previous value.
     pub const FEATURE_LAST: Self = Self(300);
-    /// The letters that a feature's value can be, with their names: `N none, O oldest`. For the value type `L`.
+    /// The allowed letters of a feature with the value type `L`, and their names: `N none, O
+    /// oldest`.
     pub const FEATURE_LETTERS: Self = Self(297);
     /// A feature's value as text, for the value type `T`. The body's value is then 0.
     pub const FEATURE_VALUE: Self = Self(298);
 
-    /// How the old site was cut off, as the operator says who forces a node to go on alone. In `SetMembers`.
+    /// Text in `SetMembers` of a forced promotion: the operator's statement of how the old site was
+    /// fenced.
     pub const CUT_OFF: Self = Self(296);
 
     /// The admin request that a `ClusterCommand` records, as text: `set_policy policy=replicated`.
     pub const COMMAND: Self = Self(311);
 
-    /// u64 number which the sender of an operator's record chose. If it is not 0, the state machine reports the result
-    /// of the record with this number.
+    /// u64 request id chosen by the sender of an operator's record. If it is not 0, the state
+    /// machine reports the record's result under this id.
     pub const OPERATOR_REQUEST: Self = Self(320);
 
     /// Allocation in an instrument's definition: `F` price-time, `P` pro-rata, `T` price-time with a share for the
     /// first order.
     pub const ALLOCATION: Self = Self(260);
-    /// u32 smallest share of a pro-rata allocation, in an instrument's definition.
+    /// u32 minimum pro-rata allocation, in an instrument's definition.
     pub const ALLOCATION_MINIMUM: Self = Self(261);
-    /// u32 percentage, 1 to 100, that the first order at a price gives of the aggressor's quantity; in an instrument's
-    /// definition.
+    /// u32 percentage (1 to 100) of the aggressor's quantity that is allocated to the first order
+    /// at a price; in an instrument's definition.
     pub const TOP_SHARE: Self = Self(262);
 
-    /// u64 seed for the day's random displays; in the record that opens the day.
+    /// u64 seed for the random display quantities of iceberg orders; in `DayOpen`.
     pub const RANDOM_SEED: Self = Self(263);
 
-    /// u8 1 in a `DayOpen` or `DayClose` which was due while the venue was down. Orders that would trade in an auction
-    /// then do not, and their instrument is halted.
+    /// u8 1 in a `DayOpen` or `DayClose` that was due while the venue was down. An auction that
+    /// would trade is not uncrossed, and its instrument is halted.
     pub const AFTER_OUTAGE: Self = Self(264);
 
     /// Highest tag that an OUCH client can send.
@@ -308,9 +391,10 @@ impl PartTag {
 pub struct Source {
     /// 0: an operator or the node itself.
     pub session: SessionId,
-    /// Which login of the session sent it. Requests of an earlier login are void once the session has a new one.
+    /// The login that sent it. Requests from an earlier login are ignored once the session has a
+    /// new one.
     pub epoch: ConnectionEpoch,
-    /// The gateway that has the connection. Answers go back through it.
+    /// The gateway that owns the connection and delivers the responses.
     pub gateway: Gateway,
 }
 
@@ -318,40 +402,54 @@ pub struct Source {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct Gateway(pub u16);
 
-/// The fields of a record header, and why each exists. The byte table is at the top of this file.
+/// A decoded record header. The module documentation has the byte layout.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordHeader {
-    /// Bytes of the whole record. Readers find the next record by it, also when they do not know this one's kind.
+    /// Length of the whole record in bytes, so that readers can skip records of unknown kinds.
     pub length: u32,
-    /// What the record asks for. It decides the type of the body.
+    /// Determines the type of the body.
     pub kind: Kind,
-    /// The version of the body's layout. A body can get another layout without a new kind.
+    /// Version of the body's layout, which can change without a new kind.
     pub version: u8,
-    /// What a reader must do that does not know the kind or version. The writer decides it, because an old reader cannot.
+    /// How a reader handles an unknown kind or version. The writer sets it, because an older reader
+    /// cannot decide.
     pub policy: Policy,
-    /// Who sent it. The gateway fills this in: a client cannot send in another session's name.
+    /// Set by the gateway, so a client cannot impersonate another session.
     pub source: Source,
-    /// Always 0. It is there for a venue whose instruments are shared out among several groups of nodes.
+    /// Always 0. Reserved for sharding instruments across clusters.
     pub partition: Partition,
-    /// Bytes of the body. The extension parts begin after it, also for readers that know only an older, shorter body.
+    /// Length of the body in bytes, so that readers that know only an older, shorter body can find
+    /// the parts.
     pub body_length: u16,
 }
 
 /// Why bytes are not a valid record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RecordError {
+    /// The slice does not start at an address that is a multiple of 8.
     #[error("record bytes are not 8-aligned in memory")]
     Misaligned,
-    #[error("{available} bytes left, the record header or its length needs {needed}")]
-    Short { needed: usize, available: usize },
+    /// The slice ends inside the record.
+    #[error("truncated record: {available} bytes available, {needed} needed")]
+    Short {
+        /// The header length, or the record's length if the header is complete.
+        needed: usize,
+        /// The length of the slice.
+        available: usize,
+    },
+    /// The length field is out of range or not a multiple of 8.
     #[error("record length {0} is not a multiple of 8 between 24 and 4096")]
     Length(u32),
+    /// The body length is not a multiple of 8, or extends past the record.
     #[error("body length {0} does not fit the record")]
     BodyLength(u16),
-    #[error("policy byte {0} is not known")]
+    /// The header or a part has a byte that is not a [`Policy`].
+    #[error("unknown policy byte {0}")]
     Policy(u8),
+    /// A reserved field or a part's padding is not zero.
     #[error("reserved bytes are not zero")]
     Reserved,
+    /// A part extends past the record.
     #[error("an extension part does not fit the record")]
     Part,
 }
@@ -359,9 +457,13 @@ pub enum RecordError {
 /// Size and format of one body type. Only the types in `command` implement it: they are flat, contain only integers,
 /// and every bit pattern is valid. So a view with the right length and alignment is always sound.
 pub trait Body: Sized {
+    /// The little-endian stored form, which is read in place.
     type Archived: 'static;
+    /// The kind written into the record header.
     const KIND: Kind;
+    /// The layout version written into the record header.
     const VERSION: u8;
+    /// How a reader that does not know `KIND` or `VERSION` handles the record.
     const POLICY: Policy;
     /// Length of the archive in bytes, a multiple of 8.
     const LENGTH: usize;
@@ -374,7 +476,7 @@ pub trait Body: Sized {
     fn from_archived(archived: &Self::Archived) -> Self;
 }
 
-/// A whole record whose form has been checked, but not its meaning.
+/// A complete record whose framing, but not its content, has been validated.
 #[derive(Clone, Copy, Debug)]
 pub struct Record<'a> {
     bytes: &'a [u8],
@@ -392,7 +494,8 @@ fn u32_at(bytes: &[u8], at: usize) -> u32 {
 }
 
 impl<'a> Record<'a> {
-    /// Checks the form of the record at the start of `bytes`. Returns it with the bytes that follow.
+    /// Validates the record at the start of `bytes`, which must be 8-aligned. Returns it and the
+    /// remaining bytes.
     ///
     /// This checks every byte of the header and of the part headers, so that the record can be applied, stored and sent
     /// without another check.
@@ -449,6 +552,7 @@ impl<'a> Record<'a> {
         Ok((Self { bytes, header }, rest))
     }
 
+    /// The header as decoded by [`Self::parse`].
     #[inline(always)]
     pub fn header(&self) -> &RecordHeader {
         &self.header
@@ -490,48 +594,58 @@ impl<'a> Record<'a> {
 /// One extension part.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Part<'a> {
+    /// Determines the meaning and type of `value`.
     pub tag: PartTag,
+    /// How a reader that does not know `tag` handles the record.
     pub policy: Policy,
+    /// Without padding; integers are little-endian.
     pub value: &'a [u8],
 }
 
 impl Part<'_> {
-    /// The value as a little-endian integer, if it is exactly one byte long.
+    /// The value as an integer, if it is exactly one byte long.
     pub fn u8(&self) -> Option<u8> {
         <[u8; 1]>::try_from(self.value).ok().map(|v| v[0])
     }
+    /// The value as a little-endian integer, if it is exactly 2 bytes long.
     pub fn u16(&self) -> Option<u16> {
         self.value.try_into().ok().map(u16::from_le_bytes)
     }
+    /// The value as a little-endian integer, if it is exactly 4 bytes long.
     pub fn u32(&self) -> Option<u32> {
         self.value.try_into().ok().map(u32::from_le_bytes)
     }
+    /// The value as a signed little-endian integer, if it is exactly 4 bytes long.
     pub fn i32(&self) -> Option<i32> {
         self.value.try_into().ok().map(i32::from_le_bytes)
     }
+    /// The value as a little-endian integer, if it is exactly 8 bytes long.
     pub fn u64(&self) -> Option<u64> {
         self.value.try_into().ok().map(u64::from_le_bytes)
     }
+    /// The value as fixed-width text, if it is exactly `N` bytes long.
     pub fn alpha<const N: usize>(&self) -> Option<[u8; N]> {
         self.value.try_into().ok()
     }
 }
 
-/// Iterates over the parts of a checked record.
+/// An iterator over the parts of a validated record.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Parts<'a> {
     rest: &'a [u8],
 }
 
 impl<'a> Parts<'a> {
+    /// The empty list.
     pub const NONE: Self = Self { rest: &[] };
 
+    /// Returns whether no parts remain.
     #[inline(always)]
     pub fn is_empty(&self) -> bool {
         self.rest.is_empty()
     }
 
-    /// Checks the form of the parts in `bytes`, which [`write_part`] wrote.
+    /// Validates a sequence of parts written by [`write_part`].
     pub fn parse(bytes: &'a [u8]) -> Result<Self, RecordError> {
         Self::check(bytes)?;
         Ok(Self { rest: bytes })
@@ -619,7 +733,8 @@ pub struct RecordWriter<'a> {
 }
 
 impl<'a> RecordWriter<'a> {
-    /// Starts a record with `body`. `out` must have room for the header, the body and all parts.
+    /// Starts a record with `body`. `out` must be large enough for the header, the body and all
+    /// parts.
     #[inline]
     pub fn new<B: Body>(out: &'a mut [u8], source: Source, body: &B) -> Self {
         let length = RECORD_HEADER_LENGTH + B::LENGTH;
@@ -689,7 +804,7 @@ mod tests {
 
     /// The archive has the bytes that docs/journal-format.md shows, and which rkyv itself would write.
     #[test]
-    fn body_bytes_are_the_documented_table() {
+    fn body_matches_documented_layout() {
         let mut buffer = Aligned([0xEE; RECORD_LENGTH_MAX]);
         let length = RecordWriter::new(&mut buffer.0, source(), &order()).finish();
         assert_eq!(length, 72);
@@ -705,7 +820,7 @@ mod tests {
     }
 
     #[test]
-    fn header_parts_and_body_are_read_as_written() {
+    fn record_round_trips() {
         let mut buffer = Aligned([0xEE; RECORD_LENGTH_MAX]);
         let length = RecordWriter::new(&mut buffer.0, source(), &order())
             .part(PartTag::USER_REF_IDX, Policy::Reject, &[4])
@@ -747,7 +862,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_headers_are_named() {
+    fn rejects_malformed_headers() {
         let mut buffer = Aligned([0; RECORD_LENGTH_MAX]);
         let login = Login {
             connection: 1,
@@ -787,8 +902,8 @@ mod tests {
     }
 
     proptest::proptest! {
-        /// Any bytes give a typed result, never a panic. A record that parses is exactly as long as its length field
-        /// says.
+        /// Arbitrary bytes yield a typed result, never a panic. A parsed record consumes exactly
+        /// its length.
         #[test]
         fn arbitrary_bytes_never_panic(bytes in proptest::collection::vec(proptest::num::u8::ANY, 0..256)) {
             let mut buffer = Aligned([0; RECORD_LENGTH_MAX]);

@@ -1,4 +1,4 @@
-//! The names of SoupBinTCP sessions (docs/decisions/0054).
+//! SoupBinTCP session names (decision 0054).
 //!
 //! ```text
 //! timeline 0        20261217, then 20261217B, 20261217C …      the date, and a letter if it was opened again
@@ -7,7 +7,7 @@
 //! Within one log, names without their padding sort in the order in which their sessions began.
 
 const RADIX: u32 = 36;
-/// The first year that a name of a later timeline can express. It has room for 90 years.
+/// The first year that a name on a timeline other than 0 can encode. The range is 90 years.
 const FIRST_YEAR: u32 = 2020;
 /// Every month counts 31 days, so that no calendar is needed.
 const YEAR_DAYS: u32 = 12 * 31;
@@ -19,18 +19,19 @@ const ORDINAL_MAX: u32 = RADIX.pow(2) - 1;
 /// The highest id of a timeline. A log begins on timeline 0.
 pub const TIMELINE_MAX: u32 = RADIX.pow(5) - 1;
 
-/// What the name of a session says.
+/// The decoded fields of a session name.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionName {
     /// YYYYMMDD.
     pub date: u32,
     /// Number of earlier sessions with this date.
     pub ordinal: u32,
+    /// 0 until the first recovery with possible data loss; at most [`TIMELINE_MAX`].
     pub timeline: u32,
 }
 
 impl SessionName {
-    /// Reads a name, with or without padding. `None` if the venue never gives such a name.
+    /// Parses a name, with or without padding. `None` if the venue never generates such a name.
     pub fn parse(name: &[u8]) -> Option<Self> {
         let name = name.trim_ascii();
         if name.len() == 10 {
@@ -70,7 +71,7 @@ impl SessionName {
         name
     }
 
-    /// The sessions of one log began in this order.
+    /// A key that sorts the sessions of one log by start time.
     pub fn order(self) -> (u32, u32) {
         (self.date, self.ordinal)
     }
@@ -95,7 +96,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_parse_back_and_sort_in_the_order_of_their_sessions() {
+    fn names_round_trip_and_sort_by_start() {
         let mut last = *b" 20261217B";
         let sessions = [
             (20_261_217, 2, TIMELINE_MAX),

@@ -1,9 +1,9 @@
 //! Runs many sessions on one network driver and one thread.
 //!
-//! It owns the driver, the connections and the time source. [`Session`] decides what the bytes mean.
+//! It owns the driver, the connections and the time source. [`Session`] implements the protocol.
 
 use crate::clock::{Clock, TimeSource};
-use crate::session::{Heard, REQUEST_FRAME_LENGTH_MAX, Session, SessionEnd};
+use crate::session::{REQUEST_FRAME_LENGTH_MAX, Session, SessionEnd, SessionEvent};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId, NetError,
 };
@@ -18,44 +18,63 @@ use std::net::SocketAddr;
 use std::time::Duration;
 use thiserror::Error;
 
-/// How often each timer is checked, in ns: much more often than heartbeats are due, but rarely enough to cost nothing.
+/// Interval between checks of a session's timers, in ns: well below the heartbeat interval, but
+/// long enough to be cheap.
 const TIMER_INTERVAL_NS: u64 = 50_000_000;
 /// Number of sessions whose timers are checked in one step. A thousand heartbeats at once would delay the measured
 /// sessions.
 const TIMER_SCAN: usize = 8;
-/// Highest number of sessions in one client: as many as a driver can hold.
+/// Maximum number of sessions in one client: the connection capacity of a driver.
 pub const SESSIONS_MAX: usize = 10_000;
 
-/// Receives everything from the venue, during `Client::poll`. `session` is the value that `Client::add` returned.
+/// Callbacks invoked during [`Client::poll`]. `session` is the index returned by [`Client::add`].
 pub trait Listener {
-    /// Called before [`Self::logged_in`]: the name of the trading session, as the venue says it. Message numbers belong to it.
+    /// Called before [`Self::logged_in`] with the trading session name from Login Accepted.
+    /// Sequence numbers are relative to that session.
     fn day(&mut self, _session: usize, _name: &[u8; 10]) {}
     /// The login was accepted; `number` is that of the next sequenced message.
     fn logged_in(&mut self, session: usize, number: StreamNumber);
-    /// One sequenced message. `now_ns`: when its bytes were taken from the driver.
+    /// One sequenced message. `now_ns` is the time when its bytes were read from the driver.
     fn answer(&mut self, session: usize, number: StreamNumber, payload: &[u8], now_ns: u64);
     /// The session's connection has ended.
     fn ended(&mut self, session: usize, why: SessionEnd);
 }
 
-/// Why a message could not be queued. No part of it was.
+/// Why a message could not be queued. Nothing was queued.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum SendError {
+    /// The session has no connection, or its login is not yet accepted.
     #[error("session {session} is not logged in")]
-    NotLoggedIn { session: usize },
+    NotLoggedIn {
+        /// The index from [`Client::add`].
+        session: usize,
+    },
+    /// Back pressure: retry after [`Client::flush`] and [`Client::poll`].
     #[error("session {session}: the send buffer is full; poll and try again")]
-    Full { session: usize },
-    #[error("session {session}: a message of {length} bytes is longer than any in OUCH")]
-    TooLong { session: usize, length: usize },
+    Full {
+        /// The index from [`Client::add`].
+        session: usize,
+    },
+    /// The message exceeds [`INBOUND_LENGTH_MAX`].
+    #[error(
+        "session {session}: a message of {length} bytes exceeds the limit of {INBOUND_LENGTH_MAX}"
+    )]
+    TooLong {
+        /// The index from [`Client::add`].
+        session: usize,
+        /// The message's length in bytes.
+        length: usize,
+    },
 }
 
 /// A session and its connection, if it has one.
 struct Entry {
     session: Session,
     connection: Option<ConnectionId>,
-    /// Why the session ended its connection. The listener gets it when the driver confirms the end.
+    /// Why the session closed its connection. Reported to the listener when the driver confirms the
+    /// close.
     end: Option<SessionEnd>,
-    /// True while this client does not read. Then silence does not mean that the venue is down.
+    /// Whether reading is paused, which suspends the session's timers.
     reading_paused: bool,
 }
 
@@ -68,7 +87,8 @@ struct Sessions<C> {
 
 const NO_SESSION: u32 = u32::MAX;
 
-/// OUCH sessions on one driver.
+/// OUCH sessions on one driver. Methods that take a session index panic unless [`Client::add`]
+/// returned it.
 #[allow(missing_debug_implementations)]
 pub struct Client<D, C = Clock> {
     driver: D,
@@ -79,6 +99,7 @@ pub struct Client<D, C = Clock> {
 }
 
 impl<D: Driver, C: TimeSource> Client<D, C> {
+    /// Creates a client without sessions.
     pub fn new(driver: D, clock: C) -> Self {
         Self {
             driver,
@@ -92,6 +113,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         }
     }
 
+    /// A copy of the time source, for timestamps comparable with those passed to the [`Listener`].
     pub fn clock(&self) -> C
     where
         C: Copy,
@@ -99,15 +121,18 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         self.sessions.clock
     }
 
+    /// The time source's current time.
     #[inline]
     pub fn now_ns(&self) -> u64 {
         self.sessions.clock.now_ns()
     }
 
+    /// The underlying driver.
     pub fn driver(&self) -> &D {
         &self.driver
     }
 
+    /// Number of added sessions, connected or not. Their indices are `0..session_count()`.
     pub fn session_count(&self) -> usize {
         self.sessions.entries.len()
     }
@@ -127,8 +152,9 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         entries.len() - 1
     }
 
-    /// Connects and logs in. The first time it asks for the number given to `add`, later for the next missing message.
-    /// Does nothing while the session has a connection.
+    /// Starts connecting and logging in. The first login requests the number given to `add`, later
+    /// ones the next missing message. Does nothing if the session has a connection. An asynchronous
+    /// failure is reported as [`SessionEnd::ConnectFailed`].
     pub fn connect(&mut self, session: usize, address: SocketAddr) -> Result<(), NetError> {
         if self.sessions.entries[session].connection.is_some() {
             return Ok(());
@@ -152,16 +178,18 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         self.sessions.entries[session].session.rewind(number);
     }
 
-    /// Makes the next connection ask for the trading session with this name; spaces: the current one. The venue serves
-    /// earlier ones too, as long as it keeps them.
+    /// Makes the next login request this trading session; spaces = the current one. The venue also
+    /// serves earlier sessions while it retains them.
     pub fn follow_day(&mut self, session: usize, day: [u8; 10]) {
         self.sessions.entries[session].session.follow_day(day);
     }
 
+    /// Returns whether the current connection has received Login Accepted and has not ended.
     pub fn is_logged_in(&self, session: usize) -> bool {
         self.sessions.entries[session].session.is_logged_in()
     }
 
+    /// True from [`Self::connect`] until the listener's `ended` is called.
     pub fn is_connected(&self, session: usize) -> bool {
         self.sessions.entries[session].connection.is_some()
     }
@@ -171,7 +199,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         self.sessions.entries[session].session.next_number()
     }
 
-    /// Longest message that `send` would take now; 0 unless logged in.
+    /// Maximum message length that `send` would currently accept; 0 unless logged in.
     pub fn send_room(&mut self, session: usize) -> usize {
         let entry = &self.sessions.entries[session];
         match entry.connection.filter(|_| entry.session.is_logged_in()) {
@@ -238,7 +266,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         }
     }
 
-    /// Runs one duty cycle without the flush. Returns how much there was to do.
+    /// Runs one duty cycle, without flushing. Returns the work count.
     #[inline]
     pub fn poll<L: Listener>(&mut self, listener: &mut L) -> usize {
         let mut adapter = Adapter {
@@ -277,7 +305,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
             };
             match entry.session.poll_timer(now_ns) {
                 Some(ClientTimerAction::SendHeartbeat) => {
-                    // A full buffer is on its way to the venue, which has the same effect as a heartbeat.
+                    // A full buffer means that data is in flight, which serves as a heartbeat.
                     if self.driver.send_room(connection) >= CLIENT_HEARTBEAT.len() {
                         self.driver.send(connection, &CLIENT_HEARTBEAT);
                     }
@@ -318,19 +346,20 @@ impl<L: Listener, C: TimeSource> Adapter<'_, L, C> {
         self.listener.ended(index, why);
     }
 
-    /// Takes whole packets from `bytes` and passes them to the listener. Returns the number of consumed bytes.
+    /// Decodes complete packets from `bytes` and passes them to the listener. Returns the number of
+    /// bytes consumed.
     #[inline]
     fn take(&mut self, index: usize, bytes: &[u8], now_ns: u64) -> Result<usize, SessionEnd> {
         let session = &mut self.sessions.entries[index].session;
         let mut at = 0;
         loop {
-            let (consumed, heard) = session.handle_bytes(&bytes[at..], now_ns)?;
+            let (consumed, event) = session.handle_bytes(&bytes[at..], now_ns)?;
             at += consumed;
-            match heard {
-                Some(Heard::Answer { number, payload }) => {
+            match event {
+                Some(SessionEvent::Message { number, payload }) => {
                     self.listener.answer(index, number, payload, now_ns);
                 }
-                Some(Heard::LoggedIn { day, number }) => {
+                Some(SessionEvent::LoggedIn { day, number }) => {
                     self.listener.day(index, &day);
                     self.listener.logged_in(index, number);
                 }

@@ -2,8 +2,9 @@
 
 use std::time::Instant;
 
-/// Gives the time in ns, counted from any origin. It never goes back. A simulator has its own source.
+/// A monotonic clock. The simulator provides its own.
 pub trait TimeSource {
+    /// The time in ns since an arbitrary origin. It never decreases.
     fn now_ns(&self) -> u64;
 }
 
@@ -20,6 +21,7 @@ impl Default for Clock {
 }
 
 impl Clock {
+    /// Creates a clock whose origin is now.
     pub fn start() -> Self {
         Self {
             origin: Instant::now(),

@@ -1,27 +1,30 @@
-//! An OUCH client whose sessions survive lost connections, and which checks every answer of the venue.
+//! An OUCH client that resumes its sessions after a disconnect and validates every response from
+//! the venue.
 //!
-//! The rules take bytes and the time as arguments and do no I/O:
+//! The protocol logic is sans-I/O and takes bytes and time as arguments:
 //! ```text
-//! session     one session over all its connections: login, framing, heartbeats, message numbers
-//! request     encodes the plain requests
-//! orders      what the answers say about a session's orders
-//! memory      a fingerprint of every message, by number
-//! outbox      requests that have no answer yet
-//! trader      orders + memory + outbox: reconnects, sends again what is in doubt, checks every answer
+//! session     one session across connections: login, framing, heartbeats, sequence numbers
+//! request     encoders for requests without options
+//! orders      order state, derived from the venue's responses
+//! history     a fingerprint of every message, by sequence number
+//! outbox      unacknowledged requests
+//! trader      orders + history + outbox: resends in-doubt requests, validates every response
 //! ```
-//! Two thin layers connect them to a network driver, which may be sockets or a network in memory. The time comes from a
+//! Two thin layers connect it to a network driver (sockets or an in-memory network) and a
 //! [`TimeSource`]:
 //! ```text
 //! client      many sessions on one driver
 //! traders     many traders on one driver
 //! ```
-//! The client trusts only the venue's answers. **Invariant:** it never counts an order that the venue did not
-//! acknowledge, and never forgets one that the venue did, unless the venue reports that it lost data.
+//! **Invariant:** order state comes only from the venue's responses. The client never counts an
+//! order that the venue did not acknowledge, and never drops one that it did, unless the venue
+//! reports data loss.
+#![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
 mod client;
 mod clock;
-mod memory;
+mod history;
 mod orders;
 mod outbox;
 pub mod request;
@@ -31,9 +34,9 @@ mod traders;
 
 pub use client::{Client, Listener, SESSIONS_MAX, SendError};
 pub use clock::{Clock, TimeSource};
-pub use memory::{Seen, StreamError, StreamMemory};
-pub use orders::{AccountError, Cause, Change, Order, OrderId, Orders, Tally};
+pub use history::{Receipt, StreamError, StreamHistory};
+pub use orders::{Cause, Change, Order, OrderId, OrderStateError, Orders, Tally};
 pub use outbox::{Outbox, OutboxError};
-pub use session::{CURRENT_SESSION, Heard, Session, SessionEnd};
+pub use session::{CURRENT_SESSION, Session, SessionEnd, SessionEvent};
 pub use trader::{Phase, Trader, TraderError, TraderLimits};
 pub use traders::{NewOrder, RequestError, Traders};

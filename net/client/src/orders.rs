@@ -1,9 +1,9 @@
-//! The orders of one session, according to the venue's answers.
+//! The state of one session's orders, derived from the venue's responses.
 //!
-//! Every answer must fit the earlier ones: an order never executes and cancels more shares than were accepted, a number
-//! is never accepted twice, and an ended order gets no more messages. An answer that does not fit is a bug of the venue
-//! and a typed error here. Memory is needed for up to `orders_max` live orders, and for ended orders if they are to be
-//! remembered.
+//! Every response must be consistent with the earlier ones: an order's executed and cancelled
+//! quantity never exceeds its accepted quantity, a UserRefNum is never accepted twice, and an ended
+//! order receives no more messages. An inconsistency is a venue bug and is reported as a typed
+//! error. The table holds up to `orders_max` orders, including ended ones if they are retained.
 
 use lockstep_record::{MatchNumber, OrderReference, Price, Side};
 use lockstep_wire::ouch::{Appendage, OptionTag, Outbound};
@@ -11,201 +11,260 @@ use serde::Serialize;
 use std::collections::HashMap;
 use thiserror::Error;
 
-/// The name by which a session knows its order: OUCH's UserRefNum and, if used, UserRefIdx.
+/// The client's id of an order, unique within its session.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OrderId {
+    /// OUCH UserRefIdx; 0 if unused.
     pub index: u8,
+    /// OUCH UserRefNum.
     pub user_ref: u32,
 }
 
 impl OrderId {
+    /// The id of an order that does not use UserRefIdx.
     pub const fn new(user_ref: u32) -> Self {
         Self { index: 0, user_ref }
     }
 }
 
-/// What the answers say about an order.
+/// The state of an order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Order {
     /// Meaningless if the symbol is blank.
     pub side: Side,
     /// Blank if the order is known only from a restatement, which has neither side nor symbol.
     pub symbol: [u8; 8],
+    /// The price in the latest Accepted, Replaced, Priority Update or restatement.
     pub price: Price,
-    /// Shares acknowledged by Accepted or Replaced.
+    /// The quantity acknowledged by Accepted or Replaced.
     pub quantity: u32,
+    /// Cumulative executed quantity.
     pub executed: u32,
+    /// Cumulative quantity removed by cancels and modifies.
     pub canceled: u32,
-    /// Open shares: `quantity - executed - canceled`, and 0 when the order has ended.
+    /// Open quantity: `quantity - executed - canceled`, or 0 when the order has ended.
     pub open: u32,
     /// Time in force IOC: the order never rests.
     pub is_immediate: bool,
+    /// The venue's id from Accepted, Replaced or a restatement.
     pub order_reference: OrderReference,
 }
 
-/// Why shares are no longer open.
+/// Why an order's open quantity decreased.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Cause {
+    /// A trade.
     Executed {
+        /// The trade price, which may be better than the order's limit.
         price: Price,
+        /// The venue's id of the trade.
         match_number: MatchNumber,
+        /// The OUCH liquidity flag, such as `A` added or `R` removed.
         liquidity: u8,
     },
     /// Canceled, with the reason letter.
     Canceled(u8),
-    /// Modified to fewer shares.
+    /// Modified to a lower quantity.
     Modified,
 }
 
-/// What an answer changed.
+/// The effect of a response on the order table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Change {
+    /// An order was accepted or restated, and is live.
     Opened {
+        /// The key in [`Orders`].
         id: OrderId,
+        /// Its initial state.
         order: Order,
     },
     /// `order` has replaced `before`.
     Replaced {
+        /// The id of the replaced order, which has ended.
         original: OrderId,
+        /// The last state of the replaced order.
         before: Order,
+        /// The id of the replacement.
         id: OrderId,
+        /// The replacement; `open` is 0 if it is not live.
         order: Order,
     },
+    /// The open quantity decreased. The order has ended if `order.open` is 0.
     Reduced {
+        /// The key in [`Orders`].
         id: OrderId,
         /// The order after the reduction.
         order: Order,
+        /// The quantity removed.
         by: u32,
+        /// The message that removed it.
         cause: Cause,
     },
-    /// A new price without a new order (PriorityUpdate).
+    /// The order's price changed (Priority Update).
     Repriced {
+        /// The key in [`Orders`].
         id: OrderId,
+        /// The state with the old price.
         before: Order,
+        /// The state with the new price.
         order: Order,
     },
-    /// The order was refused, or accepted and ended at once.
+    /// The request was rejected, or the order was accepted as dead.
     Refused {
+        /// The id in the request.
         id: OrderId,
-        /// OUCH reason. `None` if the order was accepted and ended at once.
+        /// The OUCH reject code; `None` if the order was accepted as dead.
         reason: Option<u16>,
     },
-    /// The answer changes no order.
+    /// The response changes no order.
     None,
 }
 
-/// Why an answer cannot follow the earlier ones.
+/// A response is inconsistent with the earlier ones, or the order table is full.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum AccountError {
+pub enum OrderStateError {
+    /// A message refers to an order that is not live.
     #[error("{what} for order {id:?}, which the venue has not accepted or has ended")]
-    UnknownOrder { what: &'static str, id: OrderId },
-    #[error("order {id:?} was accepted twice")]
-    AcceptedTwice { id: OrderId },
-    #[error("{what} of {quantity} shares for order {id:?}, of which {open} are open")]
-    MoreThanOpen {
+    UnknownOrder {
+        /// The kind of message, such as "a cancel".
         what: &'static str,
+        /// The id in the message.
         id: OrderId,
+    },
+    /// Accepted or Replaced reuses the id of an order in the table.
+    #[error("order {id:?} was accepted twice")]
+    AcceptedTwice {
+        /// The duplicate id.
+        id: OrderId,
+    },
+    /// A message's quantity exceeds the order's open quantity.
+    #[error("{what} with quantity {quantity} for order {id:?}, whose open quantity is {open}")]
+    MoreThanOpen {
+        /// The kind of message, such as "an execution".
+        what: &'static str,
+        /// The id in the message.
+        id: OrderId,
+        /// The quantity in the message.
         quantity: u32,
+        /// The open quantity before it.
         open: u32,
     },
-    #[error("order {id:?} has side `{side}`", side = char::from(*.side))]
-    Side { id: OrderId, side: u8 },
-    #[error("more than {orders_max} orders to remember; raise the client's `orders_max`")]
-    Full { orders_max: usize },
+    /// A message's side is not `B`, `S`, `T` or `E`.
+    #[error("order {id:?} has invalid side `{side}`", side = char::from(*.side))]
+    Side {
+        /// The id in the message.
+        id: OrderId,
+        /// The byte received.
+        side: u8,
+    },
+    /// The order table has reached its capacity.
+    #[error("the order table is full ({orders_max} orders); raise the client's `orders_max`")]
+    Full {
+        /// The capacity in orders.
+        orders_max: usize,
+    },
 }
 
-/// Sums over all answers of a session.
+/// Totals over all responses of a session.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
 pub struct Tally {
+    /// Number of Accepted messages.
     pub accepted: u64,
+    /// Number of Replaced messages.
     pub replaced: u64,
+    /// Number of Canceled and AIQ Canceled messages.
     pub canceled: u64,
+    /// Number of Executed messages.
     pub executed: u64,
+    /// Number of Rejected messages.
     pub rejected: u64,
+    /// Number of all other messages.
     pub other: u64,
-    pub shares_accepted: u64,
-    pub shares_executed: u64,
-    pub shares_canceled: u64,
+    /// Total quantity in Accepted messages; replacements are not included.
+    pub quantity_accepted: u64,
+    /// Total quantity in Executed messages.
+    pub quantity_executed: u64,
+    /// Total quantity removed by Canceled and AIQ Canceled messages.
+    pub quantity_canceled: u64,
 }
 
 /// The orders of one session.
 #[derive(Debug)]
 pub struct Orders {
     orders: HashMap<OrderId, Order>,
-    /// The orders that were live when the last trading session ended, and that the venue has not restated.
-    unconfirmed: HashMap<OrderId, Order>,
+    /// Orders that were live when the previous trading session ended and are not yet restated. A
+    /// restatement has no side or symbol, so they are taken from here.
+    awaiting_restatement: HashMap<OrderId, Order>,
     orders_max: usize,
-    remembers_ended: bool,
+    retains_ended: bool,
     tally: Tally,
 }
 
 impl Orders {
-    /// Remembers only live orders, which is enough for trading.
+    /// Creates a table that holds only live orders, which is enough for trading.
     pub fn new(orders_max: usize) -> Self {
         Self {
             orders: HashMap::new(),
-            unconfirmed: HashMap::new(),
+            awaiting_restatement: HashMap::new(),
             orders_max,
-            remembers_ended: false,
+            retains_ended: false,
             tally: Tally::default(),
         }
     }
 
-    /// Creates a table that remembers ended orders, too. A crash test needs this.
-    pub fn remembering_ended(orders_max: usize) -> Self {
+    /// Creates a table that also retains ended orders, as crash tests require.
+    pub fn retaining_ended(orders_max: usize) -> Self {
         Self {
-            remembers_ended: true,
+            retains_ended: true,
             ..Self::new(orders_max)
         }
     }
 
+    /// Message counts and quantities since the table was created.
     pub fn tally(&self) -> &Tally {
         &self.tally
     }
 
+    /// `None` if the order is unknown, or has ended and is not retained.
     pub fn get(&self, id: OrderId) -> Option<&Order> {
         self.orders.get(&id)
     }
 
-    /// In no particular order.
+    /// Iterates over the table in no particular order.
     pub fn iter(&self) -> impl Iterator<Item = (&OrderId, &Order)> {
         self.orders.iter()
     }
 
+    /// Number of orders with open quantity. Scans the whole table.
     pub fn live_count(&self) -> usize {
         self.orders.values().filter(|order| order.open > 0).count()
     }
 
-    /// Another trading session begins within the day. Every order counts as ended until the venue restates it.
+    /// Call this when a new trading session begins within the day. Every order counts as ended
+    /// until the venue restates it.
     pub fn await_restatements(&mut self) {
         for (id, order) in self.orders.iter_mut().filter(|(_, order)| order.open > 0) {
-            self.unconfirmed.insert(*id, *order);
+            self.awaiting_restatement.insert(*id, *order);
             order.open = 0;
         }
-        if !self.remembers_ended {
+        if !self.retains_ended {
             self.orders.clear();
         }
     }
 
-    /// Orders that were live before [`Self::await_restatements`] and were not restated, in no particular order. When the session
-    /// has caught up, these are the orders that the venue does not have.
-    pub fn unconfirmed(&self) -> impl Iterator<Item = (&OrderId, &Order)> {
-        self.unconfirmed.iter()
-    }
-
-    /// Handles one answer.
-    pub fn handle_answer(&mut self, answer: &Outbound<'_>) -> Result<Change, AccountError> {
-        let index = answer.appendage().user_ref_idx();
+    /// Applies one response. Responses must be passed once each, in stream order.
+    pub fn handle_answer(&mut self, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
+        let index = message.appendage().user_ref_idx();
         let id = |user_ref| OrderId { index, user_ref };
-        match answer {
-            Outbound::Accepted(accepted) => self.accept(id(accepted.user_ref_num()), answer),
+        match message {
+            Outbound::Accepted(accepted) => self.accept(id(accepted.user_ref_num()), message),
             Outbound::Replaced(replaced) => {
                 let original = id(replaced.original_user_ref_num());
-                self.replace(original, id(replaced.user_ref_num()), answer)
+                self.replace(original, id(replaced.user_ref_num()), message)
             }
             Outbound::Executed(executed) => {
                 self.tally.executed += 1;
-                self.tally.shares_executed += u64::from(executed.quantity());
+                self.tally.quantity_executed += u64::from(executed.quantity());
                 let cause = Cause::Executed {
                     price: executed.price(),
                     match_number: executed.match_number(),
@@ -230,7 +289,7 @@ impl Orders {
                 self.reprice(id(update.user_ref_num()), update.price())
             }
             Outbound::Restated(restated) => {
-                self.restate(id(restated.user_ref_num()), answer.appendage())
+                self.restate(id(restated.user_ref_num()), message.appendage())
             }
             Outbound::Rejected(rejected) => {
                 self.tally.rejected += 1;
@@ -246,12 +305,12 @@ impl Orders {
         }
     }
 
-    fn accept(&mut self, id: OrderId, answer: &Outbound<'_>) -> Result<Change, AccountError> {
+    fn accept(&mut self, id: OrderId, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
         self.tally.accepted += 1;
-        let Some((order, is_live)) = order_of(answer, id)? else {
+        let Some((order, is_live)) = order_of(message, id)? else {
             return Ok(Change::None);
         };
-        self.tally.shares_accepted += u64::from(order.quantity);
+        self.tally.quantity_accepted += u64::from(order.quantity);
         self.insert(id, order, is_live)?;
         Ok(if is_live {
             Change::Opened { id, order }
@@ -264,11 +323,11 @@ impl Orders {
         &mut self,
         original: OrderId,
         id: OrderId,
-        answer: &Outbound<'_>,
-    ) -> Result<Change, AccountError> {
+        message: &Outbound<'_>,
+    ) -> Result<Change, OrderStateError> {
         self.tally.replaced += 1;
         let before = *self.open_order("a replace", original)?;
-        let Some((order, is_live)) = order_of(answer, id)? else {
+        let Some((order, is_live)) = order_of(message, id)? else {
             return Ok(Change::None);
         };
         self.end(original);
@@ -286,9 +345,10 @@ impl Orders {
         })
     }
 
-    /// Makes an order live that the venue restates at the beginning of a trading session. Earlier messages about it may have been
-    /// lost, so the restated quantity counts. It is the displayed one unless the venue states another open quantity.
-    fn restate(&mut self, id: OrderId, options: Appendage<'_>) -> Result<Change, AccountError> {
+    /// Reinstates an order that the venue restates at the start of a trading session. Earlier
+    /// messages about it may have been lost, so the restated quantity is authoritative: OpenQty if
+    /// present, else the display quantity.
+    fn restate(&mut self, id: OrderId, options: Appendage<'_>) -> Result<Change, OrderStateError> {
         self.tally.other += 1;
         let reference = options.value::<u64>(OptionTag::SECONDARY_ORDER_REFERENCE);
         let is_live = self.orders.get(&id).is_some_and(|order| order.open > 0);
@@ -296,7 +356,7 @@ impl Orders {
             return Ok(Change::None);
         };
         let ended = self.orders.remove(&id);
-        let known = self.unconfirmed.remove(&id).or(ended);
+        let known = self.awaiting_restatement.remove(&id).or(ended);
         let known = known.filter(|known| known.order_reference == order_reference);
         let displayed = options.value::<u32>(OptionTag::DISPLAY_QUANTITY);
         let open = options.value(OptionTag::OPEN_QUANTITY);
@@ -322,17 +382,22 @@ impl Orders {
         })
     }
 
-    fn cancel(&mut self, id: OrderId, quantity: u32, cause: Cause) -> Result<Change, AccountError> {
+    fn cancel(
+        &mut self,
+        id: OrderId,
+        quantity: u32,
+        cause: Cause,
+    ) -> Result<Change, OrderStateError> {
         self.tally.canceled += 1;
-        self.tally.shares_canceled += u64::from(quantity);
+        self.tally.quantity_canceled += u64::from(quantity);
         self.reduce(id, quantity, cause)
     }
 
-    fn modify(&mut self, id: OrderId, open: u32, side: u8) -> Result<Change, AccountError> {
+    fn modify(&mut self, id: OrderId, open: u32, side: u8) -> Result<Change, OrderStateError> {
         self.tally.other += 1;
         let held = self.open_order("a modify", id)?.open;
         if open > held {
-            return Err(AccountError::MoreThanOpen {
+            return Err(OrderStateError::MoreThanOpen {
                 what: "a modify",
                 id,
                 quantity: open,
@@ -340,12 +405,12 @@ impl Orders {
             });
         }
         if side_of(side).is_none() {
-            return Err(AccountError::Side { id, side });
+            return Err(OrderStateError::Side { id, side });
         }
         self.reduce(id, held - open, Cause::Modified)
     }
 
-    fn reprice(&mut self, id: OrderId, price: Price) -> Result<Change, AccountError> {
+    fn reprice(&mut self, id: OrderId, price: Price) -> Result<Change, OrderStateError> {
         self.tally.other += 1;
         let order = self.open_order("a priority update", id)?;
         let before = *order;
@@ -354,7 +419,12 @@ impl Orders {
         Ok(Change::Repriced { id, before, order })
     }
 
-    fn reduce(&mut self, id: OrderId, quantity: u32, cause: Cause) -> Result<Change, AccountError> {
+    fn reduce(
+        &mut self,
+        id: OrderId,
+        quantity: u32,
+        cause: Cause,
+    ) -> Result<Change, OrderStateError> {
         let what = match cause {
             Cause::Executed { .. } => "an execution",
             Cause::Canceled(_) => "a cancel",
@@ -362,7 +432,7 @@ impl Orders {
         };
         let order = self.open_order(what, id)?;
         let Some(open) = order.open.checked_sub(quantity) else {
-            return Err(AccountError::MoreThanOpen {
+            return Err(OrderStateError::MoreThanOpen {
                 what,
                 id,
                 quantity,
@@ -386,29 +456,33 @@ impl Orders {
         })
     }
 
-    fn open_order(&mut self, what: &'static str, id: OrderId) -> Result<&mut Order, AccountError> {
+    fn open_order(
+        &mut self,
+        what: &'static str,
+        id: OrderId,
+    ) -> Result<&mut Order, OrderStateError> {
         let order = self.orders.get_mut(&id).filter(|order| order.open > 0);
-        order.ok_or(AccountError::UnknownOrder { what, id })
+        order.ok_or(OrderStateError::UnknownOrder { what, id })
     }
 
-    fn insert(&mut self, id: OrderId, order: Order, is_live: bool) -> Result<(), AccountError> {
+    fn insert(&mut self, id: OrderId, order: Order, is_live: bool) -> Result<(), OrderStateError> {
         if self.orders.contains_key(&id) {
-            return Err(AccountError::AcceptedTwice { id });
+            return Err(OrderStateError::AcceptedTwice { id });
         }
         if self.orders.len() >= self.orders_max {
             let orders_max = self.orders_max;
-            return Err(AccountError::Full { orders_max });
+            return Err(OrderStateError::Full { orders_max });
         }
         if is_live {
             self.orders.insert(id, order);
-        } else if self.remembers_ended {
+        } else if self.retains_ended {
             self.orders.insert(id, Order { open: 0, ..order });
         }
         Ok(())
     }
 
     fn end(&mut self, id: OrderId) {
-        if !self.remembers_ended {
+        if !self.retains_ended {
             self.orders.remove(&id);
         } else if let Some(order) = self.orders.get_mut(&id) {
             order.open = 0;
@@ -416,14 +490,14 @@ impl Orders {
     }
 }
 
-/// The order in an Accepted or Replaced message. `None` if it has already ended.
-fn order_of(answer: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>, AccountError> {
+/// The order in an Accepted or Replaced message, and whether it is live. `None` for other messages.
+fn order_of(message: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>, OrderStateError> {
     macro_rules! order {
         ($message:expr) => {{
             let side = $message.side();
             let quantity = $message.quantity();
             let order = Order {
-                side: side_of(side).ok_or(AccountError::Side { id, side })?,
+                side: side_of(side).ok_or(OrderStateError::Side { id, side })?,
                 symbol: $message.symbol(),
                 price: $message.price(),
                 quantity,
@@ -436,7 +510,7 @@ fn order_of(answer: &Outbound<'_>, id: OrderId) -> Result<Option<(Order, bool)>,
             Ok(Some((order, $message.state() == b'L' && quantity > 0)))
         }};
     }
-    match answer {
+    match message {
         Outbound::Accepted(message) => order!(message),
         Outbound::Replaced(message) => order!(message),
         _ => Ok(None),

@@ -64,68 +64,68 @@ fn canceled(user_ref_num: u32, quantity: u32) -> Canceled {
     }
 }
 
-/// Encodes an answer, reads it back and passes it to the orders.
-macro_rules! take {
+/// Encodes a response, parses it and applies it to the orders.
+macro_rules! apply {
     ($orders:expr, $message:expr) => {{
         let mut bytes = [0; 128];
         let length = $message.encode(Appendage::ABSENT, &mut bytes);
-        let answer = Outbound::parse(&bytes[..length]).expect("own encoding");
-        $orders.handle_answer(&answer)
+        let response = Outbound::parse(&bytes[..length]).expect("own encoding");
+        $orders.handle_answer(&response)
     }};
 }
 
 const ID: OrderId = OrderId::new(1);
 
 #[test]
-fn an_order_is_followed_to_its_end() {
+fn tracks_order_until_filled() {
     let mut orders = Orders::new(10);
-    take!(orders, accepted(1, b'B', 10, b'L')).expect("fits");
-    take!(orders, executed(1, 4)).expect("fits");
-    let change = take!(orders, canceled(1, 5)).expect("fits");
+    apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");
+    apply!(orders, executed(1, 4)).expect("consistent");
+    let change = apply!(orders, canceled(1, 5)).expect("consistent");
     let Change::Reduced { order, by: 5, .. } = change else {
         panic!("{change:?}");
     };
     assert_eq!((order.executed, order.canceled, order.open), (4, 5, 1));
     assert_eq!(orders.live_count(), 1);
-    take!(orders, executed(1, 1)).expect("fits");
+    apply!(orders, executed(1, 1)).expect("consistent");
     assert_eq!(orders.get(ID), None);
     let tally = orders.tally();
     assert_eq!((tally.accepted, tally.executed, tally.canceled), (1, 2, 1));
     assert_eq!(
         (
-            tally.shares_accepted,
-            tally.shares_executed,
-            tally.shares_canceled
+            tally.quantity_accepted,
+            tally.quantity_executed,
+            tally.quantity_canceled
         ),
         (10, 5, 5)
     );
 }
 
 #[test]
-fn ended_orders_are_remembered_where_asked() {
-    let mut orders = Orders::remembering_ended(10);
-    take!(orders, accepted(1, b'S', 10, b'L')).expect("fits");
-    take!(orders, canceled(1, 10)).expect("fits");
-    take!(orders, accepted(2, b'S', 10, b'D')).expect("fits");
-    let order = orders.get(ID).expect("remembered");
+fn retains_ended_orders_on_request() {
+    let mut orders = Orders::retaining_ended(10);
+    apply!(orders, accepted(1, b'S', 10, b'L')).expect("consistent");
+    apply!(orders, canceled(1, 10)).expect("consistent");
+    apply!(orders, accepted(2, b'S', 10, b'D')).expect("consistent");
+    let order = orders.get(ID).expect("retained");
     assert_eq!((order.canceled, order.open), (10, 0));
     assert_eq!(orders.get(OrderId::new(2)).map(|order| order.open), Some(0));
     assert_eq!(orders.live_count(), 0);
 }
 
 #[test]
-fn a_replace_moves_the_shares_to_the_new_order() {
+fn replace_ends_the_original_order() {
     let mut orders = Orders::new(10);
-    take!(orders, accepted(1, b'B', 10, b'L')).expect("fits");
-    take!(orders, executed(1, 4)).expect("fits");
-    let change = take!(orders, replaced(1, 2, 7)).expect("fits");
+    apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");
+    apply!(orders, executed(1, 4)).expect("consistent");
+    let change = apply!(orders, replaced(1, 2, 7)).expect("consistent");
     let Change::Replaced { before, order, .. } = change else {
         panic!("{change:?}");
     };
     assert_eq!((before.open, order.open, order.price), (6, 7, Price(101)));
     assert_eq!(
-        take!(orders, canceled(1, 1)),
-        Err(AccountError::UnknownOrder {
+        apply!(orders, canceled(1, 1)),
+        Err(OrderStateError::UnknownOrder {
             what: "a cancel",
             id: ID
         })
@@ -133,24 +133,24 @@ fn a_replace_moves_the_shares_to_the_new_order() {
 }
 
 #[test]
-fn modifies_and_priority_updates_are_followed() {
+fn applies_modifies_and_priority_updates() {
     let mut orders = Orders::new(10);
-    take!(orders, accepted(1, b'S', 10, b'L')).expect("fits");
+    apply!(orders, accepted(1, b'S', 10, b'L')).expect("consistent");
     let modified = |side, quantity| Modified {
         timestamp: 1,
         user_ref_num: 1,
         side,
         quantity,
     };
-    take!(orders, modified(b'T', 8)).expect("fits");
+    apply!(orders, modified(b'T', 8)).expect("consistent");
     assert_eq!(orders.get(ID).map(|order| order.open), Some(8));
     assert!(matches!(
-        take!(orders, modified(b'T', 9)),
-        Err(AccountError::MoreThanOpen { .. })
+        apply!(orders, modified(b'T', 9)),
+        Err(OrderStateError::MoreThanOpen { .. })
     ));
     assert_eq!(
-        take!(orders, modified(b'?', 8)),
-        Err(AccountError::Side { id: ID, side: b'?' })
+        apply!(orders, modified(b'?', 8)),
+        Err(OrderStateError::Side { id: ID, side: b'?' })
     );
     let update = PriorityUpdate {
         timestamp: 1,
@@ -159,46 +159,46 @@ fn modifies_and_priority_updates_are_followed() {
         display: b'Y',
         order_reference: OrderReference(5),
     };
-    take!(orders, update).expect("fits");
+    apply!(orders, update).expect("consistent");
     assert_eq!(orders.get(ID).map(|order| order.price), Some(Price(99)));
 }
 
-/// Answers that only a faulty venue could send, each with its error.
+/// Responses that only a faulty venue could send, each with its error.
 #[test]
-fn answers_that_cannot_be_are_errors() {
+fn rejects_inconsistent_responses() {
     let mut orders = Orders::new(2);
-    take!(orders, accepted(1, b'B', 10, b'L')).expect("fits");
+    apply!(orders, accepted(1, b'B', 10, b'L')).expect("consistent");
     assert_eq!(
-        take!(orders, accepted(1, b'B', 10, b'L')),
-        Err(AccountError::AcceptedTwice { id: ID })
+        apply!(orders, accepted(1, b'B', 10, b'L')),
+        Err(OrderStateError::AcceptedTwice { id: ID })
     );
-    let more = AccountError::MoreThanOpen {
+    let more = OrderStateError::MoreThanOpen {
         what: "an execution",
         id: ID,
         quantity: 11,
         open: 10,
     };
-    assert_eq!(take!(orders, executed(1, 11)), Err(more));
-    let unknown = AccountError::UnknownOrder {
+    assert_eq!(apply!(orders, executed(1, 11)), Err(more));
+    let unknown = OrderStateError::UnknownOrder {
         what: "an execution",
         id: OrderId::new(7),
     };
-    assert_eq!(take!(orders, executed(7, 1)), Err(unknown));
-    assert!(take!(orders, replaced(7, 8, 1)).is_err());
+    assert_eq!(apply!(orders, executed(7, 1)), Err(unknown));
+    assert!(apply!(orders, replaced(7, 8, 1)).is_err());
     let id = OrderId::new(2);
     assert_eq!(
-        take!(orders, accepted(2, b'?', 1, b'L')),
-        Err(AccountError::Side { id, side: b'?' })
+        apply!(orders, accepted(2, b'?', 1, b'L')),
+        Err(OrderStateError::Side { id, side: b'?' })
     );
-    take!(orders, accepted(2, b'B', 1, b'L')).expect("fits");
+    apply!(orders, accepted(2, b'B', 1, b'L')).expect("consistent");
     assert_eq!(
-        take!(orders, accepted(3, b'B', 1, b'L')),
-        Err(AccountError::Full { orders_max: 2 })
+        apply!(orders, accepted(3, b'B', 1, b'L')),
+        Err(OrderStateError::Full { orders_max: 2 })
     );
 }
 
 #[test]
-fn refusals_and_other_messages_change_no_shares() {
+fn rejects_and_other_messages_change_no_quantity() {
     let mut orders = Orders::new(10);
     let rejected = Rejected {
         timestamp: 1,
@@ -208,21 +208,22 @@ fn refusals_and_other_messages_change_no_shares() {
     };
     let reason = Some(0x0F);
     assert_eq!(
-        take!(orders, rejected),
+        apply!(orders, rejected),
         Ok(Change::Refused { id: ID, reason })
     );
     let response = AccountQueryResponse {
         timestamp: 1,
         next_user_ref_num: 5,
     };
-    assert_eq!(take!(orders, response), Ok(Change::None));
+    assert_eq!(apply!(orders, response), Ok(Change::None));
     assert_eq!((orders.tally().rejected, orders.tally().other), (1, 1));
 }
 
-/// Story: after a recovery an iceberg order counted with its displayed quantity, and a hidden order with what a lost execution had left
-/// of it. The next real execution was more than the client believed to be open.
+/// Regression: after a recovery, an iceberg order was tracked with its display quantity, and a
+/// hidden order with the remainder of a lost execution. The next execution exceeded the client's
+/// open quantity.
 #[test]
-fn a_restated_order_has_the_open_quantity_that_the_venue_states() {
+fn restatement_sets_open_quantity() {
     use lockstep_record::event::{Delivery, Event, Restated, UserRef};
     let to = Delivery {
         session: lockstep_record::SessionId(1),
@@ -236,8 +237,8 @@ fn a_restated_order_has_the_open_quantity_that_the_venue_states() {
         (100, 0, Some(100)),
     ] {
         let mut orders = Orders::new(10);
-        take!(orders, accepted(1, b'B', 100, b'L')).expect("fits");
-        take!(orders, executed(1, lost)).expect("fits");
+        apply!(orders, accepted(1, b'B', 100, b'L')).expect("consistent");
+        apply!(orders, executed(1, lost)).expect("consistent");
         orders.await_restatements();
         let restated = Restated {
             user_ref: UserRef {
@@ -253,8 +254,8 @@ fn a_restated_order_has_the_open_quantity_that_the_venue_states() {
         let mut bytes = [0; lockstep_wire::ouch::OUTBOUND_LENGTH_MAX];
         let length =
             lockstep_wire::ouch::encode_event(&to, &Event::Restated(&restated), &mut bytes);
-        let answer = Outbound::parse(&bytes[..length]).expect("own encoding");
-        orders.handle_answer(&answer).expect("fits");
+        let response = Outbound::parse(&bytes[..length]).expect("own encoding");
+        orders.handle_answer(&response).expect("consistent");
         let order = orders.get(ID).map(|order| (order.open, order.executed));
         assert_eq!(order, Some((100, 0)), "{restated:?}");
     }

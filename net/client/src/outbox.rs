@@ -1,15 +1,16 @@
-//! The requests that have no answer yet, which are in doubt when a connection is lost.
+//! Unacknowledged requests, which are in doubt when a connection is lost.
 //!
-//! The venue answers a session's requests in order, so an answer also settles all earlier requests: OUCH ignores
-//! superfluous cancels, and replaces of ended orders, without an answer. After a reconnect the client first hears all
-//! messages that it missed. The requests that are still here were then never processed, and can be sent again
-//! unchanged, because OUCH ignores numbers that it has seen.
+//! The venue responds to a session's requests in order, so a response also settles all earlier
+//! requests: OUCH silently ignores redundant cancels, and replaces of ended orders. After a
+//! reconnect, the client first receives all messages that it missed. Requests that remain after
+//! that were never processed and can be resent unchanged, because OUCH ignores duplicate
+//! UserRefNums.
 
 use lockstep_wire::ouch::{Inbound, Outbound};
 use std::collections::VecDeque;
 use thiserror::Error;
 
-/// Longest request that can be kept. All plain requests fit.
+/// Maximum length of a stored request. All requests without options fit.
 pub const MESSAGE_LENGTH_MAX: usize = 64;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -34,52 +35,60 @@ impl Pending {
     }
 }
 
-/// Why a request cannot be kept.
+/// Why a request cannot be stored.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum OutboxError {
-    #[error("{requests_max} requests are unanswered; wait for answers")]
-    Full { requests_max: usize },
+    /// The outbox has reached its capacity.
+    #[error("{requests_max} requests are unanswered; wait for responses")]
+    Full {
+        /// The capacity in requests.
+        requests_max: usize,
+    },
+    /// The request is malformed, longer than 64 bytes, or of an unsupported type.
     #[error(
-        "only plain O, U, X and Q requests of at most {MESSAGE_LENGTH_MAX} bytes can be sent again"
+        "only plain O, U, X and Q requests of at most {MESSAGE_LENGTH_MAX} bytes can be resent"
     )]
     Kind,
 }
 
-/// Unanswered requests of one session, oldest first.
+/// The unacknowledged requests of one session, oldest first.
 #[derive(Debug)]
 pub struct Outbox {
     pending: VecDeque<Pending>,
     requests_max: usize,
-    /// Number of requests that the venue ignored without an answer.
-    unanswered: u64,
+    /// Number of requests that the venue silently ignored.
+    ignored: u64,
     lost_order: Option<u32>,
 }
 
 impl Outbox {
+    /// Creates an empty outbox for up to `requests_max` requests.
     pub fn new(requests_max: usize) -> Self {
         Self {
             pending: VecDeque::with_capacity(requests_max.min(1 << 16)),
             requests_max,
-            unanswered: 0,
+            ignored: 0,
             lost_order: None,
         }
     }
 
+    /// Number of unacknowledged requests.
     pub fn len(&self) -> usize {
         self.pending.len()
     }
 
+    /// Returns whether every request has been settled.
     pub fn is_empty(&self) -> bool {
         self.pending.is_empty()
     }
 
-    /// Requests that a later answer showed to have been ignored.
+    /// Number of requests that were settled by the response to a later one.
     pub fn ignored_count(&self) -> u64 {
-        self.unanswered
+        self.ignored
     }
 
-    /// The number of the first new order that has no answer though a later order has one. OUCH answers each new order, so
-    /// the venue has lost it.
+    /// The UserRefNum of the first new order that got no response although a later order did. OUCH
+    /// responds to every new order, so the venue has lost it.
     pub fn lost_order(&self) -> Option<u32> {
         self.lost_order
     }
@@ -90,7 +99,7 @@ impl Outbox {
         first.is_some_and(|pending| pending.kind == Kind::Query)
     }
 
-    /// Keeps a request that is being sent.
+    /// Stores a request that is about to be sent.
     pub fn push(&mut self, message: &[u8]) -> Result<(), OutboxError> {
         if self.pending.len() >= self.requests_max {
             let requests_max = self.requests_max;
@@ -120,17 +129,17 @@ impl Outbox {
         Ok(())
     }
 
-    /// Handles an answer: removes the request that it answers, and all earlier ones.
-    pub fn handle_answer(&mut self, answer: &Outbound<'_>) {
-        let Some(settles) = Settles::of(answer) else {
+    /// Removes the request that the response belongs to, and all earlier ones.
+    pub fn handle_answer(&mut self, response: &Outbound<'_>) {
+        let Some(settles) = Settles::of(response) else {
             return;
         };
         if let Some(at) = self
             .pending
             .iter()
-            .position(|pending| settles.this(pending))
+            .position(|pending| settles.matches(pending))
         {
-            self.unanswered += at as u64;
+            self.ignored += at as u64;
             if let Settles::Number(_) = settles {
                 let mut passed = self.pending.range(..at);
                 let lost = passed.find(|pending| pending.kind == Kind::Enter);
@@ -140,7 +149,7 @@ impl Outbox {
         }
     }
 
-    /// The unanswered requests as they were sent, oldest first.
+    /// The unacknowledged requests as they were sent, oldest first.
     pub fn in_doubt(&self) -> impl Iterator<Item = &[u8]> {
         self.pending.iter().map(Pending::bytes)
     }
@@ -151,7 +160,7 @@ impl Outbox {
     }
 }
 
-/// The kind of request that an answer belongs to.
+/// Identifies the request that a response belongs to.
 enum Settles {
     Number(u32),
     CancelOf(u32),
@@ -159,12 +168,12 @@ enum Settles {
 }
 
 impl Settles {
-    fn of(answer: &Outbound<'_>) -> Option<Self> {
-        Some(match answer {
+    fn of(response: &Outbound<'_>) -> Option<Self> {
+        Some(match response {
             Outbound::Accepted(accepted) => Self::Number(accepted.user_ref_num()),
             Outbound::Rejected(rejected) => Self::Number(rejected.user_ref_num()),
             Outbound::Replaced(replaced) => Self::Number(replaced.user_ref_num()),
-            // Reason `U` answers a cancel, or a replace with invalid new values.
+            // Reason `U` is the response to a cancel, or to a replace with invalid new values.
             Outbound::Canceled(canceled) if canceled.reason() == b'U' => {
                 Self::CancelOf(canceled.user_ref_num())
             }
@@ -173,7 +182,7 @@ impl Settles {
         })
     }
 
-    fn this(&self, pending: &Pending) -> bool {
+    fn matches(&self, pending: &Pending) -> bool {
         match (self, pending.kind) {
             (Self::Number(number), Kind::Enter | Kind::Replace { .. }) => {
                 pending.user_ref == *number

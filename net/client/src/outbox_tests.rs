@@ -9,7 +9,9 @@ use lockstep_wire::ouch::outbound::{AccountQueryResponse, Canceled, Rejected};
 fn push(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
     let mut message = [0; 64];
     let length = encode(&mut message);
-    outbox.push(&message[..length]).expect("room");
+    outbox
+        .push(&message[..length])
+        .expect("outbox has capacity");
 }
 
 fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
@@ -26,7 +28,7 @@ fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
     }
 }
 
-fn answer(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
+fn respond(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
     let mut message = [0; 128];
     let length = encode(&mut message);
     outbox.handle_answer(&Outbound::parse(&message[..length]).expect("own encoding"));
@@ -57,19 +59,19 @@ fn canceled(user_ref_num: u32, reason: u8) -> impl FnOnce(&mut [u8]) -> usize {
 }
 
 #[test]
-fn an_answer_settles_its_request_and_all_before_it() {
+fn response_settles_its_request_and_earlier_ones() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
     push(&mut outbox, |out| encode_cancel(9, 0, out));
     push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), out));
     push(&mut outbox, enter(3));
-    answer(&mut outbox, rejected(1));
+    respond(&mut outbox, rejected(1));
     assert_eq!((outbox.len(), outbox.ignored_count()), (3, 0));
-    // The cancel of order 9 was ignored. The cancelled rest of an IOC order is no answer to a cancel. The replace is
-    // refused by a cancel.
-    answer(&mut outbox, canceled(9, b'I'));
+    // The cancel of order 9 was ignored: the cancelled remainder of an IOC order is not a response
+    // to it. The invalid replace cancels its original.
+    respond(&mut outbox, canceled(9, b'I'));
     assert_eq!(outbox.len(), 3);
-    answer(&mut outbox, canceled(1, b'U'));
+    respond(&mut outbox, canceled(1, b'U'));
     assert_eq!((outbox.len(), outbox.ignored_count()), (1, 1));
     let in_doubt: Vec<_> = outbox.in_doubt().collect();
     assert_eq!(
@@ -84,7 +86,7 @@ fn a_query_settles_everything_before_it() {
     push(&mut outbox, |out| encode_cancel(9, 0, out));
     push(&mut outbox, encode_account_query);
     push(&mut outbox, enter(4));
-    answer(&mut outbox, |out| {
+    respond(&mut outbox, |out| {
         let message = AccountQueryResponse {
             timestamp: 1,
             next_user_ref_num: 4,
@@ -95,7 +97,7 @@ fn a_query_settles_everything_before_it() {
 }
 
 #[test]
-fn what_cannot_be_kept_is_refused() {
+fn rejects_unsupported_requests_and_overflow() {
     let mut outbox = Outbox::new(1);
     assert_eq!(outbox.push(b"?"), Err(OutboxError::Kind));
     assert_eq!(outbox.push(&[b'O'; 65]), Err(OutboxError::Kind));
@@ -108,19 +110,19 @@ fn what_cannot_be_kept_is_refused() {
     );
 }
 
-/// Story: the venue dropped a new order when its batch was full. Later orders were answered, so the client took the lost one
-/// for answered too.
+/// Regression: the venue dropped a new order when its batch was full. Later orders were
+/// acknowledged, so the client treated the lost one as settled.
 #[test]
-fn a_new_order_without_an_answer_is_lost_once_a_later_one_has_an_answer() {
+fn detects_lost_order() {
     let mut outbox = Outbox::new(10);
     push(&mut outbox, enter(1));
     push(&mut outbox, |out| encode_replace(1, 2, 5, Price(7), out));
     push(&mut outbox, enter(3));
     push(&mut outbox, enter(4));
-    answer(&mut outbox, rejected(1));
-    answer(&mut outbox, rejected(3));
+    respond(&mut outbox, rejected(1));
+    respond(&mut outbox, rejected(3));
     assert_eq!(outbox.lost_order(), None, "a replace may be ignored");
     push(&mut outbox, enter(5));
-    answer(&mut outbox, rejected(5));
+    respond(&mut outbox, rejected(5));
     assert_eq!(outbox.lost_order(), Some(4));
 }

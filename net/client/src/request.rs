@@ -1,4 +1,5 @@
-//! Encodes the simple OUCH requests that this crate sends. Fields that never vary are filled in.
+//! Encodes OUCH requests without options; the remaining fields have fixed values. The encoders
+//! panic if `out` is too short; [`REQUEST_LENGTH_MAX`] bytes always suffice.
 
 use lockstep_record::{Price, Side};
 use lockstep_wire::ouch::Appendage;
@@ -7,25 +8,31 @@ use lockstep_wire::ouch::inbound::{AccountQuery, CancelOrder, EnterOrder, Replac
 /// Length of the longest request that this module writes.
 pub const REQUEST_LENGTH_MAX: usize = EnterOrder::FIXED_LENGTH;
 
-/// Symbol as on the wire, padded right with spaces; `None` unless it has 1 to 8 letters or digits.
+/// The wire form of a symbol, padded right with spaces; `None` unless it is 1 to 8 printable ASCII
+/// characters without spaces.
 pub fn symbol(text: &str) -> Option<[u8; 8]> {
-    let legal = (1..=8).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
+    let valid = (1..=8).contains(&text.len()) && text.bytes().all(|byte| byte.is_ascii_graphic());
     let mut field = [b' '; 8];
-    if legal {
+    if valid {
         field[..text.len()].copy_from_slice(text.as_bytes());
     }
-    legal.then_some(field)
+    valid.then_some(field)
 }
 
-/// Terms of a limit order.
+/// A displayed limit order in principal capacity.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LimitOrder {
+    /// OUCH UserRefNum; must be above every one that the session has used today.
     pub user_ref: u32,
+    /// A sell is sent as `S`, never as a short sale.
     pub side: Side,
+    /// A multiple of the instrument's lot size, at most 999,999.
     pub quantity: u32,
+    /// Padded right with spaces; see [`symbol`].
     pub symbol: [u8; 8],
+    /// A multiple of the instrument's tick size.
     pub price: Price,
-    /// Immediate or cancel instead of day.
+    /// Time in force IOC instead of day.
     pub is_immediate: bool,
 }
 
@@ -50,8 +57,8 @@ pub fn encode_enter(order: &LimitOrder, out: &mut [u8]) -> usize {
     message.encode(Appendage::EMPTY, out)
 }
 
-/// Writes `X` and returns its length, 9. `new_total` is the total of the chain, including executed shares; 0 cancels
-/// everything that is open.
+/// Writes `X` and returns its length, 9. `new_total` is the total of the chain, including the
+/// executed quantity; 0 cancels the whole open quantity.
 pub fn encode_cancel(user_ref: u32, new_total: u32, out: &mut [u8]) -> usize {
     let message = CancelOrder {
         user_ref_num: user_ref,
@@ -60,7 +67,8 @@ pub fn encode_cancel(user_ref: u32, new_total: u32, out: &mut [u8]) -> usize {
     message.encode(Appendage::ABSENT, out)
 }
 
-/// Writes `U` for a day order and returns its length, 40. `total` is the total of the chain, including executed shares.
+/// Writes `U` for a day order and returns its length, 40. `total` is the total of the chain,
+/// including the executed quantity.
 pub fn encode_replace(
     original: u32,
     user_ref: u32,

@@ -1,14 +1,17 @@
-//! One OUCH session over all its connections, without I/O: login, packets, heartbeats and message numbers.
+//! One OUCH session across connections, without I/O: login, framing, heartbeats and sequence
+//! numbers.
 //!
 //! For each connection, call in this order: [`Session::begin`] when the connection is requested, [`Session::log_in`]
 //! when it is open, then [`Session::handle_bytes`] for received bytes, [`Session::encode`] for requests, and
 //! [`Session::poll_timer`] from time to time. Call [`Session::end`] when the connection is closed.
 //!
-//! A session knows nothing about orders. **Invariant:** it never skips a message number. If the venue continues the
-//! stream at another number than the session asked for, the connection ends with [`SessionEnd::Gap`].
+//! A session does not track orders. **Invariant:** it never skips a sequence number. If the venue
+//! resumes the stream at a number other than the requested one, the connection ends with
+//! [`SessionEnd::Gap`].
 //!
-//! **Invariant:** it asks for a number only together with the name of the trading session to which that number belongs. When that
-//! one has ended, the next login asks for the current one from number 1 (docs/wire-protocol.md, "After possible data loss").
+//! **Invariant:** it resumes at a sequence number only together with the name of the trading
+//! session that the number belongs to. When that session has ended, the next login requests the
+//! current one from number 1 (docs/wire-protocol.md, "After possible data loss").
 
 use lockstep_net::CloseReason;
 use lockstep_record::StreamNumber;
@@ -25,54 +28,69 @@ pub const REQUEST_FRAME_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + INBOUND_LENGTH
 /// Why a session lost its connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum SessionEnd {
+    /// The TCP connection could not be established.
     ConnectFailed(io::ErrorKind),
     /// `A` not authorised, `S` session or number not available.
     LoginRejected(u8),
-    /// The trading session is over, or a newer login took the session.
+    /// The trading session has ended, or a newer login has superseded this one.
     EndOfSession,
-    /// The trading session is over, and a recovery of the venue has lost the messages that were received from this number on.
+    /// The trading session has ended, and the venue lost messages in a recovery after the client
+    /// had received them.
     Truncated {
+        /// The sequence number of the first lost message.
         first_lost: u64,
     },
+    /// The connection was closed without a more specific protocol-level reason.
     Closed(CloseReason),
-    /// The venue broke SoupBinTCP.
+    /// The venue violated SoupBinTCP.
     Violation(ClientViolation),
-    /// The stream does not continue at the number that the session asked for.
+    /// The stream does not resume at the requested sequence number.
     Gap {
+        /// The number in Login Request.
         asked: u64,
+        /// The number in Login Accepted.
         given: u64,
     },
-    /// The venue sent nothing for too long.
+    /// The idle timeout expired.
     TimedOut,
 }
 
-/// What the venue has sent to a session.
+/// A packet from the venue that the caller must handle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Heard<'a> {
-    /// The login was accepted to the trading session `day`. `number` is the number of the next sequenced message.
-    LoggedIn { day: [u8; 10], number: StreamNumber },
-    /// One sequenced message.
-    Answer {
+pub enum SessionEvent<'a> {
+    /// The login was accepted.
+    LoggedIn {
+        /// The trading session's name, padded left with spaces.
+        day: [u8; 10],
+        /// The sequence number of the next message that will be delivered.
         number: StreamNumber,
+    },
+    /// One sequenced message.
+    Message {
+        /// The SoupBinTCP sequence number.
+        number: StreamNumber,
+        /// An OUCH message, not yet parsed.
         payload: &'a [u8],
     },
 }
 
-/// One session.
+/// The resumable state of one session. The module documentation gives the order of calls.
 #[derive(Debug)]
 pub struct Session {
     login: Login,
     timing: ClientTiming,
-    /// The present connection, or the last one.
+    /// The current connection, or the last one.
     soup: ClientSession,
     /// Number of the next sequenced message, counted over all connections; 0 before the first login.
     next_number: u64,
-    /// The trading session in `login` has no more messages, so the next login asks for the current one.
+    /// The trading session in `login` has no more messages, so the next login requests the current
+    /// one.
     has_ended: bool,
-    /// Messages below this number were already delivered. End of Session also comes when a newer login takes over, and then the
-    /// current trading session is still the same one.
+    /// Messages below this number were already delivered. End of Session is also sent when a newer
+    /// login supersedes this one, in which case the trading session continues.
     delivered_below: u64,
-    /// The connection has brought a Debug packet. A node that does not lead sends one before it refuses a login.
+    /// A Debug packet arrived on this connection. A node that is not the leader sends one before it
+    /// rejects a login.
     is_redirected: bool,
 }
 
@@ -80,7 +98,8 @@ pub struct Session {
 pub const CURRENT_SESSION: [u8; 10] = [b' '; 10];
 
 impl Session {
-    /// `login.number` counts for the first connection: as in SoupBinTCP, 0 asks for new messages only.
+    /// `login.number` applies to the first connection: as in SoupBinTCP, 0 requests new messages
+    /// only.
     pub fn new(login: Login, timing: ClientTiming) -> Self {
         Self {
             login,
@@ -103,35 +122,36 @@ impl Session {
     /// `out` must hold `LOGIN_REQUEST_FRAME_LENGTH` bytes.
     pub fn log_in(&mut self, now_ns: u64, out: &mut [u8]) -> Option<usize> {
         let login = Login {
-            session: self.asked_name(),
-            number: self.asked_number(),
+            session: self.requested_name(),
+            number: self.requested_number(),
             ..self.login
         };
         self.soup.log_in(&login, now_ns, out)
     }
 
-    /// Takes at most one packet from the front of `bytes`. Returns how many bytes to drop, and what the packet says.
-    /// Call it again while it consumes. After an error, close the connection.
+    /// Consumes at most one packet from the front of `bytes`. Returns the number of bytes consumed
+    /// and the resulting event. Call it until it consumes nothing. After an error, close the
+    /// connection.
     #[inline]
     pub fn handle_bytes<'a>(
         &mut self,
         bytes: &'a [u8],
         now_ns: u64,
-    ) -> Result<(usize, Option<Heard<'a>>), SessionEnd> {
-        let taken = self.soup.handle_bytes(bytes, now_ns);
-        let taken = taken.map_err(SessionEnd::Violation)?;
-        let heard = match taken.input {
+    ) -> Result<(usize, Option<SessionEvent<'a>>), SessionEnd> {
+        let decoded = self.soup.handle_bytes(bytes, now_ns);
+        let decoded = decoded.map_err(SessionEnd::Violation)?;
+        let event = match decoded.input {
             Some(ServerInput::Sequenced { number, .. }) if number.0 < self.delivered_below => None,
             Some(ServerInput::Sequenced { number, payload }) => {
                 self.next_number = number.0 + 1;
-                Some(Heard::Answer { number, payload })
+                Some(SessionEvent::Message { number, payload })
             }
             Some(ServerInput::LoginAccepted {
                 session: day,
                 number,
             }) => {
-                let (asked, given) = (self.asked_number(), number.0);
-                if given < asked && self.asked_name() != CURRENT_SESSION {
+                let (asked, given) = (self.requested_number(), number.0);
+                if given < asked && self.requested_name() != CURRENT_SESSION {
                     self.has_ended = true;
                     return Err(SessionEnd::Truncated { first_lost: given });
                 }
@@ -143,12 +163,13 @@ impl Session {
                 }
                 (self.next_number, self.has_ended) = (given.max(self.delivered_below), false);
                 let number = StreamNumber(self.next_number);
-                Some(Heard::LoggedIn { day, number })
+                Some(SessionEvent::LoggedIn { day, number })
             }
             Some(ServerInput::LoginRejected(reason)) => {
-                // The leader does not have this trading session any more.
-                self.has_ended |=
-                    reason == b'S' && !self.is_redirected && self.asked_name() != CURRENT_SESSION;
+                // The leader no longer has this trading session.
+                self.has_ended |= reason == b'S'
+                    && !self.is_redirected
+                    && self.requested_name() != CURRENT_SESSION;
                 return Err(SessionEnd::LoginRejected(reason));
             }
             Some(ServerInput::EndOfSession) => {
@@ -161,7 +182,7 @@ impl Session {
             }
             Some(ServerInput::Unsequenced(_)) | None => None,
         };
-        Ok((taken.consumed, heard))
+        Ok((decoded.consumed, event))
     }
 
     /// Writes one OUCH message of at most `INBOUND_LENGTH_MAX` bytes with its packet header. Returns the length. Call
@@ -177,7 +198,7 @@ impl Session {
         self.soup.handle_sent(now_ns);
     }
 
-    /// Returns what is due now: a heartbeat, or the end of the connection because the venue is silent.
+    /// Returns the timer action that is due: a heartbeat, or the idle timeout.
     pub fn poll_timer(&mut self, now_ns: u64) -> Option<ClientTimerAction> {
         self.soup.poll_timer(now_ns)
     }
@@ -187,16 +208,17 @@ impl Session {
         self.soup.end();
     }
 
-    /// Makes the next connection ask for the stream from message `number` of the day.
+    /// Makes the next login request the stream from sequence number `number`.
     pub fn rewind(&mut self, number: u64) {
         (self.next_number, self.delivered_below) = (number, 0);
     }
 
-    /// Makes the next connection ask for this trading session; spaces: the current one.
+    /// Makes the next login request this trading session; spaces = the current one.
     pub fn follow_day(&mut self, day: [u8; 10]) {
         (self.login.session, self.has_ended, self.delivered_below) = (day, false, 0);
     }
 
+    /// Returns whether the current connection has received Login Accepted and has not ended.
     #[inline]
     pub fn is_logged_in(&self) -> bool {
         self.soup.state() == ClientState::LoggedIn
@@ -207,8 +229,8 @@ impl Session {
         self.next_number
     }
 
-    /// The trading session that the next login asks for.
-    fn asked_name(&self) -> [u8; 10] {
+    /// The trading session that the next login requests.
+    fn requested_name(&self) -> [u8; 10] {
         if self.has_ended {
             CURRENT_SESSION
         } else {
@@ -216,8 +238,8 @@ impl Session {
         }
     }
 
-    /// The number that the next login asks for.
-    fn asked_number(&self) -> u64 {
+    /// The sequence number that the next login requests.
+    fn requested_number(&self) -> u64 {
         match self.next_number {
             _ if self.has_ended => 1,
             0 => self.login.number,
@@ -253,18 +275,18 @@ mod tests {
     }
 
     /// Passes bytes to the session, `piece` bytes at a time. Returns the received messages with their numbers.
-    fn hear(
+    fn receive(
         session: &mut Session,
         bytes: &[u8],
         piece: usize,
     ) -> Result<Vec<(u64, Vec<u8>)>, SessionEnd> {
-        let (mut kept, mut heard) = (Vec::new(), Vec::new());
+        let (mut kept, mut events) = (Vec::new(), Vec::new());
         for piece in bytes.chunks(piece) {
             kept.extend_from_slice(piece);
             loop {
                 let (consumed, packet) = session.handle_bytes(&kept, 0)?;
-                if let Some(Heard::Answer { number, payload }) = packet {
-                    heard.push((number.0, payload.to_vec()));
+                if let Some(SessionEvent::Message { number, payload }) = packet {
+                    events.push((number.0, payload.to_vec()));
                 }
                 if consumed == 0 {
                     break;
@@ -272,86 +294,88 @@ mod tests {
                 kept.drain(..consumed);
             }
         }
-        Ok(heard)
+        Ok(events)
     }
 
     fn session(number: u64) -> Session {
-        let login = Login::new("alice", "secret", number).expect("legal");
+        let login = Login::new("alice", "secret", number).expect("valid");
         Session::new(login, ClientTiming::default())
     }
 
     #[test]
-    fn a_stream_continues_over_connections_however_its_bytes_are_split() {
+    fn stream_resumes_across_connections_with_any_segmentation() {
         for piece in [1, 7, 1000] {
             let mut session = session(1);
             let bytes = stream(&mut session, 1, &[b"a", b"b"]);
-            let heard = hear(&mut session, &bytes, piece).expect("legal");
-            assert_eq!(heard, [(1, b"a".to_vec()), (2, b"b".to_vec())]);
+            let events = receive(&mut session, &bytes, piece).expect("valid");
+            assert_eq!(events, [(1, b"a".to_vec()), (2, b"b".to_vec())]);
             session.end();
             assert!(!session.is_logged_in());
             let bytes = stream(&mut session, 3, &[b"c"]);
-            let heard = hear(&mut session, &bytes, piece).expect("continues");
+            let events = receive(&mut session, &bytes, piece).expect("continues");
             assert_eq!(
-                (heard, session.next_number()),
+                (events, session.next_number()),
                 (vec![(3, b"c".to_vec())], 4)
             );
         }
     }
 
-    /// Story: the session resumed with a blank name, so after a recovery with data loss its number meant another message.
+    /// Regression: the session resumed with a blank name, so after a recovery with data loss its
+    /// sequence number referred to a different message.
     #[test]
-    fn a_session_resumes_by_name_and_moves_on_when_that_one_has_ended() {
+    fn resumes_by_name_until_the_trading_session_ends() {
         let resumed = || {
             let mut session = session(1);
             let bytes = stream(&mut session, 1, &[b"a", b"b"]);
-            hear(&mut session, &bytes, 1000).expect("legal");
+            receive(&mut session, &bytes, 1000).expect("valid");
             session
         };
-        let asked = |session: &Session| (session.asked_name(), session.asked_number());
+        let requested = |session: &Session| (session.requested_name(), session.requested_number());
         let mut session = resumed();
-        assert_eq!(asked(&session), (*b"     SESS1", 3));
+        assert_eq!(requested(&session), (*b"     SESS1", 3));
         let bytes = stream(&mut session, 2, &[]);
         let truncated = SessionEnd::Truncated { first_lost: 2 };
-        assert_eq!(hear(&mut session, &bytes, 1000), Err(truncated));
-        assert_eq!(asked(&session), (CURRENT_SESSION, 1));
+        assert_eq!(receive(&mut session, &bytes, 1000), Err(truncated));
+        assert_eq!(requested(&session), (CURRENT_SESSION, 1));
 
         let (by_leader, by_follower) = (b"\0\x02JS", b"\0\x02+x\0\x02JS");
         for (refusal, number) in [(&by_leader[..], 1), (&by_follower[..], 3)] {
             let mut session = resumed();
             stream(&mut session, 3, &[]);
             let refused = Err(SessionEnd::LoginRejected(b'S'));
-            assert_eq!(hear(&mut session, refusal, 1000), refused);
-            assert_eq!(session.asked_number(), number);
+            assert_eq!(receive(&mut session, refusal, 1000), refused);
+            assert_eq!(session.requested_number(), number);
         }
     }
 
-    /// Story: after a newer login had taken over, the session delivered the whole day a second time.
+    /// Regression: after a newer login had superseded it, the session delivered the whole day a
+    /// second time.
     #[test]
-    fn a_session_that_was_taken_over_delivers_no_message_twice() {
+    fn superseded_session_delivers_no_duplicates() {
         let mut session = session(1);
         let bytes = stream(&mut session, 1, &[b"a", b"b"]);
-        hear(&mut session, &bytes, 1000).expect("legal");
-        let ended = hear(&mut session, b"\0\x01Z", 1000);
+        receive(&mut session, &bytes, 1000).expect("valid");
+        let ended = receive(&mut session, b"\0\x01Z", 1000);
         assert_eq!(ended, Err(SessionEnd::EndOfSession));
         let bytes = stream(&mut session, 1, &[b"a", b"b", b"c"]);
         assert_eq!(
-            hear(&mut session, &bytes, 1000),
+            receive(&mut session, &bytes, 1000),
             Ok(vec![(3, b"c".to_vec())])
         );
     }
 
     #[test]
-    fn a_stream_that_skips_a_message_ends_the_connection() {
+    fn sequence_gap_ends_the_connection() {
         let mut session = session(1);
         let bytes = stream(&mut session, 1, &[b"a"]);
-        hear(&mut session, &bytes, 1000).expect("legal");
+        receive(&mut session, &bytes, 1000).expect("valid");
         let bytes = stream(&mut session, 3, &[b"c"]);
         let gap = SessionEnd::Gap { asked: 2, given: 3 };
-        assert_eq!(hear(&mut session, &bytes, 1000), Err(gap));
+        assert_eq!(receive(&mut session, &bytes, 1000), Err(gap));
         assert_eq!(
             session.next_number(),
             2,
-            "the next login asks again for what is missing"
+            "the next login requests the missing message"
         );
     }
 }

@@ -1,29 +1,30 @@
-//! One session that survives lost connections and knows the exact state of its orders, without I/O.
+//! One session with exact order state across reconnects, without I/O.
 //!
-//! After a reconnect it receives the messages that it missed, asks for its next order number, and sends the requests in
-//! doubt again. A message that was heard before must be the same as then; a new one must fit the orders.
+//! After a reconnect it receives the messages that it missed, queries its next UserRefNum, and
+//! resends the requests in doubt. A replayed message must be identical to the original; a new one
+//! must be consistent with the order state.
 //!
 //! ```text
-//! Down ──logged in: Q──▶ CatchingUp ──answer to Q──▶ Resending ──all in doubt sent again──▶ Ready
+//! Down ──logged in: Q──▶ CatchingUp ──Q response───▶ Resending ──all in doubt are resent──▶ Ready
 //!  ▲────────────────────────────────── ended ───────────────────────────────────────────────┘
 //! ```
 
-use crate::memory::{Seen, StreamError, StreamMemory};
-use crate::orders::{AccountError, Change, Orders};
+use crate::history::{Receipt, StreamError, StreamHistory};
+use crate::orders::{Change, OrderStateError, Orders};
 use crate::outbox::{Outbox, OutboxError};
 use crate::session::SessionEnd;
 use lockstep_record::SessionName;
 use lockstep_wire::ouch::{OuchError, Outbound};
 use thiserror::Error;
 
-/// Limits of a trader's memory.
+/// Capacity limits of a trader.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct TraderLimits {
-    /// Number of remembered orders, including ended ones. Each needs about 80 bytes.
+    /// Maximum number of stored orders, including ended ones. Each needs about 80 bytes.
     pub orders_max: usize,
-    /// Number of remembered messages. Each needs 8 bytes.
+    /// Maximum number of message fingerprints. Each needs 8 bytes.
     pub messages_max: usize,
-    /// Number of unanswered requests.
+    /// Maximum number of unacknowledged requests.
     pub requests_max: usize,
 }
 
@@ -37,56 +38,80 @@ impl Default for TraderLimits {
     }
 }
 
+/// A trader's recovery state. New requests may be sent only in `Ready`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Phase {
+    /// Not logged in.
     Down,
+    /// Receiving missed messages, until the Account Query response arrives.
     CatchingUp,
-    /// Sends unanswered requests again. No new request may overtake them.
+    /// Resending the requests in doubt. No new request may overtake them.
     Resending,
+    /// Caught up, with nothing left to resend.
     Ready,
 }
 
-/// The venue sent something impossible, or the trader reached a limit.
+/// The venue sent an invalid or inconsistent message, or the trader reached a limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum TraderError {
+    /// The message failed the check against the stream's history.
     #[error("message {number}: {error}")]
-    Stream { number: u64, error: StreamError },
+    Stream {
+        /// The message's sequence number.
+        number: u64,
+        /// The check that failed.
+        error: StreamError,
+    },
+    /// The message could not be applied to the order table.
     #[error("message {number}: {error}")]
-    Account { number: u64, error: AccountError },
-    #[error("message {number} cannot be read: {error}")]
-    Unreadable { number: u64, error: OuchError },
+    Account {
+        /// The message's sequence number.
+        number: u64,
+        /// The check that failed.
+        error: OrderStateError,
+    },
+    /// The payload is not an OUCH message.
+    #[error("message {number} is malformed: {error}")]
+    Malformed {
+        /// The message's sequence number.
+        number: u64,
+        /// The parse error.
+        error: OuchError,
+    },
+    /// A request could not be stored for resending.
     #[error(transparent)]
     Outbox(#[from] OutboxError),
 }
 
-/// The client side of one OUCH session: its open orders, its stream, and the requests without an answer.
+/// The client side of one OUCH session: its orders, its stream history and its unacknowledged
+/// requests.
 #[derive(Debug)]
 pub struct Trader {
     limits: TraderLimits,
-    remembers_ended: bool,
+    retains_ended: bool,
     orders: Orders,
-    memory: StreamMemory,
+    history: StreamHistory,
     outbox: Outbox,
     phase: Phase,
     next_user_ref: u32,
-    /// Number of messages that were received again and were the same.
+    /// Number of replayed messages that were verified as identical.
     verified: u64,
     resent: u64,
-    /// This number of the newest unanswered requests must still be sent again.
+    /// How many of the newest unacknowledged requests remain to be resent.
     resend_left: usize,
     last_end: Option<SessionEnd>,
-    /// The trading session to which `memory` belongs.
+    /// The trading session to which `history` belongs.
     session_name: Option<[u8; 10]>,
 }
 
 impl Trader {
-    /// Remembers ended orders too if `remembers_ended`.
-    pub fn new(limits: TraderLimits, remembers_ended: bool) -> Self {
+    /// Creates a trader in phase `Down`. With `retains_ended`, it also retains ended orders.
+    pub fn new(limits: TraderLimits, retains_ended: bool) -> Self {
         Self {
             limits,
-            remembers_ended,
-            orders: new_orders(limits, remembers_ended),
-            memory: StreamMemory::new(limits.messages_max),
+            retains_ended,
+            orders: new_orders(limits, retains_ended),
+            history: StreamHistory::new(limits.messages_max),
             outbox: Outbox::new(limits.requests_max),
             phase: Phase::Down,
             next_user_ref: 1,
@@ -98,12 +123,13 @@ impl Trader {
         }
     }
 
-    /// Begins a trading day: streams and numbers begin at 1, and the venue will report orders that outlived the night
-    /// again. Returns how many orders of the old day were still open; for day orders this should be 0.
+    /// Begins a trading day: sequence numbers and UserRefNums restart at 1, and the venue restates
+    /// GTD orders. Returns how many orders of the previous day were still open, which should be 0
+    /// for day orders.
     pub fn begin_day(&mut self) -> usize {
         let open = self.orders.live_count();
-        self.orders = new_orders(self.limits, self.remembers_ended);
-        self.memory = StreamMemory::new(self.limits.messages_max);
+        self.orders = new_orders(self.limits, self.retains_ended);
+        self.history = StreamHistory::new(self.limits.messages_max);
         self.outbox = Outbox::new(self.limits.requests_max);
         self.phase = Phase::Down;
         self.next_user_ref = 1;
@@ -111,14 +137,15 @@ impl Trader {
         open
     }
 
-    /// Call this with the name in Login Accepted, before [`Self::handle_logged_in`]. In another session of the same date, an order
-    /// is live only if the venue restates it. Numbers of requests continue, and requests in doubt are sent again.
+    /// Call this with the name in Login Accepted, before [`Self::handle_logged_in`]. In a new
+    /// session of the same date, an order is live only if the venue restates it. UserRefNums
+    /// continue, and requests in doubt are resent.
     pub fn handle_session(&mut self, name: &[u8; 10]) {
         if let Some(before) = self.session_name.filter(|before| before != name) {
             let date = |name: &[u8; 10]| SessionName::parse(name).map(|name| name.date);
             if date(&before) == date(name) {
                 self.orders.await_restatements();
-                self.memory = StreamMemory::new(self.limits.messages_max);
+                self.history = StreamHistory::new(self.limits.messages_max);
             } else {
                 self.begin_day();
             }
@@ -126,28 +153,32 @@ impl Trader {
         self.session_name = Some(*name);
     }
 
+    /// The current recovery state.
     pub fn phase(&self) -> Phase {
         self.phase
     }
 
+    /// The order state as of the last message handled.
     pub fn orders(&self) -> &Orders {
         &self.orders
     }
 
-    pub fn memory(&self) -> &StreamMemory {
-        &self.memory
+    /// The fingerprints of the current trading session's messages.
+    pub fn memory(&self) -> &StreamHistory {
+        &self.history
     }
 
+    /// The requests that are not yet settled.
     pub fn outbox(&self) -> &Outbox {
         &self.outbox
     }
 
-    /// Number of messages that the venue sent again and which were identical.
+    /// Number of replayed messages that were verified as identical.
     pub fn verified_count(&self) -> u64 {
         self.verified
     }
 
-    /// Number of requests that were sent again after a reconnect.
+    /// Number of requests resent after a reconnect.
     pub fn resent_count(&self) -> u64 {
         self.resent
     }
@@ -157,19 +188,19 @@ impl Trader {
         self.last_end
     }
 
-    /// Number for the next request that takes one.
+    /// The UserRefNum for the next request that needs one.
     pub fn next_user_ref(&self) -> u32 {
         self.next_user_ref
     }
 
-    /// Returns the next number and marks it as used.
+    /// Returns the next UserRefNum and marks it as used.
     pub fn take_user_ref(&mut self) -> u32 {
         let user_ref = self.next_user_ref;
         self.next_user_ref = user_ref.wrapping_add(1);
         user_ref
     }
 
-    /// Call this when a request is sent. It counts as unanswered until its answer comes.
+    /// Call this before sending a request. It stays in the outbox until a response settles it.
     pub fn handle_request(&mut self, message: &[u8]) -> Result<(), TraderError> {
         Ok(self.outbox.push(message)?)
     }
@@ -177,10 +208,11 @@ impl Trader {
     /// Call this when the login was accepted. The stream continues at `number`. The caller must then send an account
     /// query.
     pub fn handle_logged_in(&mut self, number: u64) {
-        self.memory.begin_at(number);
+        self.history.begin_at(number);
         self.phase = Phase::CatchingUp;
     }
 
+    /// Call this when the connection has ended. Unacknowledged requests are then in doubt.
     pub fn handle_ended(&mut self, why: SessionEnd) {
         self.phase = Phase::Down;
         self.last_end = Some(why);
@@ -189,32 +221,33 @@ impl Trader {
     /// Handles message `number` of the stream. A message that was received before changes nothing. In phase `Resending`
     /// the caller must send `next_resend` until there is none.
     pub fn handle_message(&mut self, number: u64, payload: &[u8]) -> Result<Change, TraderError> {
-        let seen = self.memory.handle_message(number, payload);
-        let seen = seen.map_err(|error| TraderError::Stream { number, error })?;
-        let answer =
-            Outbound::parse(payload).map_err(|error| TraderError::Unreadable { number, error })?;
-        if seen == Seen::Again {
+        let receipt = self.history.handle_message(number, payload);
+        let receipt = receipt.map_err(|error| TraderError::Stream { number, error })?;
+        let message =
+            Outbound::parse(payload).map_err(|error| TraderError::Malformed { number, error })?;
+        if receipt == Receipt::Duplicate {
             self.verified += 1;
             return Ok(Change::None);
         }
-        // Until the session has caught up, this may be the answer to the query after the login, or to an older one. So it
-        // says nothing about other requests.
-        let is_query = matches!(answer, Outbound::AccountQueryResponse(_));
+        // Until the session has caught up, this may be the response to the post-login query or to
+        // an older one, so it does not settle other requests.
+        let is_query = matches!(message, Outbound::AccountQueryResponse(_));
         if !(is_query && self.phase == Phase::CatchingUp) || self.outbox.begins_with_query() {
-            self.outbox.handle_answer(&answer);
+            self.outbox.handle_answer(&message);
         }
-        if let Outbound::AccountQueryResponse(response) = answer
+        if let Outbound::AccountQueryResponse(response) = message
             && self.phase == Phase::CatchingUp
         {
-            // The answer to an older query may be replayed first. Resending too early does no harm: the venue ignores
-            // requests that it has processed, and their answers still come.
+            // The response to an older query may be replayed first. Resending too early is
+            // harmless: the venue ignores requests that it has processed, and their responses still
+            // arrive.
             self.next_user_ref = self.next_user_ref.max(response.next_user_ref_num());
             self.phase = Phase::Resending;
             self.resend_left = self.outbox.len();
         }
         self.settle_resends();
         self.orders
-            .handle_answer(&answer)
+            .handle_answer(&message)
             .map_err(|error| TraderError::Account { number, error })
     }
 
@@ -223,7 +256,7 @@ impl Trader {
         self.outbox.in_doubt()
     }
 
-    /// The oldest request that must be sent again now.
+    /// The next request to resend, if any.
     pub fn next_resend(&self) -> Option<&[u8]> {
         let at = self.outbox.len().checked_sub(self.resend_left)?;
         (self.phase == Phase::Resending).then(|| self.outbox.get(at))?
@@ -236,7 +269,7 @@ impl Trader {
         self.settle_resends();
     }
 
-    /// Removes requests that were answered in the meantime from those to send again.
+    /// Excludes requests that were settled in the meantime from those to resend.
     fn settle_resends(&mut self) {
         self.resend_left = self.resend_left.min(self.outbox.len());
         if self.phase == Phase::Resending && self.resend_left == 0 {
@@ -245,9 +278,9 @@ impl Trader {
     }
 }
 
-fn new_orders(limits: TraderLimits, remembers_ended: bool) -> Orders {
-    if remembers_ended {
-        Orders::remembering_ended(limits.orders_max)
+fn new_orders(limits: TraderLimits, retains_ended: bool) -> Orders {
+    if retains_ended {
+        Orders::retaining_ended(limits.orders_max)
     } else {
         Orders::new(limits.orders_max)
     }
@@ -273,12 +306,14 @@ mod tests {
     }
 
     #[test]
-    fn a_session_goes_down_catches_up_and_is_ready_again() {
+    fn catches_up_after_reconnect() {
         let mut trader = Trader::new(TraderLimits::default(), false);
         assert_eq!(trader.phase(), Phase::Down);
         trader.handle_logged_in(1);
         assert_eq!(trader.phase(), Phase::CatchingUp);
-        trader.handle_message(1, &query_response(5)).expect("fits");
+        trader
+            .handle_message(1, &query_response(5))
+            .expect("consistent");
         assert_eq!(
             (
                 trader.phase(),
@@ -289,36 +324,42 @@ mod tests {
         );
         let mut query = [0; 8];
         let length = encode_account_query(&mut query);
-        trader.handle_request(&query[..length]).expect("room");
+        trader
+            .handle_request(&query[..length])
+            .expect("outbox has capacity");
         trader.handle_ended(SessionEnd::Closed(CloseReason::Reset));
         assert_eq!(
             (trader.phase(), trader.in_doubt().count()),
             (Phase::Down, 1)
         );
         trader.handle_logged_in(2);
-        // The missed answer comes first. Then no request is unanswered.
-        trader.handle_message(2, &query_response(6)).expect("fits");
+        // The missed response arrives first and settles the only request.
+        trader
+            .handle_message(2, &query_response(6))
+            .expect("consistent");
         assert_eq!((trader.phase(), trader.resent_count()), (Phase::Ready, 0));
     }
 
     #[test]
-    fn what_is_in_doubt_is_sent_again_before_anything_new() {
+    fn resends_in_doubt_requests_before_ready() {
         let mut trader = Trader::new(TraderLimits::default(), false);
         trader.handle_logged_in(1);
-        trader.handle_message(1, &query_response(1)).expect("fits");
+        trader
+            .handle_message(1, &query_response(1))
+            .expect("consistent");
         for user_ref in 1..=3 {
             let mut message = [0; 16];
             let length = encode_cancel(user_ref, 0, &mut message);
-            trader.handle_request(&message[..length]).expect("room");
+            trader
+                .handle_request(&message[..length])
+                .expect("outbox has capacity");
         }
-        assert_eq!(
-            trader.next_resend(),
-            None,
-            "a live session sends nothing again"
-        );
+        assert_eq!(trader.next_resend(), None, "a live session resends nothing");
         trader.handle_ended(SessionEnd::TimedOut);
         trader.handle_logged_in(2);
-        trader.handle_message(2, &query_response(1)).expect("fits");
+        trader
+            .handle_message(2, &query_response(1))
+            .expect("consistent");
         let user_ref = |trader: &Trader| trader.next_resend().map(|message| message[4]);
         assert_eq!(
             (trader.phase(), user_ref(&trader)),
@@ -334,26 +375,35 @@ mod tests {
         );
     }
 
-    /// Story: a cancel and an account query were lost with their connection. The answer to the query after the next login
-    /// was taken for that of the lost one, so the cancel counted as answered, and was never sent again.
+    /// Regression: a cancel and an account query were lost with their connection. The response to
+    /// the post-login query was attributed to the lost one, so the cancel counted as settled and
+    /// was never resent.
     #[test]
-    fn the_answer_after_a_login_settles_no_request_in_doubt() {
+    fn post_login_query_settles_no_request() {
         let mut trader = Trader::new(TraderLimits::default(), false);
         trader.handle_logged_in(1);
-        trader.handle_message(1, &query_response(1)).expect("fits");
+        trader
+            .handle_message(1, &query_response(1))
+            .expect("consistent");
         let mut message = [0; 16];
         let length = encode_cancel(1, 0, &mut message);
-        trader.handle_request(&message[..length]).expect("room");
+        trader
+            .handle_request(&message[..length])
+            .expect("outbox has capacity");
         let length = encode_account_query(&mut message);
-        trader.handle_request(&message[..length]).expect("room");
+        trader
+            .handle_request(&message[..length])
+            .expect("outbox has capacity");
         trader.handle_ended(SessionEnd::TimedOut);
         trader.handle_logged_in(2);
-        trader.handle_message(2, &query_response(1)).expect("fits");
+        trader
+            .handle_message(2, &query_response(1))
+            .expect("consistent");
         assert_eq!(trader.next_resend().map(|message| message[0]), Some(b'X'));
     }
 
     #[test]
-    fn a_message_that_cannot_be_is_an_error_with_its_number() {
+    fn errors_include_the_sequence_number() {
         let mut trader = Trader::new(TraderLimits::default(), false);
         trader.handle_logged_in(1);
         let gap = trader
@@ -365,7 +415,7 @@ mod tests {
         );
         let unreadable = trader.handle_message(1, b"?").expect_err("no OUCH");
         assert!(
-            matches!(unreadable, TraderError::Unreadable { number: 1, .. }),
+            matches!(unreadable, TraderError::Malformed { number: 1, .. }),
             "{unreadable}"
         );
         let canceled = Canceled {
@@ -389,7 +439,9 @@ mod tests {
     fn a_new_day_begins_at_number_one() {
         let mut trader = Trader::new(TraderLimits::default(), true);
         trader.handle_logged_in(1);
-        trader.handle_message(1, &query_response(7)).expect("fits");
+        trader
+            .handle_message(1, &query_response(7))
+            .expect("consistent");
         assert_eq!(trader.begin_day(), 0);
         assert_eq!(
             (trader.memory().next_number(), trader.next_user_ref()),
@@ -404,6 +456,6 @@ mod tests {
         let length = event.encode(Appendage::ABSENT, &mut bytes);
         trader
             .handle_message(1, &bytes[..length])
-            .expect("another story, another day");
+            .expect("a new day has a new history");
     }
 }

@@ -19,22 +19,34 @@ use thiserror::Error;
 /// Why a request was not sent. It was not stored either.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum RequestError {
+    /// The trader is disconnected or still recovering.
     #[error("trader {trader} is not ready: it is {phase:?}")]
-    NotReady { trader: usize, phase: Phase },
+    NotReady {
+        /// The index from [`Traders::add`].
+        trader: usize,
+        /// Any phase but `Ready`.
+        phase: Phase,
+    },
+    /// The connection could not accept the message.
     #[error(transparent)]
     Send(#[from] SendError),
+    /// The trader's outbox could not store the request.
     #[error(transparent)]
     Trader(#[from] TraderError),
 }
 
-/// Terms of a new order. The trader chooses its number.
+/// A displayed limit order. The trader assigns its UserRefNum.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct NewOrder {
+    /// A sell is sent as `S`, never as a short sale.
     pub side: Side,
+    /// A multiple of the instrument's lot size, at most 999,999.
     pub quantity: u32,
+    /// Padded right with spaces; see [`symbol`](crate::request::symbol).
     pub symbol: [u8; 8],
+    /// A multiple of the instrument's tick size.
     pub price: Price,
-    /// Immediate or cancel instead of day.
+    /// Time in force IOC instead of day.
     pub is_immediate: bool,
 }
 
@@ -44,35 +56,36 @@ pub struct Traders<D, C = Clock> {
     client: Client<D, C>,
     traders: Vec<Trader>,
     limits: TraderLimits,
-    remembers_ended: bool,
+    retains_ended: bool,
 }
 
 impl<D: Driver> Traders<D> {
     /// Creates traders that use the system's clock.
-    pub fn new(driver: D, limits: TraderLimits, remembers_ended: bool) -> Self {
-        Self::with_clock(driver, Clock::start(), limits, remembers_ended)
+    pub fn new(driver: D, limits: TraderLimits, retains_ended: bool) -> Self {
+        Self::with_clock(driver, Clock::start(), limits, retains_ended)
     }
 }
 
 impl<D: Driver, C: TimeSource> Traders<D, C> {
-    /// Creates traders with another clock. If `remembers_ended`, they also remember ended orders.
-    pub fn with_clock(driver: D, clock: C, limits: TraderLimits, remembers_ended: bool) -> Self {
+    /// Creates traders with the given clock. With `retains_ended`, they also retain ended orders.
+    pub fn with_clock(driver: D, clock: C, limits: TraderLimits, retains_ended: bool) -> Self {
         Self {
             client: Client::new(driver, clock),
             traders: Vec::new(),
             limits,
-            remembers_ended,
+            retains_ended,
         }
     }
 
-    /// Adds a trader. It asks for its stream from number 1, whatever `login.number` says, because it must know all
-    /// orders.
+    /// Adds a trader and returns its index. It requests its stream from number 1, regardless of
+    /// `login.number`, because it must see all orders.
     pub fn add(&mut self, login: Login) -> usize {
         self.traders
-            .push(Trader::new(self.limits, self.remembers_ended));
+            .push(Trader::new(self.limits, self.retains_ended));
         self.client.add(Login { number: 1, ..login })
     }
 
+    /// The traders, indexed by the value that [`Self::add`] returned.
     pub fn traders(&self) -> &[Trader] {
         &self.traders
     }
@@ -82,8 +95,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         (0..self.traders.len()).try_for_each(|trader| self.client.connect(trader, address))
     }
 
-    /// Makes the next connections replay the day from the first message, so that every remembered message is sent again
-    /// and compared.
+    /// Makes the next connections replay the day from the first message, so that every message is
+    /// verified against the history.
     pub fn rewind(&mut self) {
         (0..self.traders.len()).for_each(|trader| self.client.rewind(trader, 1));
     }
@@ -96,12 +109,14 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         self.traders.iter_mut().map(Trader::begin_day).sum()
     }
 
+    /// Returns whether every trader is in [`Phase::Ready`].
     pub fn are_ready(&self) -> bool {
         self.traders
             .iter()
             .all(|trader| trader.phase() == Phase::Ready)
     }
 
+    /// Returns whether [`Self::is_down`] holds for every trader.
     pub fn are_down(&self) -> bool {
         (0..self.traders.len()).all(|trader| self.is_down(trader))
     }
@@ -111,7 +126,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         !self.client.is_connected(trader)
     }
 
-    /// Number of unanswered requests of all traders.
+    /// Number of unacknowledged requests over all traders.
     pub fn unanswered_count(&self) -> usize {
         self.traders
             .iter()
@@ -131,7 +146,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         let work = self.client.poll(&mut adapter);
         let Adapter { error, joined, .. } = adapter;
         for trader in joined {
-            self.ask_number(trader);
+            self.send_account_query(trader);
         }
         for trader in 0..self.traders.len() {
             self.resend(trader);
@@ -145,7 +160,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         self.client.wait(at_most);
     }
 
-    /// Sends a new order; returns its number.
+    /// Sends a new order and returns its UserRefNum.
     pub fn enter(&mut self, trader: usize, order: &NewOrder) -> Result<u32, RequestError> {
         let user_ref = self.ready(trader)?.next_user_ref();
         let mut message = [0; REQUEST_LENGTH_MAX];
@@ -162,7 +177,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         Ok(self.traders[trader].take_user_ref())
     }
 
-    /// Reduces an order to `new_total` shares of the chain, including executed ones; 0 cancels everything that is open.
+    /// Reduces an order's chain to `new_total`, including the executed quantity; 0 cancels the
+    /// whole open quantity.
     pub fn cancel(
         &mut self,
         trader: usize,
@@ -175,7 +191,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         self.send(trader, &message[..length])
     }
 
-    /// Replaces an order. `total` is the total of the chain, including executed shares. Returns the new number.
+    /// Replaces an order and returns the new UserRefNum. `total` is the total of the chain,
+    /// including the executed quantity.
     pub fn replace(
         &mut self,
         trader: usize,
@@ -190,9 +207,9 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         Ok(self.traders[trader].take_user_ref())
     }
 
-    /// Asks for the trader's next number. The answer also settles all earlier requests: those without an answer were
-    /// ignored (for example a cancel of an ended order) and leave the outbox. Events caused by other traders may still
-    /// be on their way.
+    /// Sends an Account Query. Its response settles all earlier requests: those without a response
+    /// of their own were ignored (such as a cancel of an ended order) and leave the outbox. Events
+    /// caused by other traders may still be in flight.
     pub fn settle(&mut self, trader: usize) -> Result<(), RequestError> {
         self.ready(trader)?;
         let mut message = [0; REQUEST_LENGTH_MAX];
@@ -235,7 +252,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
 
     fn send(&mut self, trader: usize, message: &[u8]) -> Result<(), RequestError> {
         let now_ns = self.client.now_ns();
-        // Room is checked first, because a request must be stored as unanswered before any byte of it is sent.
+        // Check the send buffer first: a request is stored in the outbox before it is sent, and
+        // must not be stored unless it will be.
         if self.client.send_room(trader) < message.len() {
             return Err(SendError::Full { session: trader }.into());
         }
@@ -243,15 +261,16 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         Ok(self.client.send(trader, message, now_ns)?)
     }
 
-    fn ask_number(&mut self, trader: usize) {
+    fn send_account_query(&mut self, trader: usize) {
         let mut query = [0; REQUEST_LENGTH_MAX];
         let length = encode_account_query(&mut query);
         let now_ns = self.client.now_ns();
-        // A new connection has room. If it is already closed again, the query follows after the next login.
+        // A new connection has buffer space. If it is already closed, the query is sent after the
+        // next login.
         let _ = self.client.send(trader, &query[..length], now_ns);
     }
 
-    /// Sends unanswered requests again, as far as the send buffer has room.
+    /// Resends requests in doubt until the send buffer is full.
     fn resend(&mut self, trader: usize) {
         let now_ns = self.client.now_ns();
         while let Some(message) = self.traders[trader].next_resend() {

@@ -2,7 +2,8 @@
 
 use lockstep_record::{MatchNumber, OrderReference, Price};
 
-/// A value that takes exactly [`Field::WIDTH`] bytes on the wire: integers big-endian, text as it is.
+/// A value that occupies exactly [`Field::WIDTH`] bytes on the wire: integers big-endian, text
+/// unchanged.
 pub trait Field: Copy {
     /// Bytes on the wire.
     const WIDTH: usize;

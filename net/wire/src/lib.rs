@@ -1,9 +1,9 @@
 //! SoupBinTCP 3.00, OUCH 5.0 and ITCH 5.0: codecs and session state machines.
 //!
-//! They turn legal bytes into command records and events into legal bytes, and name what is illegal. Everything is a
-//! function of bytes and of a time that the caller passes in: this crate never opens a socket, reads a clock,
-//! allocates, or decides about trading. `docs/wire-protocol.md` lists the answer to each input, with one test for each
-//! row.
+//! They convert valid messages to command records and events to messages, and report invalid input
+//! as typed errors. The crate is sans-I/O: the caller supplies bytes and time, and it never opens a
+//! socket, reads a clock, allocates or makes a trading decision. `docs/wire-protocol.md` specifies
+//! the response to each input, with a test for each row.
 //!
 //! Each decoder is one function, which accepts any bytes: [`soup::split_client`], [`soup::split_server`],
 //! [`ouch::Inbound::parse`], [`ouch::Outbound::parse`], [`itch::Message::parse`], [`proxy::ProxyHeader::parse`].
@@ -15,7 +15,7 @@
 //! use lockstep_wire::ouch::{INBOUND_LENGTH_MAX, inbound::CancelOrder, Appendage, write_command};
 //! use lockstep_wire::soup::{self, ClientSession, Input, Login, ServerSession, Timing};
 //!
-//! // What a client sends: its login and a cancel.
+//! // The client sends a login and a cancel.
 //! let mut client = ClientSession::new(0, Default::default());
 //! let mut bytes = [0; 128];
 //! let mut length = client.log_in(&Login::new("alice", "secret", 1)?, 0, &mut bytes).unwrap();
@@ -24,19 +24,19 @@
 //! let message_length = cancel.encode(Appendage::ABSENT, &mut message);
 //! length += soup::encode_unsequenced(&message[..message_length], &mut bytes[length..]);
 //!
-//! // What the venue makes of it.
+//! // The venue decodes them.
 //! let mut session = ServerSession::new(0, Timing::default());
 //! let mut record = [0; RECORD_LENGTH_MAX];
 //! let mut record_length = 0;
 //! let mut at = 0;
 //! while at < length {
-//!     let taken = session.handle_bytes(&bytes[at..length], 0)?;
-//!     at += taken.consumed;
-//!     match taken.input {
-//!         // Verify the password, put the login in order, then answer it.
+//!     let decoded = session.handle_bytes(&bytes[at..length], 0)?;
+//!     at += decoded.consumed;
+//!     match decoded.input {
+//!         // Verify the password, sequence the login, then respond.
 //!         Some(Input::Login(_)) => {
-//!             let mut answer = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
-//!             session.login_accepted(b"     SESS1", StreamNumber(1), 0, &mut answer);
+//!             let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
+//!             session.login_accepted(b"     SESS1", StreamNumber(1), 0, &mut response);
 //!         }
 //!         Some(Input::Data(payload)) => {
 //!             let source = Source { session: SessionId(3), epoch: ConnectionEpoch(1), gateway: Gateway(1) };
@@ -49,6 +49,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 #![no_std]
+#![warn(missing_docs)]
 #![forbid(unsafe_code)]
 
 #[cfg(test)]

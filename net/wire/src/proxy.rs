@@ -1,11 +1,12 @@
-//! Reads the PROXY protocol, version 2, by which a proxy tells the original address of a connection in its first bytes.
+//! Parses PROXY protocol version 2 headers, in which a proxy passes on the client's address at the
+//! start of a connection.
 //!
 //! Source: "The PROXY protocol", section 2.2 (haproxy.org). Version 1, a text format, is not supported.
 //!
 //! ```text
 //! 12 signature · 1 version 2 and command · 1 family and transport · 2 length of the rest, big-endian
 //! IPv4: 4 source · 4 destination · 2 source port · 2 destination port; IPv6: the same with 16 and 16
-//! then type-length-value fields, which are passed over
+//! then type-length-value fields, which are skipped
 //! ```
 
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -15,25 +16,32 @@ const SIGNATURE: [u8; 12] = *b"\r\n\r\n\0\r\nQUIT\n";
 const FIXED_LENGTH: usize = 16;
 /// Longest header that is accepted, including its additional fields.
 pub const PROXY_HEADER_LENGTH_MAX: usize = 2_048;
-/// Number of bytes at the beginning of a header that contain everything needed. The rest is skipped.
+/// Number of leading header bytes that always suffice for parsing. The rest is skipped.
 pub const PROXY_HEADER_DECIDED: usize = FIXED_LENGTH + 36;
 
+/// Why the start of a connection is not an acceptable PROXY header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ProxyError {
+    /// The 12-byte signature does not match.
     #[error("the connection does not begin with a header of the PROXY protocol, version 2")]
     Missing,
-    #[error("PROXY header: version and command {0:#04x} are not known")]
+    /// The byte is neither version 2 LOCAL (0x20) nor version 2 PROXY (0x21).
+    #[error("PROXY header: unknown version and command {0:#04x}")]
     Command(u8),
+    /// The address family and transport byte is not supported.
     #[error("PROXY header: family and transport {0:#04x} are not TCP over IPv4 or IPv6")]
     Family(u8),
-    #[error("PROXY header: {0} bytes after the fixed part are too few or too many")]
+    /// The length field is too small for the addresses, or exceeds [`PROXY_HEADER_LENGTH_MAX`].
+    #[error(
+        "PROXY header: length {0} is too short for the addresses, or the header exceeds {PROXY_HEADER_LENGTH_MAX} bytes"
+    )]
     Length(u16),
 }
 
 /// The content of a header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProxyHeader {
-    /// Address from which the client connected. `None`: the proxy itself connects, to check whether the venue listens.
+    /// The client's address; `None` for the proxy's own connections, such as health checks.
     pub source: Option<SocketAddr>,
     /// Length of the whole header, at most [`PROXY_HEADER_LENGTH_MAX`]. The client's first byte follows it.
     pub length: usize,
@@ -42,7 +50,7 @@ pub struct ProxyHeader {
 impl ProxyHeader {
     /// Reads the header at the beginning of `bytes`. `None` if more bytes are needed, at most [`PROXY_HEADER_DECIDED`].
     ///
-    /// An illegal header is refused as soon as its first wrong byte has arrived.
+    /// An invalid header is rejected as soon as its first invalid byte has arrived.
     pub fn parse(bytes: &[u8]) -> Result<Option<Self>, ProxyError> {
         let known = bytes.len().min(SIGNATURE.len());
         if bytes[..known] != SIGNATURE[..known] {
@@ -102,7 +110,7 @@ mod tests {
     const V4: [u8; 12] = [192, 0, 2, 7, 10, 0, 0, 1, 0x30, 0x39, 0, 80];
 
     #[test]
-    fn both_families_with_and_without_further_fields() {
+    fn parses_ipv4_and_ipv6_with_and_without_tlvs() {
         let address = |text: &str| Some(text.parse::<SocketAddr>().unwrap());
         let mut v6 = [0; 36];
         v6[..2].copy_from_slice(&[0x20, 0x01]);
@@ -119,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn each_part_of_a_header_asks_for_more_until_it_is_decided() {
+    fn partial_header_needs_more_bytes() {
         let whole = header(0x21, 0x11, &[&V4[..], &[0; 100]].concat());
         for length in 0..whole.len() {
             let parsed = ProxyHeader::parse(&whole[..length]).unwrap();
@@ -129,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proxy_that_speaks_for_itself_has_no_client() {
+    fn local_connection_has_no_source() {
         for bytes in [
             header(0x20, 0, &[]),
             header(0x20, 0x77, &[1; 9]),
@@ -141,7 +149,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_header_is_refused_at_its_first_wrong_byte() {
+    fn rejects_header_at_first_invalid_byte() {
         let parse = ProxyHeader::parse;
         assert_eq!(parse(b"\0"), Err(ProxyError::Missing));
         assert_eq!(parse(b"PROXY TCP4"), Err(ProxyError::Missing));

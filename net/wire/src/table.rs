@@ -1,7 +1,7 @@
 //! Generates a message from one table: a struct with its values, and the functions that read and write its fixed part.
 //!
-//! A row is `offset field: type`. A table with a gap or an overlap does not compile. OUCH and ITCH both use this, and
-//! each adds its own parts (`ouch/message.rs`, `itch/message.rs`).
+//! A row is `offset field: type`. A table with a gap or an overlap does not compile. OUCH and ITCH
+//! both build on this (`ouch/message.rs`, `itch/message.rs`).
 
 /// Returns whether rows of (offset, width) fill the bytes between the type and `length` without a gap or overlap.
 pub(crate) const fn tiles(rows: &[(usize, usize)], length: usize) -> bool {
@@ -29,7 +29,11 @@ macro_rules! layout {
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         pub struct $name {
-            $( $(#[$field_doc])* pub $field: $field_type, )*
+            $(
+                $(#[$field_doc])*
+                #[doc = concat!("\n\nWire offset ", stringify!($offset), ".")]
+                pub $field: $field_type,
+            )*
         }
 
         impl $name {
@@ -60,6 +64,7 @@ macro_rules! layout {
         impl $view<'_> {
             $(
                 $(#[$field_doc])*
+                #[doc = concat!("\n\nWire offset ", stringify!($offset), ".")]
                 #[inline(always)]
                 pub fn $field(&self) -> $field_type {
                     let width = <$field_type as $crate::Field>::WIDTH;

@@ -237,7 +237,7 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
     }
     let status = json(folder, &["show", "status"]);
     assert_eq!(status["open_orders"], 0);
-    bad(folder, &["show", "trade", "1"], 1, "broken already");
+    bad(folder, &["show", "trade", "1"], 1, "already broken");
     let firm = json(folder, &["show", "firm", "ALFA"]);
     assert_eq!(firm["limits"]["long_max"], 5_000);
     stop_in_order(venue);

@@ -1,13 +1,14 @@
-//! The header of every ITCH message, after the byte for its type.
+//! The header that follows the type byte of every ITCH message.
 
 use crate::Field;
 
 /// The fields that every message has: instrument, tracking number and time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Header {
-    /// Code of the instrument on this day; 0 = the message concerns no instrument.
+    /// Stock Locate: the instrument's code for the day; 0 if the message is not about an
+    /// instrument.
     pub locate: u16,
-    /// Free for the sender's use.
+    /// Tracking Number, for the sender's internal use.
     pub tracking: u16,
     /// ns since midnight; 48 bits on the wire.
     pub time_ns: u64,

@@ -30,7 +30,7 @@ macro_rules! messages {
                 }
             }
 
-            #[doc = concat!("View of a [`", stringify!($name), "`].")]
+            #[doc = concat!("Zero-copy view of a [`", stringify!($name), "`].")]
             #[derive(Clone, Copy)]
             pub struct $view<'a> {
                 fixed: &'a [u8; $length],
@@ -57,14 +57,14 @@ macro_rules! messages {
         /// A message of known type and correct length.
         #[derive(Clone, Copy, Debug)]
         pub enum Message<'a> {
-            $( $name($view<'a>), )*
+            $( $(#[$doc])* $name($view<'a>), )*
         }
 
         impl<'a> Message<'a> {
             /// Type and length of each message.
             pub const MESSAGES: &'static [(u8, usize)] = &[$( ($type, $length), )*];
 
-            /// Reads one message. `bytes` must contain nothing else.
+            /// Parses one message, which must fill `bytes` exactly.
             #[inline]
             pub fn parse(bytes: &'a [u8]) -> Result<Self, ItchError> {
                 match bytes.first() {
@@ -74,13 +74,15 @@ macro_rules! messages {
                 }
             }
 
+            /// The fields common to all message types.
             pub fn header(&self) -> Header {
                 match self {
                     $( Self::$name(message) => message.header(), )*
                 }
             }
 
-            /// Writes the message again, with the same bytes. Returns their number.
+            /// Re-encodes the message, byte for byte, and returns its length. Panics if `out` is
+            /// too short.
             pub fn encode(&self, out: &mut [u8]) -> usize {
                 match self {
                     $( Self::$name(message) => message.values().encode(out), )*

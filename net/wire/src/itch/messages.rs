@@ -24,7 +24,7 @@ messages! {
         11 code: u8,
     }
 
-    /// `O` `S` `Q`: messages, system hours, market hours begin. `M` `E` `C`: market hours, system hours, messages end.
+    /// `R`: an instrument's reference data.
     StockDirectory / StockDirectoryView = b'R', 39 bytes {
         11 stock: [u8; 8],
         19 market_category: u8,
@@ -46,7 +46,7 @@ messages! {
     /// `H`: the trading state of an instrument.
     TradingAction / TradingActionView = b'H', 25 bytes {
         11 stock: [u8; 8],
-        /// `H` halted, `P` paused, `Q` quotes only, `T` trading.
+        /// `H` halted, `P` paused, `Q` quotation only, `T` trading.
         19 state: u8,
         20 reserved: u8,
         21 reason: [u8; 4],
@@ -79,7 +79,7 @@ messages! {
         11 level: u8,
     }
 
-    /// `K`: quoting of a new issue.
+    /// `K`: the quotation release time of an IPO.
     IpoQuoting / IpoQuotingView = b'K', 28 bytes {
         11 stock: [u8; 8],
         /// Seconds since midnight.
@@ -136,12 +136,12 @@ messages! {
         11 order_reference: OrderReference,
         19 shares: u32,
         23 match_number: MatchNumber,
-        /// `N`: another message already contains this volume.
+        /// `N`: another message reports this volume; do not count it twice.
         31 printable: u8,
         32 price: u32,
     }
 
-    /// `X`: a part of an order is cancelled.
+    /// `X`: an order is partially cancelled.
     OrderCancel / OrderCancelView = b'X', 23 bytes {
         11 order_reference: OrderReference,
         19 shares: u32,
@@ -172,7 +172,7 @@ messages! {
         36 match_number: MatchNumber,
     }
 
-    /// `Q`: an auction's trade.
+    /// `Q`: the total volume of an auction (cross).
     CrossTrade / CrossTradeView = b'Q', 40 bytes {
         11 shares: u64,
         19 stock: [u8; 8],
@@ -182,12 +182,12 @@ messages! {
         39 cross_type: u8,
     }
 
-    /// `B`: a trade is cancelled.
+    /// `B`: a trade is broken.
     BrokenTrade / BrokenTradeView = b'B', 19 bytes {
         11 match_number: MatchNumber,
     }
 
-    /// `I`: what an auction would do if it traded now.
+    /// `I`: the indicative price and imbalance of an auction (NOII).
     NetOrderImbalance / NetOrderImbalanceView = b'I', 50 bytes {
         11 paired_shares: u64,
         19 imbalance_shares: u64,

@@ -1,12 +1,22 @@
-//! Nasdaq TotalView-ITCH 5.0: reads every message as a checked view, and writes it from values.
+//! Nasdaq TotalView-ITCH 5.0: validated views and encoders for every message.
 //!
 //! ```text
 //! message: u8 type | u16 locate | u16 tracking number | u48 ns since midnight | fixed fields
 //! ```
-//! Integers are big-endian, text is padded with spaces on the right, prices are in 1/10,000. In a file (BinaryFILE) a
-//! big-endian u16 with the length stands before each message, and a length of zero ends the file.
+//! Integers are big-endian, text is padded right with spaces, and prices are in 1/10,000. In a file
+//! (BinaryFILE), each message is prefixed with its length as a big-endian u16, and a length of zero
+//! ends the file.
 //!
-//! A view guarantees a known type and the right length, but not sensible values.
+//! Field names and letter codes follow the specification. The most common fields are:
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `stock` | the symbol |
+//! | `order_reference` | the id from Add Order, by which later messages refer to the order |
+//! | `shares` | the quantity added, executed or cancelled by this message |
+//! | `match_number` | the id of a trade, by which Broken Trade refers to it |
+//!
+//! A view guarantees a known type and the correct length, but does not validate field values.
 
 mod header;
 mod message;
@@ -20,14 +30,20 @@ use thiserror::Error;
 /// Why bytes are not an ITCH message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ItchError {
+    /// The input has no bytes.
     #[error("empty message; an ITCH message has at least its type")]
     Empty,
+    /// The first byte is not an ITCH 5.0 message type.
     #[error("unknown ITCH message type {0:#04x}")]
     UnknownType(u8),
+    /// The length differs from the fixed length of the message type.
     #[error("ITCH message '{}' of {length} bytes; it must have {expected}", char::from(*.message))]
     Length {
+        /// The type byte.
         message: u8,
+        /// The actual length in bytes.
         length: usize,
+        /// The length in the specification.
         expected: usize,
     },
 }

@@ -1,6 +1,6 @@
 //! The appendage: optional elements after the fixed part of an OUCH message.
 //!
-//! All elements are checked when the message is parsed, so that iterating over them cannot fail.
+//! All elements are validated when the message is parsed, so iterating over them cannot fail.
 
 use super::error::OuchError;
 use super::option::{OPTIONS, OptionTag};
@@ -8,7 +8,8 @@ use crate::Field;
 use core::fmt;
 use thiserror::Error;
 
-/// Longest appendage that a client may send. Every option of the tag table fits into it twice.
+/// Maximum length of a client's appendage in bytes. It can hold every option in the tag table
+/// twice.
 pub const APPENDAGE_LENGTH_MAX: usize = 512;
 
 const _: () = {
@@ -23,29 +24,29 @@ const _: () = {
 
 /// Length of the length field before an appendage, in bytes.
 pub(super) const LENGTH_FIELD: usize = 2;
-/// Length of the bytes before an element's value: its length and its tag.
+/// Length of an element's header: its length byte and its tag.
 pub(super) const ELEMENT_HEADER: usize = 2;
 
 /// Whether a message may have an appendage.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Block {
-    /// The length field is always there.
+    /// The length field is mandatory.
     Always,
     /// Length field and appendage may be absent together.
     Optional,
     Never,
 }
 
-/// Options of a message, whose form has been checked.
+/// The options of a message, with validated framing.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Appendage<'a> {
     bytes: &'a [u8],
-    /// True if the length field is there. It distinguishes an absent appendage from an empty one.
+    /// Whether the length field is present. It distinguishes an absent appendage from an empty one.
     present: bool,
 }
 
 impl<'a> Appendage<'a> {
-    /// No appendage. The length field is left out if the message permits it; otherwise it is 0.
+    /// No appendage. The length field is omitted if the message permits it; otherwise it is 0.
     pub const ABSENT: Self = Self {
         bytes: &[],
         present: false,
@@ -128,7 +129,7 @@ impl<'a> Appendage<'a> {
         self.bytes.is_empty()
     }
 
-    /// Returns whether the length field is there.
+    /// Returns whether the length field is present.
     #[inline(always)]
     pub fn is_present(&self) -> bool {
         self.present
@@ -206,6 +207,7 @@ impl fmt::Debug for Appendage<'_> {
 /// One option.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct Element<'a> {
+    /// May be a tag that is not in the tag table.
     pub tag: OptionTag,
     /// As sent; integers are big-endian.
     pub bytes: &'a [u8],
@@ -251,13 +253,16 @@ impl<'a> Iterator for Elements<'a> {
     }
 }
 
-/// The appendage would be longer than allowed.
+/// An option does not fit: the appendage would exceed [`APPENDAGE_LENGTH_MAX`], or the value 254
+/// bytes.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
     "option {tag} of {width} bytes does not fit: an appendage has at most {APPENDAGE_LENGTH_MAX} bytes"
 )]
 pub struct AppendageFull {
+    /// The tag of the option that was not added.
     pub tag: u8,
+    /// The length of its value in bytes.
     pub width: usize,
 }
 
@@ -269,6 +274,7 @@ pub struct AppendageBuffer {
 }
 
 impl AppendageBuffer {
+    /// Creates an empty buffer with inline capacity for [`APPENDAGE_LENGTH_MAX`] bytes.
     pub const fn new() -> Self {
         Self {
             bytes: [0; APPENDAGE_LENGTH_MAX],
@@ -276,6 +282,7 @@ impl AppendageBuffer {
         }
     }
 
+    /// Removes all options.
     pub fn clear(&mut self) {
         self.length = 0;
     }

@@ -1,7 +1,8 @@
 //! Turns a client's OUCH message into the command record that is sequenced, stored and applied.
 //!
-//! Values are copied unchanged, even if they are illegal. Only the state machine rejects them, so every node gives the
-//! same answer. Each option becomes a part of the record (`docs/journal-format.md`, "Part").
+//! Values are copied unchanged, even invalid ones. Only the state machine rejects them, so every
+//! node produces the same response. Each option becomes a part of the record
+//! (`docs/journal-format.md`, "Part").
 
 use super::appendage::{APPENDAGE_LENGTH_MAX, Appendage, ELEMENT_HEADER};
 use super::error::OuchError;
@@ -30,15 +31,15 @@ const fn part_length(width: usize) -> usize {
     PART_HEADER_LENGTH + width.next_multiple_of(8)
 }
 
-/// The most bytes that the parts of a legal appendage can take. For each length `n` it tries every last element, after
-/// the best way to fill the bytes before it.
+/// The maximum total length of the parts of a valid appendage, by dynamic programming: for each
+/// appendage length, try every last element after the best filling of the preceding bytes.
 const fn parts_length_max() -> usize {
     let mut best = [0usize; APPENDAGE_LENGTH_MAX + 1];
     let mut filled = 1;
     while filled <= APPENDAGE_LENGTH_MAX {
         best[filled] = best[filled - 1];
-        // An element's value may have 254 bytes, but long ones need not be tried: a value of 9 bytes needs less room
-        // than two values of 1 byte.
+        // A value may have 254 bytes, but long values need not be tried: one value of 9 bytes
+        // produces fewer part bytes than two values of 1 byte.
         let mut width = 0;
         while width <= 16 && width + ELEMENT_HEADER <= filled {
             let parts = best[filled - width - ELEMENT_HEADER] + part_length(width);
@@ -173,7 +174,9 @@ impl Inbound<'_> {
     }
 }
 
-/// Reads a payload and writes its record. This is everything that the gateway does with a message.
+/// Parses a payload and writes its record; the gateway does nothing else with a message. Returns
+/// the record's length. Panics if `out` is too short; [`COMMAND_RECORD_LENGTH_MAX`] bytes always
+/// suffice.
 #[inline]
 pub fn write_command(payload: &[u8], source: Source, out: &mut [u8]) -> Result<usize, OuchError> {
     Inbound::parse(payload).map(|message| message.write_record(source, out))

@@ -1,7 +1,6 @@
 //! Turns an event of the state machine into the bytes that a client receives.
 //!
-//! These functions depend only on their arguments. So a replay of the log gives the same bytes, on any node and at any
-//! time.
+//! These functions are pure, so replaying the log produces the same bytes on any node at any time.
 
 use super::appendage::{Block, ELEMENT_HEADER, LENGTH_FIELD};
 use super::option::{Encoding, OPTIONS, OptionTag};
@@ -16,7 +15,7 @@ pub const OUTBOUND_LENGTH_MAX: usize = outbound::Replaced::FIXED_LENGTH + ECHO_L
 /// Length of the longest message to a client, including the header of its sequenced data packet.
 pub const SEQUENCED_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + OUTBOUND_LENGTH_MAX;
 
-/// Room for each option that a client may send, once.
+/// The total length of one instance of each option that a client may send.
 const ECHO_LENGTH_MAX: usize = {
     let mut length = 0;
     let mut at = 0;
@@ -39,11 +38,12 @@ const _: () = {
     assert!(outbound::Restated::FIXED_LENGTH + 6 + 10 + 10 + 6 + 3 <= OUTBOUND_LENGTH_MAX);
 };
 
-/// Writes the event as a sequenced data packet, `u16 length | 'S' | message`. These bytes are sent, stored and
-/// replayed. Returns their number.
+/// Writes the event as a sequenced data packet, `u16 length | 'S' | message`, and returns its
+/// length. These bytes are sent, stored and replayed.
 ///
 /// Panics if `out` is shorter than [`SEQUENCED_LENGTH_MAX`].
-// Inlined, because the caller usually knows the kind of event, so that no branch on it remains.
+// Inlined so that the match on the event kind, which is usually constant at the call site, is
+// optimised away.
 #[inline(always)]
 pub fn encode_sequenced(to: &Delivery, event: &Event<'_>, out: &mut [u8]) -> usize {
     let out = &mut out[..SEQUENCED_LENGTH_MAX];
@@ -147,7 +147,7 @@ fn encode_replaced(timestamp: u64, original: u32, terms: &OrderTerms<'_>, out: &
     finish_terms(length, outbound::Replaced::BLOCK, terms, out)
 }
 
-/// Writes the events that normal order flow seldom causes.
+/// Encodes the events that are rare in normal order flow.
 #[cold]
 fn encode_rare(timestamp: u64, event: &Event<'_>, out: &mut [u8]) -> usize {
     match *event {
@@ -402,8 +402,9 @@ impl<'a> Options<'a> {
         self.length
     }
 
-    /// Writes the parts which are options of a client with the right width. Each tag is written once, in the order of
-    /// the parts, so that the tag table bounds the length. The channel is left out, because the event has it.
+    /// Echoes the parts that are client options of the correct width. Each tag is written once, in
+    /// the order of the parts, so the tag table bounds the length. UserRefIdx is omitted, because
+    /// it comes from the event.
     #[inline(never)]
     fn echo(&mut self, parts: Parts<'_>) {
         let mut echoed = 0u32;
@@ -426,7 +427,7 @@ impl<'a> Options<'a> {
     }
 }
 
-/// For a part that is sent back: its row in the tag table, and its tag.
+/// The tag table row and tag of a part that is echoed.
 fn echoed_tag(part: &Part<'_>) -> Option<(usize, OptionTag)> {
     let tag = OptionTag(u8::try_from(part.tag.0).ok()?);
     let row = tag.row()?;

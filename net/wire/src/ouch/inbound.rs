@@ -27,7 +27,8 @@ messages! {
         6 quantity: u32,
         10 symbol: [u8; 8],
         18 price: Price,
-        /// `0` day, `3` immediate or cancel; `5`, `6` and `E` are the other values of OUCH.
+        /// `0` day, `3` IOC, `6` GTT or GTD. OUCH also defines `5` and `E`, which this venue
+        /// rejects.
         26 time_in_force: u8,
         27 display: u8,
         28 capacity: u8,
@@ -36,11 +37,12 @@ messages! {
         31 client_order_id: [u8; 14],
     }
 
-    /// `U`: replaces an order by one with another price, quantity or both, and new priority.
+    /// `U`: cancel/replace. The replacement may have another price and quantity, and loses time
+    /// priority.
     ReplaceOrder / ReplaceOrderView = b'U', 40 bytes, Always appendage {
         1 original_user_ref_num: u32,
         5 user_ref_num: u32,
-        /// Total of the chain, including executed shares.
+        /// Total of the chain, including the executed quantity.
         9 quantity: u32,
         13 price: Price,
         21 time_in_force: u8,
@@ -52,7 +54,7 @@ messages! {
     /// `X`: reduces an order or cancels it.
     CancelOrder / CancelOrderView = b'X', 9 bytes, Optional appendage {
         1 user_ref_num: u32,
-        /// New total of the chain; 0 cancels everything that is open.
+        /// New total of the chain; 0 cancels the whole open quantity.
         5 quantity: u32,
     }
 
@@ -60,6 +62,7 @@ messages! {
     ModifyOrder / ModifyOrderView = b'M', 10 bytes, Optional appendage {
         1 user_ref_num: u32,
         5 side: u8,
+        /// New total of the chain. It cannot be raised.
         6 quantity: u32,
     }
 
@@ -84,13 +87,13 @@ messages! {
         5 firm: [u8; 4],
     }
 
-    /// `Q`: asks for the next order number.
+    /// `Q`: requests the next usable UserRefNum.
     AccountQuery / AccountQueryView = b'Q', 1 bytes, Optional appendage {
     }
 }
 
 direction! {
-    /// A message from a client. Its type is known and its length is legal.
+    /// A message from a client. Its type is known and its length is valid.
     Inbound:
     EnterOrder / EnterOrderView
     ReplaceOrder / ReplaceOrderView

@@ -34,7 +34,7 @@ macro_rules! messages {
             }
         }
 
-        #[doc = concat!("View of a [`", stringify!($name), "`].")]
+        #[doc = concat!("Zero-copy view of a [`", stringify!($name), "`].")]
         #[derive(Clone, Copy)]
         pub struct $view<'a> {
             fixed: &'a [u8; $name::FIELDS_LENGTH],
@@ -42,7 +42,7 @@ macro_rules! messages {
         }
 
         impl<'a> $view<'a> {
-            /// Checks the length and the form of the options; `payload` begins with the type.
+            /// Validates the length and the framing of the options; `payload` begins with the type.
             #[inline(always)]
             pub(super) fn parse(payload: &'a [u8]) -> Result<Self, OuchError> {
                 let Some((fixed, rest)) = payload.split_first_chunk() else {
@@ -57,6 +57,7 @@ macro_rules! messages {
                 Ok(Self { fixed, appendage })
             }
 
+            /// The message's options; empty if it has none.
             #[inline(always)]
             pub fn appendage(&self) -> Appendage<'a> {
                 self.appendage
@@ -86,11 +87,14 @@ macro_rules! direction {
         $(#[$doc])*
         #[derive(Clone, Copy, Debug)]
         pub enum $direction<'a> {
-            $( $name($view<'a>), )*
+            $(
+                #[doc = concat!("See [`", stringify!($name), "`].")]
+                $name($view<'a>),
+            )*
         }
 
         impl<'a> $direction<'a> {
-            /// Reads one message. Checks its type, its length and the form of its options.
+            /// Parses one message, validating its type, its length and the framing of its options.
             #[inline]
             pub fn parse(payload: &'a [u8]) -> Result<Self, OuchError> {
                 let Some(&message) = payload.first() else {
@@ -117,8 +121,8 @@ macro_rules! direction {
                 }
             }
 
-            /// Writes the message again, with the same bytes. Returns their number. Tests and fuzzers use it to show
-            /// that nothing was lost in reading.
+            /// Re-encodes the message, byte for byte, and returns its length. Tests and fuzzers use
+            /// it to show that parsing is lossless. Panics if `out` is too short.
             pub fn encode(&self, out: &mut [u8]) -> usize {
                 match self {
                     $( Self::$name(message) => message.values().encode(message.appendage(), out), )*

@@ -1,4 +1,5 @@
-//! OUCH 5.0: all messages in both directions as checked views, and their conversion to commands and from events.
+//! OUCH 5.0: validated views of all messages in both directions, and their conversion to commands
+//! and from events.
 //!
 //! ```text
 //! message:   u8 type | fixed fields | u16 appendage length | appendage
@@ -7,7 +8,27 @@
 //! Integers are big-endian, text is padded with spaces on the right, prices are in 1/10,000. The requests `X`, `M`, `Q`
 //! and most responses may omit the length field together with the appendage.
 //!
-//! A view guarantees a known type and a legal length. Only the state machine judges the values.
+//! A view guarantees a known type and a valid length. Only the state machine validates field
+//! values.
+//!
+//! Field names follow the specification. These fields occur in many messages:
+//!
+//! | field | meaning |
+//! |---|---|
+//! | `timestamp` | ns since the trading day's midnight |
+//! | `user_ref_num` | the client's id of an order or request; increasing within a UserRefIdx |
+//! | `original_user_ref_num` | the id of the order being replaced |
+//! | `client_order_id` | ClOrdID: free text that the venue echoes |
+//! | `order_reference` | the venue's id of an order |
+//! | `match_number` | the venue's id of a trade, identical for both sides |
+//! | `side` | `B` buy, `S` sell, `T` sell short, `E` sell short exempt |
+//! | `symbol`, `firm` | the instrument and the firm code |
+//! | `time_in_force` | `0` day, `3` IOC (FOK if MinQty is the quantity), `6` GTT or GTD |
+//! | `display` | `Y` or `A` displayed, `N` hidden |
+//! | `capacity` | `A` agency, `P` principal, `R` riskless principal, `O` other |
+//! | `intermarket_sweep` | must be `N` at this venue |
+//! | `cross_type` | `N` continuous, or auction only: `O` opening, `C` closing, `H` volatility |
+//! | `liquidity` | `A` added, `J` added (hidden), `R` removed; the cross type in an auction |
 
 mod appendage;
 mod command;

@@ -11,26 +11,35 @@ pub enum Encoding {
     Integer,
 }
 
-/// An option's tag on the wire.
+/// An option's tag on the wire. [`PartTag`] documents the values of the options that clients send.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OptionTag(pub u8);
 
 /// One row of the tag table.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OptionSpec {
+    /// 1 to 28 are defined by OUCH 5.0; 200 and above are venue extensions.
     pub tag: OptionTag,
+    /// The name in the specification, or in `docs/wire-protocol.md` for a venue extension.
     pub name: &'static str,
     /// Length of the value in bytes.
     pub width: u8,
+    /// Determines whether the bytes are swapped between wire and record.
     pub encoding: Encoding,
-    /// True if only the venue may send it. It is never sent back to a client.
+    /// Whether only the venue may send it. If a client does, it is not echoed.
     pub venue_only: bool,
 }
 
 macro_rules! options {
     ($( $tag:literal $constant:ident $name:literal $width:literal $encoding:ident $sender:ident; )*) => {
         impl OptionTag {
-            $( pub const $constant: Self = Self($tag); )*
+            $(
+                #[doc = concat!(
+                    "Tag ", stringify!($tag), ", ", $name, ": ", stringify!($width), "-byte [`Encoding::",
+                    stringify!($encoding), "`]. Sender: ", stringify!($sender), "."
+                )]
+                pub const $constant: Self = Self($tag);
+            )*
         }
 
         /// The tag table: the options of OUCH 5.0, then the venue's own from 200 on.
@@ -92,7 +101,7 @@ static INDEX: [u8; 256] = {
     let mut at = 0;
     while at < OPTIONS.len() {
         let tag = OPTIONS[at].tag.0 as usize;
-        assert!(index[tag] == UNKNOWN, "a tag stands twice");
+        assert!(index[tag] == UNKNOWN, "duplicate tag");
         index[tag] = at as u8;
         at += 1;
     }
@@ -102,21 +111,22 @@ const UNKNOWN: u8 = u8::MAX;
 const _: () = assert!(OPTIONS.len() < UNKNOWN as usize);
 
 impl OptionTag {
-    /// Index of the tag's row in [`OPTIONS`]. `None` if the tag has no meaning.
+    /// Index of the tag's row in [`OPTIONS`]; `None` if the tag is unassigned.
     #[inline]
     pub(super) fn row(self) -> Option<usize> {
         let row = INDEX[usize::from(self.0)];
         (row != UNKNOWN).then_some(usize::from(row))
     }
 
-    /// The tag's row in the tag table. `None` if the tag has no meaning.
+    /// The tag's row in the tag table; `None` if the tag is unassigned.
     #[inline]
     pub fn spec(self) -> Option<&'static OptionSpec> {
         self.row().map(|row| &OPTIONS[row])
     }
 
-    /// What a state machine that does not know the tag must do. Unassigned tags below 200 are ignored, as OUCH says.
-    /// All others are rejected, because they may change the meaning of the order. Tag 0 is never valid and is rejected.
+    /// How a state machine that does not know the tag must handle it. Unassigned tags below 200 are
+    /// ignored, as OUCH specifies. All others are rejected, because they may change the meaning of
+    /// the order. Tag 0 is never valid and is rejected.
     #[inline]
     pub fn policy(self) -> Policy {
         let assigned = self.spec().is_some();

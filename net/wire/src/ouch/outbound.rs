@@ -41,7 +41,7 @@ messages! {
         9 original_user_ref_num: u32,
         13 user_ref_num: u32,
         17 side: u8,
-        /// Shares that are open now.
+        /// The open quantity of the replacement.
         18 quantity: u32,
         22 symbol: [u8; 8],
         30 price: Price,
@@ -55,31 +55,37 @@ messages! {
         52 client_order_id: [u8; 14],
     }
 
-    /// `C`: shares were cancelled. The order may still be live.
+    /// `C`: the open quantity was reduced. The order may still be live.
     Canceled / CanceledView = b'C', 18 bytes, Optional appendage {
         1 timestamp: u64,
         9 user_ref_num: u32,
+        /// The quantity removed, not the remainder.
         13 quantity: u32,
+        /// A [`CancelReason`](lockstep_record::event::CancelReason) letter.
         17 reason: u8,
     }
 
-    /// `D`: shares were cancelled by self-match prevention.
+    /// `D`: AIQ Canceled; self-trade prevention reduced the order.
     SelfMatchCanceled / SelfMatchCanceledView = b'D', 32 bytes, Optional appendage {
         1 timestamp: u64,
         9 user_ref_num: u32,
+        /// The quantity that the order lost.
         13 decrement: u32,
         /// Always `Q`.
         17 reason: u8,
+        /// The quantity that would have traded.
         18 quantity_prevented: u32,
         22 price: Price,
         30 liquidity: u8,
+        /// The self-trade prevention mode: `N`, `O`, `B` or `D`.
         31 strategy: u8,
     }
 
-    /// `E`: shares traded.
+    /// `E`: an execution.
     Executed / ExecutedView = b'E', 36 bytes, Always appendage {
         1 timestamp: u64,
         9 user_ref_num: u32,
+        /// The quantity of this execution, not the cumulative one.
         13 quantity: u32,
         17 price: Price,
         25 liquidity: u8,
@@ -91,25 +97,27 @@ messages! {
         1 timestamp: u64,
         9 user_ref_num: u32,
         13 match_number: MatchNumber,
+        /// `E` erroneous, `C` consent, `S` supervisory, `X` external.
         21 reason: u8,
         22 client_order_id: [u8; 14],
     }
 
-    /// `J`: a request was rejected. Its number is used up.
+    /// `J`: a request was rejected. Its UserRefNum is consumed.
     Rejected / RejectedView = b'J', 29 bytes, Optional appendage {
         1 timestamp: u64,
         9 user_ref_num: u32,
+        /// A [`RejectReason`](lockstep_record::event::RejectReason) code.
         13 reason: u16,
         15 client_order_id: [u8; 14],
     }
 
-    /// `P`: a cancel waits for a cross.
+    /// `P`: a cancel is deferred until after a cross. This venue does not send it.
     CancelPending / CancelPendingView = b'P', 13 bytes, Optional appendage {
         1 timestamp: u64,
         9 user_ref_num: u32,
     }
 
-    /// `I`: a cancel came too late for a cross.
+    /// `I`: a cancel arrived too late for a cross. This venue does not send it.
     CancelReject / CancelRejectView = b'I', 13 bytes, Optional appendage {
         1 timestamp: u64,
         9 user_ref_num: u32,
@@ -129,11 +137,12 @@ messages! {
         1 timestamp: u64,
         9 user_ref_num: u32,
         13 side: u8,
-        /// Shares that are open now.
+        /// The open quantity after the change.
         14 quantity: u32,
     }
 
-    /// `R`: an order displays another quantity.
+    /// `R`: an iceberg order was replenished, or an order was carried into a new trading session.
+    /// The values are options.
     Restated / RestatedView = b'R', 16 bytes, Always appendage {
         1 timestamp: u64,
         9 user_ref_num: u32,
@@ -162,7 +171,7 @@ messages! {
         13 firm: [u8; 4],
     }
 
-    /// `Q`: the next number that the client may use.
+    /// `Q`: the next UserRefNum that the client may use.
     AccountQueryResponse / AccountQueryResponseView = b'Q', 13 bytes, Optional appendage {
         1 timestamp: u64,
         9 next_user_ref_num: u32,
@@ -170,7 +179,7 @@ messages! {
 }
 
 direction! {
-    /// A message from the venue. Its type is known and its length is legal.
+    /// A message from the venue. Its type is known and its length is valid.
     Outbound:
     SystemEvent / SystemEventView
     Accepted / AcceptedView

@@ -1,7 +1,7 @@
 //! The client's side of a SoupBinTCP connection, without I/O.
 //!
-//! It counts sequenced messages, so that a client that reconnects can ask for the first one that it missed. It never
-//! drops or invents a message: each number is returned exactly once, in order.
+//! It counts sequenced messages, so that a reconnecting client can request the first one that it
+//! missed. Each sequence number is returned exactly once, in order.
 
 use super::encode::encode_login;
 use super::frame::{FrameError, ServerPacket, split_server};
@@ -10,12 +10,12 @@ use super::number::NumberError;
 use lockstep_record::StreamNumber;
 use thiserror::Error;
 
-/// Time limits of a client, in ns.
+/// A client's timeouts, in ns. The defaults are those of SoupBinTCP: 1 s and 15 s.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ClientTiming {
     /// A client that has sent nothing for this long sends a heartbeat.
     pub heartbeat_interval_ns: u64,
-    /// If nothing came from the server for this time, the connection counts as broken.
+    /// The connection is considered lost after receiving nothing for this long.
     pub idle_timeout_ns: u64,
 }
 
@@ -28,55 +28,76 @@ impl Default for ClientTiming {
     }
 }
 
+/// The life cycle of a client connection, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientState {
+    /// No login has been sent.
     Connected,
+    /// Waiting for Login Accepted or Login Rejected.
     LoginSent,
+    /// Sequenced data may arrive, and heartbeats are due.
     LoggedIn,
+    /// The connection must be closed. Further bytes are discarded.
     Ended,
 }
 
-/// What the server has sent.
+/// A packet from the server that the caller must handle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ServerInput<'a> {
+    /// `A`: sequenced data follows.
     LoginAccepted {
+        /// The trading session's name, padded left with spaces.
         session: [u8; 10],
         /// Number of the next sequenced message on this connection.
         number: StreamNumber,
     },
     /// `A` not authorized, `S` session not available. The server then closes.
     LoginRejected(u8),
+    /// `S`: one message of the session's stream.
     Sequenced {
+        /// Implicit on the wire: counted from the number in Login Accepted.
         number: StreamNumber,
+        /// An OUCH message.
         payload: &'a [u8],
     },
     /// Data without a number (SoupBinTCP 4.00); this venue sends none.
     Unsequenced(&'a [u8]),
+    /// `+`: diagnostic text, not to be parsed.
     Debug(&'a [u8]),
-    /// The trading session is over, or a newer login has taken it. The server then closes.
+    /// `Z`: the trading session has ended, or a newer login has superseded this one. The server
+    /// then closes.
     EndOfSession,
 }
 
 /// Result of one call of [`ClientSession::handle_bytes`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClientTaken<'a> {
+pub struct ClientDecoded<'a> {
     /// Bytes to drop from the front. 0: more bytes are needed.
     pub consumed: usize,
     /// `None` if more bytes are needed, and for heartbeats.
     pub input: Option<ServerInput<'a>>,
 }
 
-/// What a server must not do.
+/// A protocol violation by the server.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ClientViolation {
+    /// A malformed packet.
     #[error(transparent)]
     Frame(#[from] FrameError),
-    #[error("login accepted carries an unreadable number: {0}")]
+    /// The sequence number in Login Accepted is not a number.
+    #[error("invalid sequence number in Login Accepted: {0}")]
     Number(#[from] NumberError),
+    /// A well-formed packet that is not allowed in the current state.
     #[error("unexpected packet type '{}' in state {state:?}", char::from(*.packet_type))]
-    OutOfPlace { packet_type: u8, state: ClientState },
+    UnexpectedPacket {
+        /// The type byte.
+        packet_type: u8,
+        /// The state in which it arrived.
+        state: ClientState,
+    },
 }
 
+/// What the caller must do when a timer expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ClientTimerAction {
     /// Send [`CLIENT_HEARTBEAT`](super::CLIENT_HEARTBEAT), then call `handle_sent`.
@@ -89,7 +110,7 @@ pub enum ClientTimerAction {
 #[derive(Clone, Debug)]
 pub struct ClientSession {
     timing: ClientTiming,
-    heard_ns: u64,
+    received_ns: u64,
     sent_ns: u64,
     /// Number of the next sequenced message. Valid after the login.
     next_number: StreamNumber,
@@ -97,23 +118,26 @@ pub struct ClientSession {
 }
 
 impl ClientSession {
+    /// Creates the state of a new connection. The idle timeout runs from `now_ns`, a monotonic
+    /// time.
     pub fn new(now_ns: u64, timing: ClientTiming) -> Self {
         Self {
             timing,
-            heard_ns: now_ns,
+            received_ns: now_ns,
             sent_ns: now_ns,
             next_number: StreamNumber(0),
             state: ClientState::Connected,
         }
     }
 
+    /// The current state; [`ClientState::Ended`] is final.
     #[inline(always)]
     pub fn state(&self) -> ClientState {
         self.state
     }
 
-    /// Number of the next sequenced message, which is the number to ask for after a reconnect. 0 before the first
-    /// accepted login.
+    /// Number of the next sequenced message, which is the one to request after a reconnect. 0
+    /// before the login is accepted.
     #[inline(always)]
     pub fn next_number(&self) -> StreamNumber {
         self.next_number
@@ -131,34 +155,34 @@ impl ClientSession {
         Some(encode_login(login, out))
     }
 
-    /// Takes at most one packet from the front of `bytes`. Call it again while it consumes. After an
-    /// error the session has ended.
+    /// Consumes at most one packet from the front of `bytes`. Call it until it consumes nothing. An
+    /// error ends the session.
     #[inline]
     pub fn handle_bytes<'a>(
         &mut self,
         bytes: &'a [u8],
         now_ns: u64,
-    ) -> Result<ClientTaken<'a>, ClientViolation> {
+    ) -> Result<ClientDecoded<'a>, ClientViolation> {
         if self.state == ClientState::Ended {
-            return Ok(ClientTaken {
+            return Ok(ClientDecoded {
                 consumed: bytes.len(),
                 input: None,
             });
         }
         if !bytes.is_empty() {
-            self.heard_ns = now_ns;
+            self.received_ns = now_ns;
         }
-        let taken = self.take(bytes);
-        if taken.is_err() {
+        let decoded = self.decode(bytes);
+        if decoded.is_err() {
             self.state = ClientState::Ended;
         }
-        taken
+        decoded
     }
 
     #[inline(always)]
-    fn take<'a>(&mut self, bytes: &'a [u8]) -> Result<ClientTaken<'a>, ClientViolation> {
+    fn decode<'a>(&mut self, bytes: &'a [u8]) -> Result<ClientDecoded<'a>, ClientViolation> {
         let Some(frame) = split_server(bytes)? else {
-            return Ok(ClientTaken {
+            return Ok(ClientDecoded {
                 consumed: 0,
                 input: None,
             });
@@ -193,13 +217,13 @@ impl ClientSession {
                 Some(ServerInput::EndOfSession)
             }
             (_, state) => {
-                return Err(ClientViolation::OutOfPlace {
+                return Err(ClientViolation::UnexpectedPacket {
                     packet_type: frame.packet_type,
                     state,
                 });
             }
         };
-        Ok(ClientTaken {
+        Ok(ClientDecoded {
             consumed: frame.length(),
             input,
         })
@@ -222,7 +246,7 @@ impl ClientSession {
         if self.state == ClientState::Ended {
             return None;
         }
-        if now_ns.saturating_sub(self.heard_ns) >= self.timing.idle_timeout_ns {
+        if now_ns.saturating_sub(self.received_ns) >= self.timing.idle_timeout_ns {
             self.state = ClientState::Ended;
             return Some(ClientTimerAction::ServerTimedOut);
         }

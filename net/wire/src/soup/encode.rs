@@ -1,4 +1,4 @@
-//! Writes SoupBinTCP packets into buffers of the caller.
+//! Encodes SoupBinTCP packets into caller-provided buffers.
 //!
 //! A buffer that is too short is a bug of the caller and panics. All lengths are constants or have a constant limit.
 
@@ -12,12 +12,16 @@ use super::number::{NUMBER_WIDTH, write_number};
 use core::fmt;
 use lockstep_record::event::LoginRejectReason;
 
+/// The complete Server Heartbeat packet.
 pub const SERVER_HEARTBEAT: [u8; 3] = [0, 1, b'H'];
+/// The complete Client Heartbeat packet.
 pub const CLIENT_HEARTBEAT: [u8; 3] = [0, 1, b'R'];
+/// The complete End of Session packet.
 pub const END_OF_SESSION: [u8; 3] = [0, 1, b'Z'];
+/// The complete Logout Request packet.
 pub const LOGOUT_REQUEST: [u8; 3] = [0, 1, b'O'];
 
-/// Longest text of a debug packet. Longer texts are cut.
+/// Maximum length of a debug packet's text. Longer text is truncated.
 pub const DEBUG_TEXT_LENGTH_MAX: usize = 160;
 /// Length of the longest debug packet, with its header.
 pub const DEBUG_PACKET_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + DEBUG_TEXT_LENGTH_MAX;
@@ -77,14 +81,15 @@ pub fn encode_unsequenced(payload: &[u8], out: &mut [u8]) -> usize {
     length
 }
 
-/// Writes `+` with the text of `reason`, cut to [`DEBUG_TEXT_LENGTH_MAX`] bytes. Returns the packet's length, at most
-/// [`DEBUG_PACKET_LENGTH_MAX`]; `out` must have this room. It formats text, so it must not run on the hot path.
+/// Writes `+` with the text of `reason`, truncated to [`DEBUG_TEXT_LENGTH_MAX`] bytes, and returns
+/// the packet's length. `out` must hold [`DEBUG_PACKET_LENGTH_MAX`] bytes. It formats text, so it
+/// must not run on the hot path.
 pub fn encode_debug(reason: &dyn fmt::Display, out: &mut [u8]) -> usize {
     let mut text = Text {
         out: &mut out[FRAME_HEADER_LENGTH..DEBUG_PACKET_LENGTH_MAX],
         length: 0,
     };
-    // The only possible error is that the buffer is full. Then the text is cut.
+    // The only possible error is a full buffer, which truncates the text.
     let _ = fmt::write(&mut text, format_args!("{reason}"));
     let length = text.length;
     write_header(out, b'+', length);
@@ -99,8 +104,8 @@ struct Text<'a> {
 
 impl fmt::Write for Text<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
-        let room = self.out.len() - self.length;
-        let taken = text.len().min(room);
+        let remaining = self.out.len() - self.length;
+        let taken = text.len().min(remaining);
         self.out[self.length..self.length + taken].copy_from_slice(&text.as_bytes()[..taken]);
         self.length += taken;
         if taken < text.len() {
@@ -116,7 +121,7 @@ mod tests {
 
     /// Compares with bytes written by hand from the packet tables.
     #[test]
-    fn server_packets_are_the_tables() {
+    fn server_packets_match_specification() {
         let mut out = [0xEE; 64];
         let length = encode_login_accepted(b"SESS1     ", 42, &mut out);
         assert_eq!(&out[..length], b"\x00\x1FA     SESS1                  42");
@@ -134,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn client_packets_are_the_tables() {
+    fn client_packets_match_specification() {
         let mut out = [0xEE; 64];
         let login = Login {
             session: *b"     SESS1",
@@ -152,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn debug_text_is_cut_at_its_bound() {
+    fn debug_text_is_truncated() {
         let mut out = [0xEE; DEBUG_PACKET_LENGTH_MAX];
         let length = encode_debug(&"why", &mut out);
         assert_eq!(&out[..length], b"\x00\x04+why");

@@ -1,14 +1,14 @@
-//! Splits a byte stream into SoupBinTCP packets, and gives a view of each packet in both directions.
+//! SoupBinTCP framing, and views of the packets in both directions.
 //!
-//! An illegal packet is refused as soon as its first wrong byte has arrived. So the error does not depend on how TCP
-//! splits the bytes, and no memory is used for a packet that cannot become legal.
+//! An invalid packet is rejected as soon as its first invalid byte has arrived. The error therefore
+//! does not depend on TCP segmentation, and a packet that cannot become valid is never buffered.
 
 use super::login::{LOGIN_REQUEST_PAYLOAD, LoginRequest, pad_left};
 use super::number::{NUMBER_WIDTH, parse_number};
 use crate::ouch::{INBOUND_LENGTH_MAX, OUTBOUND_LENGTH_MAX};
 use thiserror::Error;
 
-/// Length of the bytes before a packet's payload: length and type.
+/// Length of a packet's header: the length field and the type.
 pub const FRAME_HEADER_LENGTH: usize = 3;
 
 /// Longest packet that a client may send, including its length field. A receive buffer of this size is always enough.
@@ -21,9 +21,11 @@ const _: () = assert!(CLIENT_FRAME_LENGTH_MAX >= LOGIN_REQUEST_FRAME_LENGTH);
 const _: () = assert!(SERVER_FRAME_LENGTH_MAX >= FRAME_HEADER_LENGTH + OUTBOUND_LENGTH_MAX);
 const _: () = assert!(SERVER_FRAME_LENGTH_MAX >= super::DEBUG_PACKET_LENGTH_MAX);
 
-/// Lengths of whole packets, including the length field.
+/// Length of a Login Request packet, including the length field.
 pub const LOGIN_REQUEST_FRAME_LENGTH: usize = FRAME_HEADER_LENGTH + LOGIN_REQUEST_PAYLOAD;
+/// Length of a Login Accepted packet, including the length field.
 pub const LOGIN_ACCEPTED_FRAME_LENGTH: usize = FRAME_HEADER_LENGTH + LOGIN_ACCEPTED_PAYLOAD;
+/// Length of a Login Rejected packet, including the length field.
 pub const LOGIN_REJECTED_FRAME_LENGTH: usize = FRAME_HEADER_LENGTH + 1;
 
 /// Length of the payload of `A`: session 10, number 20.
@@ -32,20 +34,31 @@ pub(super) const LOGIN_ACCEPTED_PAYLOAD: usize = 10 + NUMBER_WIDTH;
 /// Why bytes are not a packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FrameError {
+    /// The length field is 0.
     #[error("packet length 0; a packet has at least its type")]
     ZeroLength,
-    #[error("packet of {length} bytes; at most {length_max} are taken")]
-    TooLong { length: usize, length_max: usize },
+    /// The packet exceeds [`CLIENT_FRAME_LENGTH_MAX`] or [`SERVER_FRAME_LENGTH_MAX`].
+    #[error("packet of {length} bytes; at most {length_max} are allowed")]
+    TooLong {
+        /// The packet's length in bytes, including the length field.
+        length: usize,
+        /// The limit for this direction.
+        length_max: usize,
+    },
+    /// The type byte is not defined by SoupBinTCP.
     #[error("unknown packet type {0:#04x}")]
     UnknownType(u8),
     /// A type that only the other side may send.
     #[error("packet type '{}' is not for this direction", char::from(*.0))]
     WrongDirection(u8),
+    /// A fixed-length packet has another length.
     #[error("packet type '{}' has length {length}, it must be {expected}", char::from(*.packet_type))]
     Length {
+        /// The type byte.
         packet_type: u8,
         /// Length of type and payload, as in the length field.
         length: usize,
+        /// The value that the length field must have.
         expected: usize,
     },
 }
@@ -53,7 +66,9 @@ pub enum FrameError {
 /// One whole packet.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Frame<'a> {
+    /// The ASCII letter after the length field; see the [module documentation](super).
     pub packet_type: u8,
+    /// The bytes after the type; may be empty.
     pub payload: &'a [u8],
 }
 
@@ -152,10 +167,15 @@ fn split(
 /// The packets that a client may send.
 #[derive(Clone, Copy, Debug)]
 pub enum ClientPacket<'a> {
+    /// `L` Login Request.
     Login(LoginRequest<'a>),
+    /// `U` Unsequenced Data: one OUCH message.
     Unsequenced(&'a [u8]),
+    /// `R` Client Heartbeat.
     Heartbeat,
+    /// `O` Logout Request.
     Logout,
+    /// `+` Debug: free text.
     Debug(&'a [u8]),
 }
 
@@ -208,13 +228,19 @@ impl LoginAccepted<'_> {
 /// The packets that a server may send.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum ServerPacket<'a> {
+    /// `A` Login Accepted.
     LoginAccepted(LoginAccepted<'a>),
-    /// `A` not authorized, `S` session not available.
+    /// `J` Login Rejected: `A` not authorized, `S` session not available.
     LoginRejected(u8),
+    /// `S` Sequenced Data: one OUCH message.
     Sequenced(&'a [u8]),
+    /// `U` Unsequenced Data (SoupBinTCP 4.00).
     Unsequenced(&'a [u8]),
+    /// `H` Server Heartbeat.
     Heartbeat,
+    /// `Z` End of Session.
     EndOfSession,
+    /// `+` Debug: free text.
     Debug(&'a [u8]),
 }
 

@@ -1,6 +1,6 @@
 //! The login request: a view for the venue, the values for a client, and the comparison of credentials.
 //!
-//! Nothing here prints or stores a password. The node verifies it on a helper thread.
+//! Nothing here prints or stores a password. The node verifies it on a worker thread.
 
 use super::number::{NUMBER_WIDTH, NumberError, parse_number, trim, write_number};
 use core::fmt;
@@ -19,19 +19,27 @@ const _: () = assert!(NUMBER_AT + NUMBER_WIDTH == LOGIN_REQUEST_PAYLOAD);
 /// Why a text cannot be a user name or a password.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum CredentialError {
+    /// The text is empty. The value is the maximum length.
     #[error("is empty; give 1 to {0} characters")]
     Empty(usize),
-    #[error("has {length} characters; SoupBinTCP carries at most {length_max}")]
-    TooLong { length: usize, length_max: usize },
-    #[error("holds byte {0:#04x}; use printable ASCII without spaces")]
+    /// The text does not fit the login field.
+    #[error("has {length} characters; SoupBinTCP allows at most {length_max}")]
+    TooLong {
+        /// The text's length in bytes.
+        length: usize,
+        /// 6 for a user name, 10 for a password.
+        length_max: usize,
+    },
+    /// The text contains a space, a control character or a non-ASCII byte.
+    #[error("contains byte {0:#04x}; use printable ASCII without spaces")]
     NotPrintable(u8),
 }
 
-/// Text of a login field in its canonical form: without padding, and in upper case, because SoupBinTCP compares user
-/// names and passwords without regard to case.
+/// A login field in canonical form: without padding and in upper case, because SoupBinTCP user
+/// names and passwords are case-insensitive.
 ///
-/// Hashes, definitions and comparisons always use this form. [`Credential::new`] makes it for the configuration,
-/// [`LoginRequest`] for the wire.
+/// Hashes, definitions and comparisons always use this form. [`Credential::new`] builds it from the
+/// configuration, and [`LoginRequest`] from the wire.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub struct Credential<const N: usize> {
     /// Padded right with spaces.
@@ -99,7 +107,7 @@ impl<const N: usize> fmt::Debug for Credential<N> {
 pub struct Password(Credential<10>);
 
 impl Password {
-    /// Converts a text that an operator has typed.
+    /// Converts a text of 1 to 10 printable ASCII characters.
     pub fn new(text: &str) -> Result<Self, CredentialError> {
         Credential::new(text).map(Self)
     }
@@ -131,29 +139,32 @@ impl<'a> LoginRequest<'a> {
         field
     }
 
+    /// The user name in canonical form; empty if the field is blank.
     pub fn user(&self) -> User {
         Credential::from_field(&self.field(0))
     }
 
+    /// The password in canonical form, not yet verified.
     pub fn password(&self) -> Password {
         Password(Credential::from_field(&self.field(PASSWORD_AT)))
     }
 
-    /// The trading session that the client wants, padded left as the venue writes it; all spaces = the current one.
-    /// Clients may pad it on either side.
+    /// The requested trading session, padded left as the venue writes it; all spaces = the current
+    /// one. Clients may pad it on either side.
     pub fn session(&self) -> [u8; 10] {
         pad_left(&self.field(SESSION_AT))
     }
 
-    /// The next message number that the client wants: 1 = from the start, 0 = new messages only.
+    /// The requested sequence number: 1 = from the start, 0 = new messages only.
     pub fn number(&self) -> Result<u64, NumberError> {
         parse_number(&self.field(NUMBER_AT))
     }
 
     /// The body of the command for a verified login. `connection` is the gateway's handle.
     ///
-    /// A number that cannot be read becomes the highest one, which is above any next number. So the answer is `J` `S`,
-    /// and it comes after the password check, so that strangers learn nothing.
+    /// An unparsable number becomes `u64::MAX`, which is above any next number. The login is then
+    /// rejected with `J` `S`, but only after the password check, so an unauthenticated client
+    /// learns nothing.
     pub fn to_command(&self, connection: u64, peer: SocketAddr) -> command::Login {
         let address = match peer.ip() {
             IpAddr::V4(v4) => v4.to_ipv6_mapped(),
@@ -181,7 +192,7 @@ impl fmt::Debug for LoginRequest<'_> {
     }
 }
 
-/// Moves the text of a field to the right, with spaces before it.
+/// Right-aligns the text of a field, padding it with spaces.
 pub(super) fn pad_left(field: &[u8; 10]) -> [u8; 10] {
     let text = trim(field);
     let mut padded = [b' '; 10];
@@ -192,11 +203,13 @@ pub(super) fn pad_left(field: &[u8; 10]) -> [u8; 10] {
 /// The values with which a client logs in.
 #[derive(Clone, Copy, Debug)]
 pub struct Login {
+    /// Identifies the OUCH session.
     pub user: User,
+    /// Sent in clear text: SoupBinTCP is not encrypted.
     pub password: Password,
     /// All spaces = the current trading session.
     pub session: [u8; 10],
-    /// The next message number that the client wants: 1 = from the start, 0 = new messages only.
+    /// The requested sequence number: 1 = from the start, 0 = new messages only.
     pub number: u64,
 }
 
@@ -239,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn command_carries_handle_peer_and_wishes() {
+    fn command_has_connection_peer_and_request_fields() {
         let login = LoginRequest::new(PAYLOAD).unwrap();
         let command = login.to_command(77, "10.1.2.3:4001".parse().unwrap());
         assert_eq!(command.connection, 77);

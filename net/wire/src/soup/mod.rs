@@ -5,7 +5,7 @@
 //!   +  debug               both      free text, ignored
 //!   A  login accepted      server    session 10, padded left · number 20, ASCII, padded left
 //!   J  login rejected      server    reason 1
-//!   S  sequenced data      server    one application message; each counts one
+//!   S  sequenced data      server    one application message; takes the next sequence number
 //!   U  unsequenced data    client    one application message (4.00: also server)
 //!   H  heartbeat           server    nothing
 //!   R  heartbeat           client    nothing
@@ -22,7 +22,7 @@ mod number;
 mod server;
 
 pub use client::{
-    ClientSession, ClientState, ClientTaken, ClientTimerAction, ClientTiming, ClientViolation,
+    ClientDecoded, ClientSession, ClientState, ClientTimerAction, ClientTiming, ClientViolation,
     ServerInput,
 };
 pub use encode::{
@@ -37,4 +37,6 @@ pub use frame::{
 };
 pub use login::{Credential, CredentialError, Login, LoginRequest, Password, User};
 pub use number::{NUMBER_WIDTH, NumberError, parse_number, write_number};
-pub use server::{Answer, Input, ServerSession, State, Taken, TimerAction, Timing, Violation};
+pub use server::{
+    Decoded, Input, ServerSession, State, TimerAction, Timing, Violation, ViolationResponse,
+};

@@ -8,10 +8,13 @@ pub const NUMBER_WIDTH: usize = 20;
 /// Why a number field is not a number.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum NumberError {
+    /// The field contains only padding.
     #[error("sequence number field is blank")]
     Blank,
-    #[error("sequence number field holds byte {0:#04x}, which is not a digit")]
+    /// The field contains a non-digit between the padding.
+    #[error("sequence number field contains byte {0:#04x}, which is not a digit")]
     NotADigit(u8),
+    /// The number does not fit a `u64`.
     #[error("sequence number is above 18446744073709551615")]
     TooLarge,
 }
@@ -49,7 +52,7 @@ pub fn parse_number(text: &[u8; NUMBER_WIDTH]) -> Result<u64, NumberError> {
     })
 }
 
-/// Writes `number` padded left with spaces, as the protocol demands.
+/// Writes `number` padded left with spaces, as SoupBinTCP requires.
 pub fn write_number(mut number: u64, out: &mut [u8; NUMBER_WIDTH]) {
     out.fill(b' ');
     for byte in out.iter_mut().rev() {
@@ -107,7 +110,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn written_numbers_are_padded_left_and_read_again(number: u64) {
+        fn numbers_are_padded_left_and_round_trip(number: u64) {
             let mut out = [0xEE; NUMBER_WIDTH];
             write_number(number, &mut out);
             prop_assert_eq!(std::format!("{number:>20}").into_bytes(), out.to_vec());

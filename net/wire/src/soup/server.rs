@@ -1,13 +1,14 @@
 //! The venue's side of one SoupBinTCP connection, without I/O.
 //!
-//! It splits the bytes into packets, checks the order of login and data, runs the timers, and names violations. It does
-//! not check passwords, count sequenced messages or decide about trading: a login becomes a command, and the state
-//! machine answers it. Any violation ends the session, and later bytes are ignored.
+//! It frames packets, enforces that login precedes data, runs the timers and reports protocol
+//! violations. It does not verify passwords, count sequenced messages or make trading decisions: a
+//! login becomes a command for the state machine. Any violation ends the session, and later bytes
+//! are ignored.
 //!
 //! ```text
-//! AwaitingLogin ──L──▶ LoginPending ──login_accepted──▶ LoggedIn ──O, violation, time out──▶ Ended
+//! AwaitingLogin ──L──▶ LoginPending ──login_accepted──▶ LoggedIn ──O, violation, timeout───▶ Ended
 //!       │                    └──login_rejected──▶ Ended        └──end_of_session (Z)──▶ Ended
-//!       └──O, violation, login time out──▶ Ended
+//!       └──O, violation, login timeout──▶ Ended
 //! ```
 
 use super::encode::{END_OF_SESSION, encode_debug, encode_login_accepted, encode_login_rejected};
@@ -17,14 +18,14 @@ use lockstep_record::StreamNumber;
 use lockstep_record::event::LoginRejectReason;
 use thiserror::Error;
 
-/// Time limits of a connection, in ns.
+/// A connection's timeouts, in ns.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Timing {
     /// A connection that has not sent its login after this time is closed.
     pub login_timeout_ns: u64,
     /// A side that has sent nothing for this long sends a heartbeat.
     pub heartbeat_interval_ns: u64,
-    /// If nothing came from the other side for this time, the connection counts as broken.
+    /// The connection is considered lost after receiving nothing for this long.
     pub idle_timeout_ns: u64,
 }
 
@@ -39,18 +40,20 @@ impl Default for Timing {
     }
 }
 
+/// The life cycle of a server connection, in order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum State {
     /// Connected. Only a login, a logout, heartbeats and debug packets are allowed.
     AwaitingLogin,
-    /// The login is being verified and committed. No bytes are taken.
+    /// The login is being verified and committed. No bytes are consumed.
     LoginPending,
+    /// Data is accepted, and the heartbeat and idle timers run.
     LoggedIn,
-    /// The connection must be closed. All bytes are taken and ignored.
+    /// The connection must be closed. Further bytes are discarded.
     Ended,
 }
 
-/// What the client has sent, for the gateway to handle.
+/// A packet from the client that the gateway must handle.
 #[derive(Clone, Copy, Debug)]
 pub enum Input<'a> {
     /// Verify the login and write it to the log. Then call `login_accepted` or `login_rejected`.
@@ -63,59 +66,63 @@ pub enum Input<'a> {
 
 /// Result of one call of [`ServerSession::handle_bytes`].
 #[derive(Clone, Copy, Debug)]
-pub struct Taken<'a> {
-    /// Number of bytes to drop from the front. 0: more bytes are needed, or the session takes none now.
+pub struct Decoded<'a> {
+    /// Number of bytes to drop from the front. 0: more bytes are needed, or a login is pending.
     pub consumed: usize,
     /// `None` also for heartbeats and debug packets.
     pub input: Option<Input<'a>>,
 }
 
-impl Taken<'_> {
+impl Decoded<'_> {
     const NOTHING: Self = Self {
         consumed: 0,
         input: None,
     };
 }
 
-/// What a client must not do. The connection ends with [`Violation::answer`].
+/// A protocol violation by the client. [`Violation::response`] determines how the connection ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum Violation {
+    /// A malformed packet.
     #[error(transparent)]
     Frame(#[from] FrameError),
+    /// Unsequenced Data arrived before Login Request.
     #[error("data before login")]
     DataBeforeLogin,
+    /// Login Request arrived on a connection that is logged in.
     #[error("second login on one connection")]
     SecondLogin,
 }
 
-/// How the venue answers a violation.
+/// How the venue responds to a violation.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Answer {
+pub enum ViolationResponse {
     /// Send a debug packet with the reason, then close.
     DebugThenClose,
+    /// Close without sending anything.
     Close,
 }
 
 impl Violation {
-    /// The answer, as in `docs/wire-protocol.md`, "Packets".
-    pub const fn answer(&self) -> Answer {
+    /// The response specified in `docs/wire-protocol.md`, "Packets".
+    pub const fn response(&self) -> ViolationResponse {
         match self {
-            Self::Frame(_) => Answer::DebugThenClose,
-            Self::DataBeforeLogin | Self::SecondLogin => Answer::Close,
+            Self::Frame(_) => ViolationResponse::DebugThenClose,
+            Self::DataBeforeLogin | Self::SecondLogin => ViolationResponse::Close,
         }
     }
 
     /// Writes the bytes to send before closing, possibly none. `out` must hold
     /// [`DEBUG_PACKET_LENGTH_MAX`](super::DEBUG_PACKET_LENGTH_MAX) bytes.
     pub fn encode_answer(&self, out: &mut [u8]) -> usize {
-        match self.answer() {
-            Answer::DebugThenClose => encode_debug(self, out),
-            Answer::Close => 0,
+        match self.response() {
+            ViolationResponse::DebugThenClose => encode_debug(self, out),
+            ViolationResponse::Close => 0,
         }
     }
 }
 
-/// What a timer demands.
+/// What the caller must do when a timer expires.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum TimerAction {
     /// Send [`SERVER_HEARTBEAT`](super::SERVER_HEARTBEAT), then call `handle_sent`.
@@ -126,12 +133,12 @@ pub enum TimerAction {
     PeerTimedOut,
 }
 
-/// One connection. It has 64 bytes, so that each idle one needs only one cache line.
+/// One connection. It fits in 64 bytes, so that an idle connection occupies one cache line.
 #[derive(Clone, Debug)]
 pub struct ServerSession {
     timing: Timing,
-    /// When the connection was made; later, when bytes last came.
-    heard_ns: u64,
+    /// The time of the accept; after the login, the time when bytes last arrived.
+    received_ns: u64,
     sent_ns: u64,
     state: State,
     reading: bool,
@@ -140,25 +147,28 @@ pub struct ServerSession {
 const _: () = assert!(size_of::<ServerSession>() <= 64);
 
 impl ServerSession {
+    /// Creates the state of a newly accepted connection. The login timeout runs from `now_ns`, a
+    /// monotonic time.
     pub fn new(now_ns: u64, timing: Timing) -> Self {
         Self {
             timing,
-            heard_ns: now_ns,
+            received_ns: now_ns,
             sent_ns: now_ns,
             state: State::AwaitingLogin,
             reading: true,
         }
     }
 
+    /// The current state; [`State::Ended`] is final.
     #[inline(always)]
     pub fn state(&self) -> State {
         self.state
     }
 
-    /// Takes at most one packet from the front of `bytes`. Call it again while it consumes.
+    /// Consumes at most one packet from the front of `bytes`. Call it until it consumes nothing.
     ///
-    /// While the login is pending it consumes nothing. Offer the bytes after the login again after `login_accepted`. In
-    /// the meantime the gateway stops reading, or stores at most
+    /// While the login is pending it consumes nothing: pass the remaining bytes again after
+    /// `login_accepted`. Meanwhile the gateway stops reading, or buffers at most
     /// [`CLIENT_FRAME_LENGTH_MAX`](super::CLIENT_FRAME_LENGTH_MAX) bytes.
     ///
     /// After a violation the session has ended: send [`Violation::encode_answer`] and close.
@@ -167,23 +177,23 @@ impl ServerSession {
         &mut self,
         bytes: &'a [u8],
         now_ns: u64,
-    ) -> Result<Taken<'a>, Violation> {
+    ) -> Result<Decoded<'a>, Violation> {
         match self.state {
             State::LoggedIn => {}
             State::AwaitingLogin => return self.handle_first(bytes),
-            State::LoginPending => return Ok(Taken::NOTHING),
+            State::LoginPending => return Ok(Decoded::NOTHING),
             State::Ended => {
-                return Ok(Taken {
+                return Ok(Decoded {
                     consumed: bytes.len(),
                     input: None,
                 });
             }
         }
         if !bytes.is_empty() {
-            self.heard_ns = now_ns;
+            self.received_ns = now_ns;
         }
-        let Some((packet, consumed)) = self.take(bytes)? else {
-            return Ok(Taken::NOTHING);
+        let Some((packet, consumed)) = self.decode(bytes)? else {
+            return Ok(Decoded::NOTHING);
         };
         let input = match packet {
             ClientPacket::Unsequenced(payload) => Some(Input::Data(payload)),
@@ -191,14 +201,14 @@ impl ServerSession {
             ClientPacket::Login(_) => return Err(self.violate(Violation::SecondLogin)),
             ClientPacket::Logout => Some(self.log_out()),
         };
-        Ok(Taken { consumed, input })
+        Ok(Decoded { consumed, input })
     }
 
-    /// Handles a packet before the login. None of them extends the time limit for the login.
+    /// Handles a packet before the login. No packet extends the login timeout.
     #[cold]
-    fn handle_first<'a>(&mut self, bytes: &'a [u8]) -> Result<Taken<'a>, Violation> {
-        let Some((packet, consumed)) = self.take(bytes)? else {
-            return Ok(Taken::NOTHING);
+    fn handle_first<'a>(&mut self, bytes: &'a [u8]) -> Result<Decoded<'a>, Violation> {
+        let Some((packet, consumed)) = self.decode(bytes)? else {
+            return Ok(Decoded::NOTHING);
         };
         let input = match packet {
             ClientPacket::Login(request) => {
@@ -209,11 +219,11 @@ impl ServerSession {
             ClientPacket::Unsequenced(_) => return Err(self.violate(Violation::DataBeforeLogin)),
             ClientPacket::Logout => Some(self.log_out()),
         };
-        Ok(Taken { consumed, input })
+        Ok(Decoded { consumed, input })
     }
 
     #[inline(always)]
-    fn take<'a>(
+    fn decode<'a>(
         &mut self,
         bytes: &'a [u8],
     ) -> Result<Option<(ClientPacket<'a>, usize)>, Violation> {
@@ -245,7 +255,7 @@ impl ServerSession {
         self.sent_ns = now_ns;
     }
 
-    /// Call this when the gateway stops reading. The client's silence then has no effect on its timer.
+    /// Call this when the gateway stops reading. It suspends the idle timeout.
     pub fn handle_reading_paused(&mut self) {
         self.reading = false;
     }
@@ -253,7 +263,7 @@ impl ServerSession {
     /// Call this when the gateway reads again.
     pub fn handle_reading_resumed(&mut self, now_ns: u64) {
         self.reading = true;
-        self.heard_ns = now_ns;
+        self.received_ns = now_ns;
     }
 
     /// Writes `A`, because the login was committed and accepted. Returns its length. `None` if no login is pending,
@@ -269,7 +279,7 @@ impl ServerSession {
             return None;
         }
         self.state = State::LoggedIn;
-        self.heard_ns = now_ns;
+        self.received_ns = now_ns;
         self.sent_ns = now_ns;
         Some(encode_login_accepted(session_name, first_number.0, out))
     }
@@ -294,7 +304,8 @@ impl ServerSession {
         Some(END_OF_SESSION.len())
     }
 
-    /// Ends the session without a packet: the payload was illegal, the connection broke, or the node stops.
+    /// Ends the session without a packet: the payload was invalid, the connection was lost, or the
+    /// node is shutting down.
     pub fn end(&mut self) {
         self.state = State::Ended;
     }
@@ -302,17 +313,17 @@ impl ServerSession {
     /// Returns what is due. A timeout ends the session and is returned once. A heartbeat is requested until
     /// `handle_sent` is called. Nothing is due while a login is pending, because the venue causes this delay.
     ///
-    /// `read_ns`: everything which the client had sent by this time has been handled. The client's silence is measured up
-    /// to it. It is earlier than `now_ns` if the venue itself stood still.
+    /// All input that arrived by `read_ns` has been handled, so the client's idle time is measured
+    /// up to it. It is earlier than `now_ns` if the venue itself stalled.
     #[inline]
     pub fn poll_timer(&mut self, now_ns: u64, read_ns: u64) -> Option<TimerAction> {
-        let heard_ago = read_ns.saturating_sub(self.heard_ns);
+        let idle_ns = read_ns.saturating_sub(self.received_ns);
         match self.state {
-            State::AwaitingLogin if heard_ago >= self.timing.login_timeout_ns => {
+            State::AwaitingLogin if idle_ns >= self.timing.login_timeout_ns => {
                 self.state = State::Ended;
                 Some(TimerAction::LoginTimedOut)
             }
-            State::LoggedIn if self.reading && heard_ago >= self.timing.idle_timeout_ns => {
+            State::LoggedIn if self.reading && idle_ns >= self.timing.idle_timeout_ns => {
                 self.state = State::Ended;
                 Some(TimerAction::PeerTimedOut)
             }
@@ -325,17 +336,18 @@ impl ServerSession {
         }
     }
 
-    /// The earliest time at which `poll_timer` may return something. `None`: never, unless something else happens.
+    /// The earliest time at which `poll_timer` may return an action; `None` if no timer is running.
     pub fn deadline_ns(&self) -> Option<u64> {
         match self.state {
-            State::AwaitingLogin => {
-                Some(self.heard_ns.saturating_add(self.timing.login_timeout_ns))
-            }
+            State::AwaitingLogin => Some(
+                self.received_ns
+                    .saturating_add(self.timing.login_timeout_ns),
+            ),
             State::LoggedIn => {
                 let heartbeat = self
                     .sent_ns
                     .saturating_add(self.timing.heartbeat_interval_ns);
-                let idle = self.heard_ns.saturating_add(self.timing.idle_timeout_ns);
+                let idle = self.received_ns.saturating_add(self.timing.idle_timeout_ns);
                 Some(if self.reading {
                     heartbeat.min(idle)
                 } else {

@@ -1,17 +1,17 @@
-//! Compares docs/wire-protocol.md with the code: its limits are the constants, its tests exist, and every tested
-//! illegal input has a row.
+//! Checks docs/wire-protocol.md against the code: its limits equal the constants, the tests it
+//! names exist, and every tested invalid input has a row.
 
 use lockstep_wire::{ouch, soup};
 use std::collections::BTreeSet;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-fn crate_folder() -> PathBuf {
+fn crate_dir() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).to_path_buf()
 }
 
 fn document() -> String {
-    let path = crate_folder().join("../../docs/wire-protocol.md");
+    let path = crate_dir().join("../../docs/wire-protocol.md");
     fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
 }
 
@@ -33,12 +33,12 @@ fn tests_of(source: &str) -> BTreeSet<String> {
 }
 
 fn tests_in(file: &str) -> BTreeSet<String> {
-    let folders = ["tests/wire", "src/soup", "src/ouch"];
-    let path = folders
+    let dirs = ["tests/wire", "src/soup", "src/ouch"];
+    let path = dirs
         .iter()
-        .map(|folder| crate_folder().join(folder).join(file).with_extension("rs"))
+        .map(|dir| crate_dir().join(dir).join(file).with_extension("rs"))
         .find(|path| path.exists())
-        .unwrap_or_else(|| panic!("the document names {file}, which is no file of this crate"));
+        .unwrap_or_else(|| panic!("the document names {file}, which is not a file of this crate"));
     tests_of(&fs::read_to_string(path).unwrap())
 }
 
@@ -58,7 +58,7 @@ fn named(document: &str) -> BTreeSet<(String, String)> {
 #[test]
 fn every_named_test_exists() {
     let named = named(&document());
-    // "wire: file::test" in the introduction explains the pattern and is no test.
+    // "wire: file::test" in the introduction explains the pattern and is not a test.
     let named: Vec<_> = named.iter().filter(|(file, _)| file != "file").collect();
     assert!(named.len() >= 45, "only {} names found", named.len());
     for (file, test) in named {
@@ -70,9 +70,9 @@ fn every_named_test_exists() {
 }
 
 #[test]
-fn every_illegal_form_has_a_row() {
+fn every_invalid_input_has_a_row() {
     let named = named(&document());
-    for file in ["violations", "illegal"] {
+    for file in ["violations", "malformed"] {
         for test in tests_in(file) {
             // Only the venue sends this message, so a client cannot make this mistake.
             let about_venue = test == "a_system_event_has_no_options";
@@ -111,7 +111,7 @@ fn rows_are_numbered_once_and_in_order() {
 }
 
 #[test]
-fn limits_are_the_constants() {
+fn limits_equal_the_constants() {
     let limits = [
         ("CLIENT_FRAME_LENGTH_MAX", soup::CLIENT_FRAME_LENGTH_MAX),
         ("APPENDAGE_LENGTH_MAX", ouch::APPENDAGE_LENGTH_MAX),

@@ -25,13 +25,13 @@ fn user_ref(index: u8) -> UserRef {
     UserRef { number: 7, index }
 }
 
-/// Encodes an event, and checks that the bytes are a legal message and, with a header, a legal packet.
+/// Encodes an event and checks that it parses as a message and, with a header, as a packet.
 fn encoded(event: &Event<'_>) -> Vec<u8> {
     let mut out = [0xEE; OUTBOUND_LENGTH_MAX];
     let length = encode_event(&TO, event, &mut out);
     assert!(out[length..].iter().all(|&byte| byte == 0xEE));
     let bytes = out[..length].to_vec();
-    let message = Outbound::parse(&bytes).expect("a legal message");
+    let message = Outbound::parse(&bytes).expect("a valid message");
     assert_eq!(message.length(), length);
 
     let mut packet = [0xEE; SEQUENCED_LENGTH_MAX];
@@ -210,10 +210,10 @@ fn executed_and_broken() {
         counterparty: *b"ACME",
     };
     let plain = encoded(&Event::ExecutedWith(&with).plain());
-    let told = encoded(&Event::ExecutedWith(&with));
-    assert_eq!(told[..34], plain[..34]);
+    let attributed = encoded(&Event::ExecutedWith(&with));
+    assert_eq!(attributed[..34], plain[..34]);
     assert_eq!(
-        told[34..],
+        attributed[34..],
         concat(&[&[0, 9], &[5, 206], b"ACME", &[2, 28, 9]])
     );
     let fields: [&[u8]; 5] = [
@@ -234,7 +234,7 @@ fn executed_and_broken() {
 }
 
 #[test]
-fn rejected_and_both_answers_around_a_cross() {
+fn rejected_cancel_pending_and_cancel_reject() {
     let fields: [&[u8]; 5] = [b"J", &TIME, &NUMBER, &[0x00, 0x31], b"CLIENT-ORDER-1"];
     check(&fields, true, |user_ref| {
         encoded(&Event::Rejected(&Rejected {
@@ -374,8 +374,8 @@ fn options_are_echoed_big_endian_and_the_channel_comes_last() {
     assert_eq!(bytes, expected);
 }
 
-/// The client gets back neither ignored options, nor those that only the venue may send, nor unknown ones. Of a
-/// repeated tag it gets only the first value, because that one was used.
+/// Ignored, venue-only and unknown options are not echoed. Of a repeated tag only the first value
+/// is, because that is the one that was used.
 #[test]
 fn only_a_clients_options_are_echoed_and_each_once() {
     let bytes = accepted_with(
@@ -397,9 +397,10 @@ fn only_a_clients_options_are_echoed_and_each_once() {
     );
 }
 
-/// Every option that a client can send, many times. The longest message has exactly the length of the bound.
+/// Repeats every option that a client can send. The longest message is exactly
+/// `OUTBOUND_LENGTH_MAX` bytes.
 #[test]
-fn longest_message_is_exactly_the_outbound_bound() {
+fn longest_message_equals_outbound_limit() {
     let mut buffer = RecordBuffer([0; lockstep_record::RECORD_LENGTH_MAX]);
     let body = command::AccountQuery { _reserved: 0 };
     let mut writer = RecordWriter::new(&mut buffer.0, source(), &body);

@@ -12,7 +12,7 @@ fn check(bytes: &[u8], fixed: usize, encode: impl Fn(&mut [u8]) -> usize) -> Inb
     assert_eq!(&out[..length], bytes);
     assert!(out[length..].iter().all(|&byte| byte == 0xEE));
     assert!(Inbound::MESSAGES.contains(&(bytes[0], fixed)));
-    let message = Inbound::parse(bytes).expect("a legal message");
+    let message = Inbound::parse(bytes).expect("a valid message");
     assert_eq!(message.length(), bytes.len());
     message
 }
@@ -89,7 +89,7 @@ fn enter_order_with_several_options() {
         &[0x05, 0x03, 0x00, 0x00, 0x00, 0x64],
         &[0x05, 0x07, 0xFF, 0xFF, 0xFF, 0x9C],
         &[0x02, 0x0C, b'P'],
-        // An unassigned tag without a value: its form is legal.
+        // An unassigned tag without a value: its framing is valid.
         &[0x01, 0x08],
         &[0x01, 0x08],
     ]);

@@ -17,7 +17,7 @@ fn check(bytes: &[u8], fixed: usize, encode: impl Fn(&mut [u8]) -> usize) -> Out
     assert_eq!(&out[..length], bytes);
     assert!(out[length..].iter().all(|&byte| byte == 0xEE));
     assert!(Outbound::MESSAGES.contains(&(bytes[0], fixed)));
-    let message = Outbound::parse(bytes).expect("a legal message");
+    let message = Outbound::parse(bytes).expect("a valid message");
     assert_eq!(message.length(), bytes.len());
     message
 }
@@ -32,7 +32,7 @@ macro_rules! assert_values {
 }
 
 #[test]
-fn time_of_the_examples_is_what_it_says() {
+fn example_timestamp_is_correct() {
     assert_eq!(TIME, (9 * 3600 + 30 * 60) * 1_000_000_000 + 1);
 }
 

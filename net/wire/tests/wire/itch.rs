@@ -41,7 +41,7 @@ fn an_added_order_is_36_bytes() {
 }
 
 #[test]
-fn another_length_or_type_is_refused() {
+fn rejects_wrong_length_or_type() {
     let replace = [b'U'; OrderReplace::LENGTH];
     let view: fn(OrderReplaceView<'_>) -> u32 = |view| view.shares();
     assert!(matches!(Message::parse(&replace), Ok(Message::OrderReplace(m)) if view(m) != 0));
@@ -62,7 +62,7 @@ proptest! {
     #![proptest_config(many_cases())]
 
     #[test]
-    fn any_bytes_of_the_right_length_are_written_again(
+    fn messages_round_trip(
         at in 0..Message::MESSAGES.len(),
         mut bytes in proptest::collection::vec(any::<u8>(), MESSAGE_LENGTH_MAX),
     ) {

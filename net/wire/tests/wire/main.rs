@@ -1,11 +1,11 @@
-//! Tests this crate from outside, with one file for each promise.
+//! Black-box tests of this crate, with one file per property.
 
 mod document;
 mod events;
 mod golden_inbound;
 mod golden_outbound;
-mod illegal;
 mod itch;
+mod malformed;
 mod records;
 mod round_trip;
 mod sessions;
@@ -16,7 +16,8 @@ use lockstep_record::{ConnectionEpoch, Gateway, RECORD_LENGTH_MAX, Record, Sessi
 use lockstep_wire::ouch::Inbound;
 use proptest::prelude::ProptestConfig;
 
-/// Runs more cases than proptest's default, because they are cheap here. `PROPTEST_CASES` can ask for more.
+/// Runs more cases than proptest's default, because they are cheap here. `PROPTEST_CASES` can raise
+/// the number.
 fn many_cases() -> ProptestConfig {
     let default = ProptestConfig::default();
     ProptestConfig {
@@ -53,7 +54,7 @@ impl RecordBuffer {
     }
 
     fn record(&self, length: usize) -> Record<'_> {
-        let (record, rest) = Record::parse(&self.0[..length]).expect("a record of legal form");
+        let (record, rest) = Record::parse(&self.0[..length]).expect("a record with valid framing");
         assert!(rest.is_empty());
         assert_eq!(record.header().source, source());
         record

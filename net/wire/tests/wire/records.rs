@@ -17,7 +17,7 @@ fn bytes_of(encode: impl Fn(&mut [u8]) -> usize) -> Vec<u8> {
 
 /// The body of the message's record, which must have no parts.
 fn body_of<B: Body>(bytes: &[u8]) -> B {
-    let message = Inbound::parse(bytes).expect("a legal message");
+    let message = Inbound::parse(bytes).expect("a valid message");
     let (buffer, length) = RecordBuffer::written(&message);
     let record = buffer.record(length);
     assert_eq!(length, RECORD_HEADER_LENGTH + B::LENGTH);
@@ -43,7 +43,7 @@ fn enter_order(options: Appendage<'_>) -> Vec<u8> {
     bytes_of(|out| order.encode(options, out))
 }
 
-/// Compares bytes written by hand on both sides, wire and record. No code of this project makes either of them.
+/// Both the wire bytes and the record bytes are written by hand, independently of the code.
 #[test]
 fn enter_order_becomes_the_documented_record() {
     let wire = concat(&[
@@ -196,7 +196,7 @@ fn absent_and_empty_options_are_one_record() {
 /// The parts that these options become, in order.
 fn parts_of(options: &AppendageBuffer) -> Vec<(PartTag, Policy, Vec<u8>)> {
     let bytes = enter_order(options.appendage());
-    let message = Inbound::parse(&bytes).expect("a legal message");
+    let message = Inbound::parse(&bytes).expect("a valid message");
     let (buffer, length) = RecordBuffer::written(&message);
     buffer
         .record(length)
@@ -235,7 +235,7 @@ fn integer_options_are_stored_little_endian_in_their_width() {
 
 /// A known tag with another width is copied as sent, so that the state machine can reject it.
 #[test]
-fn known_tag_of_wrong_width_crosses_byte_for_byte() {
+fn known_tag_of_wrong_width_is_copied_unchanged() {
     for spec in OPTIONS {
         for width in (0..=12usize).filter(|width| *width != usize::from(spec.width)) {
             let value: Vec<u8> = (1..=width as u8).collect();
@@ -252,7 +252,7 @@ fn known_tag_of_wrong_width_crosses_byte_for_byte() {
 }
 
 #[test]
-fn unknown_tags_carry_what_a_reader_must_do() {
+fn unknown_tags_carry_their_policy() {
     let mut options = AppendageBuffer::new();
     for tag in [8, 29, 199, 205, 255, 0] {
         options.push_bytes(OptionTag(tag), b"abc").unwrap();
@@ -291,10 +291,10 @@ fn repeated_options_stay_in_order() {
     assert_eq!(values, [1, 2, 1]);
 }
 
-/// An appendage of 512 bytes full of 1-byte options gives the longest record, which must have exactly the length of the
-/// bound.
+/// A 512-byte appendage of 1-byte options produces the longest record, which must be exactly
+/// `COMMAND_RECORD_LENGTH_MAX` bytes.
 #[test]
-fn densest_appendage_is_exactly_the_record_bound() {
+fn densest_appendage_equals_record_limit() {
     let mut options = AppendageBuffer::new();
     for _ in 0..170 {
         options.push(OptionTag::POST_ONLY, b'P').unwrap();

@@ -1,4 +1,4 @@
-//! Any legal message with any options gives the same bytes after it was read and written again.
+//! Any valid message with any options round-trips byte for byte.
 
 use crate::RecordBuffer;
 use lockstep_record::event::{Accepted, Delivery, Event, OrderState, OrderTerms, UserRef};
@@ -64,7 +64,7 @@ fn elements() -> impl Strategy<Value = AppendageBuffer> {
     })
 }
 
-/// A message according to its size table: type, random fields, and options in one of the legal forms.
+/// A message according to its size table: type, random fields, and options in one of the valid forms.
 fn message(sizes: &'static [(u8, usize)], short: &'static [u8]) -> impl Strategy<Value = Vec<u8>> {
     let fields = prop::collection::vec(any::<u8>(), 68);
     (0..sizes.len(), fields, elements(), any::<bool>()).prop_map(
@@ -86,12 +86,12 @@ fn message(sizes: &'static [(u8, usize)], short: &'static [u8]) -> impl Strategy
 }
 
 #[test]
-fn size_tables_are_the_sheets() {
+fn sizes_match_specification() {
     assert_eq!(Inbound::MESSAGES, INBOUND_SIZES);
     assert_eq!(Outbound::MESSAGES, OUTBOUND_SIZES);
 }
 
-/// The bytes of an option in a record, calculated in another way than in the code.
+/// The stored form of an option, computed independently of the code under test.
 fn stored(tag: OptionTag, bytes: &[u8]) -> Vec<u8> {
     let swapped = OPTIONS.iter().any(|spec| {
         spec.tag == tag
@@ -162,15 +162,15 @@ fn check_echo(message: &Inbound<'_>) {
     };
     let mut out = [0; OUTBOUND_LENGTH_MAX];
     let length = encode_event(&to, &Event::Accepted(&accepted), &mut out);
-    let Ok(Outbound::Accepted(answer)) = Outbound::parse(&out[..length]) else {
+    let Ok(Outbound::Accepted(response)) = Outbound::parse(&out[..length]) else {
         panic!("not an Accepted");
     };
-    assert_eq!(answer.timestamp(), 5);
-    assert_eq!(answer.user_ref_num(), order.user_ref_num());
-    assert_eq!(answer.price(), order.price());
-    assert_eq!(answer.client_order_id(), order.client_order_id());
-    assert_eq!(answer.appendage().user_ref_idx(), index);
-    for element in answer.appendage().elements() {
+    assert_eq!(response.timestamp(), 5);
+    assert_eq!(response.user_ref_num(), order.user_ref_num());
+    assert_eq!(response.price(), order.price());
+    assert_eq!(response.client_order_id(), order.client_order_id());
+    assert_eq!(response.appendage().user_ref_idx(), index);
+    for element in response.appendage().elements() {
         let spec = element.tag.spec().expect("only known options are echoed");
         assert!(!spec.venue_only);
         let sent = order
@@ -185,8 +185,8 @@ proptest! {
     #![proptest_config(crate::many_cases())]
 
     #[test]
-    fn every_client_message_comes_back(bytes in message(INBOUND_SIZES, INBOUND_SHORT)) {
-        let message = Inbound::parse(&bytes).expect("a legal message");
+    fn client_messages_round_trip(bytes in message(INBOUND_SIZES, INBOUND_SHORT)) {
+        let message = Inbound::parse(&bytes).expect("a valid message");
         prop_assert_eq!(message.length(), bytes.len());
         let mut out = [0; INBOUND_LENGTH_MAX];
         let length = message.encode(&mut out);
@@ -196,8 +196,8 @@ proptest! {
     }
 
     #[test]
-    fn every_venue_message_comes_back(bytes in message(OUTBOUND_SIZES, OUTBOUND_SHORT)) {
-        let message = Outbound::parse(&bytes).expect("a legal message");
+    fn venue_messages_round_trip(bytes in message(OUTBOUND_SIZES, OUTBOUND_SHORT)) {
+        let message = Outbound::parse(&bytes).expect("a valid message");
         prop_assert_eq!(message.length(), bytes.len());
         let mut out = [0; 68 + APPENDAGE_LENGTH_MAX];
         let length = message.encode(&mut out);
@@ -212,8 +212,8 @@ proptest! {
         let mut buffer = AppendageBuffer::new();
         let mut pushed = Vec::new();
         for (tag, value) in &elements {
-            let room = APPENDAGE_LENGTH_MAX - buffer.appendage().as_bytes().len();
-            let fits = value.len() + 2 <= room;
+            let remaining = APPENDAGE_LENGTH_MAX - buffer.appendage().as_bytes().len();
+            let fits = value.len() + 2 <= remaining;
             prop_assert_eq!(buffer.push_bytes(OptionTag(*tag), value).is_ok(), fits);
             if fits {
                 pushed.push((OptionTag(*tag), value.as_slice()));

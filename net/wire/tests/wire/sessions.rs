@@ -18,9 +18,9 @@ fn login_packet(number: u64) -> Vec<u8> {
 fn pending(now_ns: u64) -> ServerSession {
     let mut session = ServerSession::new(now_ns, Timing::default());
     let packet = login_packet(1);
-    let taken = session.handle_bytes(&packet, now_ns).unwrap();
-    assert_eq!(taken.consumed, LOGIN_REQUEST_FRAME_LENGTH);
-    assert!(matches!(taken.input, Some(Input::Login(_))));
+    let decoded = session.handle_bytes(&packet, now_ns).unwrap();
+    assert_eq!(decoded.consumed, LOGIN_REQUEST_FRAME_LENGTH);
+    assert!(matches!(decoded.input, Some(Input::Login(_))));
     assert_eq!(session.state(), State::LoginPending);
     session
 }
@@ -36,20 +36,20 @@ fn logged_in(now_ns: u64) -> ServerSession {
     session
 }
 
-/// With nothing unread.
+/// Polls the timers with no input left unread.
 fn poll(session: &mut ServerSession, now_ns: u64) -> Option<TimerAction> {
     session.poll_timer(now_ns, now_ns)
 }
 
 #[test]
-fn login_is_answered_with_session_and_number() {
+fn login_accepted_has_session_and_number() {
     let mut session = pending(0);
     let mut out = [0; 64];
     let length = session
         .login_accepted(SESSION, StreamNumber(42), 5, &mut out)
         .unwrap();
     assert_eq!(&out[..length], b"\x00\x1FA     SESS1                  42");
-    // The second answer to the login has no effect.
+    // A second response to the login has no effect.
     assert_eq!(
         session.login_accepted(SESSION, StreamNumber(42), 5, &mut out),
         None
@@ -78,23 +78,24 @@ fn rejected_login_ends_the_session() {
     }
 }
 
-/// A client may send data directly after its login. Before the answer none of it is taken or lost.
+/// A client may send data directly after its login. None of it is consumed or lost before the
+/// response.
 #[test]
 fn bytes_wait_while_the_login_is_pending() {
     let mut session = pending(0);
     for bytes in [&b"\x00\x02UQ"[..], &login_packet(1), b"garbage", b""] {
-        let taken = session.handle_bytes(bytes, 0).unwrap();
-        assert!(taken.consumed == 0 && taken.input.is_none());
+        let decoded = session.handle_bytes(bytes, 0).unwrap();
+        assert!(decoded.consumed == 0 && decoded.input.is_none());
     }
     session
         .login_accepted(SESSION, StreamNumber(1), 0, &mut [0; 64])
         .unwrap();
-    let taken = session.handle_bytes(b"\x00\x02UQ", 0).unwrap();
-    assert!(matches!(taken.input, Some(Input::Data(b"Q"))));
+    let decoded = session.handle_bytes(b"\x00\x02UQ", 0).unwrap();
+    assert!(matches!(decoded.input, Some(Input::Data(b"Q"))));
 }
 
 #[test]
-fn login_times_out_once_and_noise_does_not_defer_it() {
+fn login_timeout_fires_once_and_is_not_extended() {
     let mut session = ServerSession::new(7, Timing::default());
     assert_eq!(session.deadline_ns(), Some(7 + 30 * SECOND));
     session.handle_bytes(b"\x00\x01R", 20 * SECOND).unwrap();
@@ -125,7 +126,7 @@ fn pending_login_has_no_timers() {
 }
 
 #[test]
-fn heartbeats_are_due_after_a_second_of_sending_nothing() {
+fn heartbeat_is_due_after_one_idle_second() {
     let mut session = logged_in(0);
     assert_eq!(session.deadline_ns(), Some(SECOND));
     assert_eq!(poll(&mut session, SECOND - 1), None);
@@ -169,7 +170,7 @@ fn silent_peer_times_out_after_fifteen_seconds() {
     );
     assert_eq!(session.state(), State::Ended);
 
-    // Any received bytes extend the time limit, also a part of a packet.
+    // Any received bytes reset the idle timeout, even a partial packet.
     let mut session = logged_in(0);
     session.handle_bytes(b"\x00\x01R", 10 * SECOND).unwrap();
     assert_eq!(idle_until(&mut session, 10 * SECOND, 24 * SECOND), None);
@@ -180,9 +181,9 @@ fn silent_peer_times_out_after_fifteen_seconds() {
     );
 }
 
-/// A client that the venue does not read, because it sends too fast, does not count as silent.
+/// A client under back pressure does not count as idle.
 #[test]
-fn a_pause_of_reading_causes_no_timeout() {
+fn paused_reading_suspends_idle_timeout() {
     let mut session = logged_in(0);
     session.handle_reading_paused();
     assert_eq!(idle_until(&mut session, 0, 100 * SECOND), None);
@@ -195,7 +196,7 @@ fn a_pause_of_reading_causes_no_timeout() {
 }
 
 #[test]
-fn nothing_happens_before_the_deadline_and_something_at_it() {
+fn timers_fire_exactly_at_the_deadline() {
     let mut session = logged_in(0);
     for _ in 0..100 {
         let Some(deadline_ns) = session.deadline_ns() else {
@@ -232,7 +233,7 @@ fn end_of_session_is_sent_once_and_only_after_a_login() {
 
 /// Our client and our server exchange packets. After a reconnect the numbers continue.
 #[test]
-fn client_and_server_understand_each_other() {
+fn client_and_server_interoperate() {
     let mut next = first_connection();
     assert_eq!(next, StreamNumber(3));
 
@@ -245,9 +246,9 @@ fn client_and_server_understand_each_other() {
     let length = client.log_in(&login, 0, &mut out).unwrap();
     assert_eq!(client.log_in(&login, 0, &mut out), None);
     let mut server = ServerSession::new(0, Timing::default());
-    let taken = server.handle_bytes(&out[..length], 0).unwrap();
-    let Some(Input::Login(request)) = taken.input else {
-        panic!("{taken:?}")
+    let decoded = server.handle_bytes(&out[..length], 0).unwrap();
+    let Some(Input::Login(request)) = decoded.input else {
+        panic!("{decoded:?}")
     };
     assert_eq!(request.number(), Ok(3));
     assert_eq!(request.session(), *SESSION);
@@ -258,9 +259,9 @@ fn client_and_server_understand_each_other() {
         .unwrap();
     client.handle_bytes(&out[..length], 0).unwrap();
     for number in [3, 4] {
-        let taken = client.handle_bytes(b"\x00\x02Sx", 0).unwrap();
+        let decoded = client.handle_bytes(b"\x00\x02Sx", 0).unwrap();
         assert_eq!(
-            taken.input,
+            decoded.input,
             Some(ServerInput::Sequenced {
                 number: StreamNumber(number),
                 payload: b"x",
@@ -270,12 +271,12 @@ fn client_and_server_understand_each_other() {
     }
     assert_eq!(next, StreamNumber(5));
     let length = server.end_of_session(&mut out).unwrap();
-    let taken = client.handle_bytes(&out[..length], 0).unwrap();
-    assert_eq!(taken.input, Some(ServerInput::EndOfSession));
+    let decoded = client.handle_bytes(&out[..length], 0).unwrap();
+    assert_eq!(decoded.input, Some(ServerInput::EndOfSession));
     assert_eq!(client.state(), ClientState::Ended);
 }
 
-/// Receives two messages, then the connection breaks. Returns the number to ask for next.
+/// Receives two messages, then loses the connection. Returns the next number to request.
 fn first_connection() -> StreamNumber {
     let mut client = ClientSession::new(0, ClientTiming::default());
     assert_eq!(client.next_number(), StreamNumber(0));
@@ -287,9 +288,9 @@ fn first_connection() -> StreamNumber {
     let length = server
         .login_accepted(SESSION, StreamNumber(1), 0, &mut out)
         .unwrap();
-    let taken = client.handle_bytes(&out[..length], 0).unwrap();
+    let decoded = client.handle_bytes(&out[..length], 0).unwrap();
     assert_eq!(
-        taken.input,
+        decoded.input,
         Some(ServerInput::LoginAccepted {
             session: *SESSION,
             number: StreamNumber(1),
@@ -340,7 +341,7 @@ fn client_sends_heartbeats_only_when_logged_in_and_times_out() {
 }
 
 #[test]
-fn client_names_what_a_server_may_not_do() {
+fn client_reports_server_violations() {
     let logged_in = || {
         let mut client = ClientSession::new(0, ClientTiming::default());
         let mut out = [0; 256];
@@ -365,14 +366,14 @@ fn client_names_what_a_server_may_not_do() {
         ),
         (
             b"\x00\x02JA",
-            ClientViolation::OutOfPlace {
+            ClientViolation::UnexpectedPacket {
                 packet_type: b'J',
                 state: ClientState::LoggedIn,
             },
         ),
         (
             b"\x00\x1FA                              1",
-            ClientViolation::OutOfPlace {
+            ClientViolation::UnexpectedPacket {
                 packet_type: b'A',
                 state: ClientState::LoggedIn,
             },

@@ -1,12 +1,12 @@
-//! TCP may split and merge packets. The result is the same wherever the stream is cut.
+//! TCP may split and coalesce packets. The result is the same wherever the stream is split.
 
 use lockstep_record::StreamNumber;
 use lockstep_wire::soup::*;
 use proptest::prelude::*;
 
-/// What a session has understood, in a form that can be compared.
+/// A session's output, in an owned form that can be compared.
 #[derive(Clone, PartialEq, Eq, Debug)]
-enum Heard {
+enum Output {
     Login(String, Result<u64, NumberError>),
     Data(Vec<u8>),
     Logout,
@@ -15,11 +15,11 @@ enum Heard {
     ClientViolation(ClientViolation),
 }
 
-/// Does the driver's part: bytes that are not consumed are kept, and offered again with those that follow.
+/// Acts as the driver: unconsumed bytes are buffered and passed again with the next ones.
 struct Receiver {
     session: ServerSession,
     tail: Vec<u8>,
-    heard: Vec<Heard>,
+    events: Vec<Output>,
     tail_max: usize,
 }
 
@@ -28,7 +28,7 @@ impl Receiver {
         Self {
             session: ServerSession::new(0, Timing::default()),
             tail: Vec::new(),
-            heard: Vec::new(),
+            events: Vec::new(),
             tail_max: 0,
         }
     }
@@ -38,18 +38,18 @@ impl Receiver {
         let mut at = 0;
         loop {
             match self.session.handle_bytes(&self.tail[at..], 0) {
-                Ok(Taken { consumed: 0, .. }) => break,
-                Ok(taken) => {
-                    at += taken.consumed;
-                    match taken.input {
+                Ok(Decoded { consumed: 0, .. }) => break,
+                Ok(decoded) => {
+                    at += decoded.consumed;
+                    match decoded.input {
                         None => {}
                         Some(Input::Data(payload)) => {
-                            self.heard.push(Heard::Data(payload.to_vec()));
+                            self.events.push(Output::Data(payload.to_vec()));
                         }
-                        Some(Input::Logout) => self.heard.push(Heard::Logout),
+                        Some(Input::Logout) => self.events.push(Output::Logout),
                         Some(Input::Login(login)) => {
                             let user = format!("{:?}", login.user());
-                            self.heard.push(Heard::Login(user, login.number()));
+                            self.events.push(Output::Login(user, login.number()));
                             self.session
                                 .login_accepted(&[b' '; 10], StreamNumber(1), 0, &mut [0; 64])
                                 .unwrap();
@@ -57,7 +57,7 @@ impl Receiver {
                     }
                 }
                 Err(violation) => {
-                    self.heard.push(Heard::Violation(violation));
+                    self.events.push(Output::Violation(violation));
                     at = self.tail.len();
                     break;
                 }
@@ -81,30 +81,30 @@ fn client_stream(last: &[u8]) -> Vec<u8> {
     stream
 }
 
-fn heard(pieces: &[&[u8]]) -> Vec<Heard> {
+fn events(pieces: &[&[u8]]) -> Vec<Output> {
     let mut receiver = Receiver::new();
     for piece in pieces {
         receiver.receive(piece);
     }
     assert!(receiver.tail_max < CLIENT_FRAME_LENGTH_MAX);
-    receiver.heard
+    receiver.events
 }
 
-fn expected(last: &[Heard]) -> Vec<Heard> {
-    let mut heard = vec![
-        Heard::Login("\"ALICE\"".into(), Ok(7)),
-        Heard::Data(b"X\x00\x00\x00\x07\x00\x00\x00\x32".to_vec()),
-        Heard::Data(b"Q".to_vec()),
-        Heard::Data(Vec::new()),
+fn expected(last: &[Output]) -> Vec<Output> {
+    let mut events = vec![
+        Output::Login("\"ALICE\"".into(), Ok(7)),
+        Output::Data(b"X\x00\x00\x00\x07\x00\x00\x00\x32".to_vec()),
+        Output::Data(b"Q".to_vec()),
+        Output::Data(Vec::new()),
     ];
-    heard.extend_from_slice(last);
-    heard
+    events.extend_from_slice(last);
+    events
 }
 
-fn endings() -> Vec<(&'static [u8], Heard)> {
-    let violation = |error| Heard::Violation(Violation::Frame(error));
+fn endings() -> Vec<(&'static [u8], Output)> {
+    let violation = |error| Output::Violation(Violation::Frame(error));
     vec![
-        (b"\x00\x01O", Heard::Logout),
+        (b"\x00\x01O", Output::Logout),
         (b"\x00\x00U", violation(FrameError::ZeroLength)),
         (b"\x00\x01?", violation(FrameError::UnknownType(b'?'))),
         (b"\x00\x04Sabc", violation(FrameError::WrongDirection(b'S'))),
@@ -125,59 +125,63 @@ fn endings() -> Vec<(&'static [u8], Heard)> {
         ),
         (
             b"\x00\x2FLALICE SECRET                                 1",
-            Heard::Violation(Violation::SecondLogin),
+            Output::Violation(Violation::SecondLogin),
         ),
     ]
 }
 
 #[test]
-fn cut_at_every_byte_or_byte_by_byte() {
+fn split_at_every_byte() {
     for (last, ending) in endings() {
         let stream = client_stream(last);
         let expected = expected(&[ending]);
-        assert_eq!(heard(&[&stream]), expected);
+        assert_eq!(events(&[&stream]), expected);
         for cut in 0..=stream.len() {
             assert_eq!(
-                heard(&[&stream[..cut], &stream[cut..]]),
+                events(&[&stream[..cut], &stream[cut..]]),
                 expected,
                 "cut at {cut}"
             );
         }
         let bytes: Vec<&[u8]> = stream.chunks(1).collect();
-        assert_eq!(heard(&bytes), expected);
+        assert_eq!(events(&bytes), expected);
     }
 }
 
-/// A stream that ends inside a packet gives nothing for this packet, wherever it ends.
+/// A partial packet at the end of a stream produces no output, wherever it is truncated.
 #[test]
 fn truncated_packets_give_no_frame() {
     let stream = client_stream(b"\x00\x01O");
-    let whole = heard(&[&stream]);
+    let whole = events(&[&stream]);
     for end in 0..stream.len() {
-        let part = heard(&[&stream[..end]]);
+        let part = events(&[&stream[..end]]);
         assert!(part.len() < whole.len());
         assert_eq!(part, whole[..part.len()], "ends at {end}");
     }
 }
 
-fn server_heard(pieces: &[&[u8]]) -> Vec<Heard> {
+fn server_events(pieces: &[&[u8]]) -> Vec<Output> {
     let mut session = ClientSession::new(0, ClientTiming::default());
     let login = Login::new("alice", "secret", 0).unwrap();
     session.log_in(&login, 0, &mut [0; 64]).unwrap();
     let mut tail = Vec::new();
-    let mut heard = Vec::new();
+    let mut events = Vec::new();
     for piece in pieces {
         tail.extend_from_slice(piece);
         let mut at = 0;
         loop {
             match session.handle_bytes(&tail[at..], 0) {
-                Ok(ClientTaken { consumed: 0, .. }) => break,
-                Ok(taken) => {
-                    at += taken.consumed;
-                    heard.extend(taken.input.map(|input| Heard::Server(format!("{input:?}"))));
+                Ok(ClientDecoded { consumed: 0, .. }) => break,
+                Ok(decoded) => {
+                    at += decoded.consumed;
+                    events.extend(
+                        decoded
+                            .input
+                            .map(|input| Output::Server(format!("{input:?}"))),
+                    );
                 }
                 Err(violation) => {
-                    heard.push(Heard::ClientViolation(violation));
+                    events.push(Output::ClientViolation(violation));
                     at = tail.len();
                     break;
                 }
@@ -185,11 +189,11 @@ fn server_heard(pieces: &[&[u8]]) -> Vec<Heard> {
         }
         tail.drain(..at);
     }
-    heard
+    events
 }
 
 #[test]
-fn server_stream_cut_at_every_byte() {
+fn server_stream_split_at_every_byte() {
     let mut stream = Vec::new();
     stream.extend_from_slice(b"\x00\x06+hello");
     stream.extend_from_slice(b"\x00\x1FA     SESS1                   3");
@@ -197,21 +201,21 @@ fn server_stream_cut_at_every_byte() {
     stream.extend_from_slice(b"\x00\x01H");
     stream.extend_from_slice(b"\x00\x02Sx\x00\x02Ux\x00\x02Sy");
     stream.extend_from_slice(b"\x00\x01Z");
-    let expected = server_heard(&[&stream]);
+    let expected = server_events(&[&stream]);
     assert_eq!(expected.len(), 7);
     for cut in 0..=stream.len() {
-        assert_eq!(server_heard(&[&stream[..cut], &stream[cut..]]), expected);
+        assert_eq!(server_events(&[&stream[..cut], &stream[cut..]]), expected);
     }
     let bytes: Vec<&[u8]> = stream.chunks(1).collect();
-    assert_eq!(server_heard(&bytes), expected);
+    assert_eq!(server_events(&bytes), expected);
 }
 
 proptest! {
     #![proptest_config(crate::many_cases())]
 
-    /// Several cuts at once, also in illegal streams.
+    /// Several splits at once, including in invalid streams.
     #[test]
-    fn cut_anywhere(
+    fn split_anywhere(
         ending in 0..7usize,
         garbage in prop::collection::vec(any::<u8>(), 0..40),
         mut cuts in prop::collection::vec(0..200usize, 0..12),
@@ -230,6 +234,6 @@ proptest! {
             at = cut;
         }
         pieces.push(&stream[at..]);
-        prop_assert_eq!(heard(&pieces), heard(&[&stream]));
+        prop_assert_eq!(events(&pieces), events(&[&stream]));
     }
 }

@@ -1,5 +1,5 @@
-//! What a client may not do on a connection: each kind, its typed violation, and the answer to the client. Later bytes
-//! are ignored.
+//! Protocol violations by a client: each kind, its typed error, and the response to the client.
+//! Later bytes are ignored.
 
 use crate::concat;
 use lockstep_record::StreamNumber;
@@ -15,8 +15,8 @@ fn awaiting_login() -> ServerSession {
 
 fn login_pending() -> ServerSession {
     let mut session = awaiting_login();
-    let taken = session.handle_bytes(LOGIN, 0).unwrap();
-    assert!(matches!(taken.input, Some(Input::Login(_))));
+    let decoded = session.handle_bytes(LOGIN, 0).unwrap();
+    assert!(matches!(decoded.input, Some(Input::Login(_))));
     session
 }
 
@@ -32,7 +32,7 @@ fn logged_in() -> ServerSession {
 fn violation(mut session: ServerSession, bytes: &[u8]) -> Violation {
     let violation = session
         .handle_bytes(bytes, 0)
-        .map(|taken| format!("{taken:?}"))
+        .map(|decoded| format!("{decoded:?}"))
         .unwrap_err();
     assert_eq!(session.state(), State::Ended);
     let after = session.handle_bytes(LOGIN, 0).unwrap();
@@ -41,15 +41,15 @@ fn violation(mut session: ServerSession, bytes: &[u8]) -> Violation {
     violation
 }
 
-/// The bytes that are sent before the connection is closed.
-fn told(violation: &Violation) -> String {
+/// The debug text that is sent before the connection is closed, if any.
+fn debug_text(violation: &Violation) -> String {
     let mut out = [0; DEBUG_PACKET_LENGTH_MAX];
     let length = violation.encode_answer(&mut out);
     if length == 0 {
-        assert_eq!(violation.answer(), Answer::Close);
+        assert_eq!(violation.response(), ViolationResponse::Close);
         return String::new();
     }
-    assert_eq!(violation.answer(), Answer::DebugThenClose);
+    assert_eq!(violation.response(), ViolationResponse::DebugThenClose);
     let frame = split_server(&out[..length])
         .unwrap()
         .expect("a whole packet");
@@ -64,14 +64,14 @@ fn told(violation: &Violation) -> String {
 fn data_before_login() {
     let violation = violation(awaiting_login(), b"\x00\x02UQ");
     assert_eq!(violation, Violation::DataBeforeLogin);
-    assert_eq!(told(&violation), "");
+    assert_eq!(debug_text(&violation), "");
 }
 
 #[test]
 fn second_login_on_one_connection() {
     let violation = violation(logged_in(), LOGIN);
     assert_eq!(violation, Violation::SecondLogin);
-    assert_eq!(told(&violation), "");
+    assert_eq!(debug_text(&violation), "");
 }
 
 #[test]
@@ -79,11 +79,11 @@ fn zero_length() {
     for session in [awaiting_login(), logged_in()] {
         let violation = violation(session, b"\x00\x00");
         assert_eq!(violation, Violation::Frame(FrameError::ZeroLength));
-        assert!(told(&violation).contains("packet length 0"));
+        assert!(debug_text(&violation).contains("packet length 0"));
     }
 }
 
-/// The length field alone makes the packet illegal, so the rest of it is not awaited.
+/// The length field alone makes the packet invalid, so the rest of it is not awaited.
 #[test]
 fn oversized() {
     let longest = (CLIENT_FRAME_LENGTH_MAX - 2) as u16;
@@ -98,15 +98,15 @@ fn oversized() {
                     length_max: CLIENT_FRAME_LENGTH_MAX,
                 })
             );
-            assert!(told(&violation).contains("at most 2048"));
+            assert!(debug_text(&violation).contains("at most 2048"));
         }
     }
     let packet = concat(&[&longest.to_be_bytes(), b"U", &[b'?'; 2045]]);
     assert_eq!(packet.len(), CLIENT_FRAME_LENGTH_MAX);
     let mut session = logged_in();
-    let taken = session.handle_bytes(&packet, 0).unwrap();
-    assert_eq!(taken.consumed, packet.len());
-    assert!(matches!(taken.input, Some(Input::Data(payload)) if payload.len() == 2045));
+    let decoded = session.handle_bytes(&packet, 0).unwrap();
+    assert_eq!(decoded.consumed, packet.len());
+    assert!(matches!(decoded.input, Some(Input::Data(payload)) if payload.len() == 2045));
 }
 
 #[test]
@@ -125,8 +125,12 @@ fn unknown_and_server_types() {
             assert_eq!(violation, Violation::Frame(expected));
         }
     }
-    assert!(told(&violation(logged_in(), b"\x00\x01S")).contains("'S' is not for this direction"));
-    assert!(told(&violation(logged_in(), b"\x00\x01\xFF")).contains("unknown packet type 0xff"));
+    assert!(
+        debug_text(&violation(logged_in(), b"\x00\x01S")).contains("'S' is not for this direction")
+    );
+    assert!(
+        debug_text(&violation(logged_in(), b"\x00\x01\xFF")).contains("unknown packet type 0xff")
+    );
 }
 
 #[test]
@@ -143,14 +147,14 @@ fn wrong_length_for_its_type() {
                     expected,
                 })
             );
-            assert!(told(&violation).contains(&format!("it must be {expected}")));
+            assert!(debug_text(&violation).contains(&format!("it must be {expected}")));
         }
     }
 }
 
 /// Other protocols on our port: a TLS hello, an HTTP request, a FIX logon.
 #[test]
-fn strangers() {
+fn other_protocols() {
     for bytes in [
         &b"\x16\x03\x01\x02\x00\x01\x00\x01\xFC\x03\x03"[..],
         b"GET / HTTP/1.1\r\n\r\n",
@@ -160,18 +164,18 @@ fn strangers() {
     ] {
         let violation = violation(awaiting_login(), bytes);
         assert!(matches!(violation, Violation::Frame(_)), "{violation:?}");
-        assert!(!told(&violation).is_empty());
+        assert!(!debug_text(&violation).is_empty());
     }
 }
 
 /// Heartbeats and debug packets have no effect, before and after the login. A debug packet may be empty.
 #[test]
-fn noise_is_silent() {
+fn heartbeats_and_debug_packets_are_ignored() {
     for mut session in [awaiting_login(), logged_in()] {
         for packet in [&b"\x00\x01R"[..], b"\x00\x03+hi", b"\x00\x01+"] {
-            let taken = session.handle_bytes(packet, 0).unwrap();
-            assert_eq!(taken.consumed, packet.len());
-            assert!(taken.input.is_none());
+            let decoded = session.handle_bytes(packet, 0).unwrap();
+            assert_eq!(decoded.consumed, packet.len());
+            assert!(decoded.input.is_none());
         }
     }
 }
@@ -179,13 +183,13 @@ fn noise_is_silent() {
 #[test]
 fn logout_ends_the_session_before_and_after_login() {
     for mut session in [awaiting_login(), logged_in()] {
-        let taken = session.handle_bytes(b"\x00\x01O\x00\x02UQ", 0).unwrap();
-        assert_eq!(taken.consumed, 3);
-        assert!(matches!(taken.input, Some(Input::Logout)));
+        let decoded = session.handle_bytes(b"\x00\x01O\x00\x02UQ", 0).unwrap();
+        assert_eq!(decoded.consumed, 3);
+        assert!(matches!(decoded.input, Some(Input::Logout)));
         assert_eq!(session.state(), State::Ended);
         // Bytes after a logout are not read.
-        let taken = session.handle_bytes(b"\x00\x02UQ", 0).unwrap();
-        assert!(taken.consumed == 4 && taken.input.is_none());
+        let decoded = session.handle_bytes(b"\x00\x02UQ", 0).unwrap();
+        assert!(decoded.consumed == 4 && decoded.input.is_none());
     }
 }
 
@@ -209,16 +213,16 @@ proptest! {
         let mut rest = &bytes[..];
         loop {
             match session.handle_bytes(rest, 0) {
-                Ok(Taken { consumed: 0, input }) => {
+                Ok(Decoded { consumed: 0, input }) => {
                     prop_assert!(input.is_none());
                     break;
                 }
-                Ok(taken) => {
-                    let _ = format!("{taken:?}");
-                    rest = &rest[taken.consumed..];
+                Ok(decoded) => {
+                    let _ = format!("{decoded:?}");
+                    rest = &rest[decoded.consumed..];
                 }
                 Err(violation) => {
-                    let _ = told(&violation);
+                    let _ = debug_text(&violation);
                     prop_assert_eq!(session.state(), State::Ended);
                     break;
                 }
@@ -226,11 +230,11 @@ proptest! {
         }
         let mut client = ClientSession::new(0, ClientTiming::default());
         let mut rest = &bytes[..];
-        while let Ok(taken) = client.handle_bytes(rest, 0) {
-            if taken.consumed == 0 {
+        while let Ok(decoded) = client.handle_bytes(rest, 0) {
+            if decoded.consumed == 0 {
                 break;
             }
-            rest = &rest[taken.consumed..];
+            rest = &rest[decoded.consumed..];
         }
     }
 }

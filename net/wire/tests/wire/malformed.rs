@@ -1,4 +1,4 @@
-//! Payloads that are not OUCH messages: each kind, its typed error, and the answer to the client.
+//! Invalid OUCH payloads: each kind, its typed error, and the response to the client.
 
 use crate::{concat, source};
 use lockstep_wire::ouch::{APPENDAGE_LENGTH_MAX, Inbound, OuchError, Outbound, write_command};
@@ -8,11 +8,11 @@ use proptest::prelude::*;
 fn error(bytes: &[u8]) -> OuchError {
     Inbound::parse(bytes)
         .map(|message| format!("{message:?}"))
-        .expect_err("illegal")
+        .expect_err("invalid")
 }
 
 /// The text of the debug packet.
-fn told(error: &OuchError) -> String {
+fn debug_text(error: &OuchError) -> String {
     let mut out = [0; DEBUG_PACKET_LENGTH_MAX];
     let length = encode_debug(error, &mut out);
     assert_eq!(out[2], b'+');
@@ -28,7 +28,7 @@ fn enter_order(options: &[u8]) -> Vec<u8> {
 #[test]
 fn empty_message() {
     assert_eq!(error(b""), OuchError::Empty);
-    assert!(told(&error(b"")).contains("empty message"));
+    assert!(debug_text(&error(b"")).contains("empty message"));
 }
 
 #[test]
@@ -43,7 +43,7 @@ fn unknown_types() {
     for message in *b"SABJPITRGK" {
         assert_eq!(error(&[message]), OuchError::UnknownType(message));
     }
-    assert!(told(&error(b"A")).contains("unknown OUCH message type 0x41"));
+    assert!(debug_text(&error(b"A")).contains("unknown OUCH message type 0x41"));
 }
 
 fn error_type(bytes: &[u8]) -> Option<u8> {
@@ -53,9 +53,10 @@ fn error_type(bytes: &[u8]) -> Option<u8> {
     }
 }
 
-/// Cuts each message at every length up to its fixed part. A shorter message is always an error, never a panic.
+/// Truncates each message at every length below its fixed part. The result is always an error,
+/// never a panic.
 #[test]
-fn impossible_lengths() {
+fn invalid_lengths() {
     for &(message, fixed) in Inbound::MESSAGES {
         for length in 1..fixed {
             let mut bytes = vec![0; length];
@@ -87,11 +88,11 @@ fn impossible_lengths() {
             }
         );
     }
-    assert!(told(&error(b"X123")).contains("'X' of 4 bytes; its fixed part has 9"));
+    assert!(debug_text(&error(b"X123")).contains("'X' of 4 bytes; its fixed part has 9"));
 }
 
 #[test]
-fn announced_options_that_are_not_there_or_too_many() {
+fn appendage_length_mismatch() {
     for (announced, present) in [(1u16, 0usize), (0, 3), (5, 3), (3, 4), (0xFFFF, 3)] {
         let mut bytes = enter_order(&[]);
         bytes.truncate(45);
@@ -105,12 +106,12 @@ fn announced_options_that_are_not_there_or_too_many() {
                 present,
             }
         );
-        assert!(told(&error(&bytes)).contains(&format!("announces {announced} bytes")));
+        assert!(debug_text(&error(&bytes)).contains(&format!("announces {announced} bytes")));
     }
 }
 
 #[test]
-fn options_above_the_bound() {
+fn appendage_above_limit() {
     let full = [2, 12, b'P'].repeat(170);
     let full = concat(&[&full, &[1, 12]]);
     assert_eq!(full.len(), APPENDAGE_LENGTH_MAX);
@@ -126,11 +127,11 @@ fn options_above_the_bound() {
             length_max: 512,
         }
     );
-    assert!(told(&error).contains("513 bytes of options"));
+    assert!(debug_text(&error).contains("513 bytes of options"));
 }
 
 #[test]
-fn elements_of_impossible_length() {
+fn invalid_element_length() {
     let cases: [(&[u8], usize, u8); 5] = [
         (&[0], 0, 0),
         (&[0, 12], 0, 0),
@@ -148,7 +149,7 @@ fn elements_of_impossible_length() {
                 length,
             }
         );
-        assert!(told(&error).contains(&format!("option at byte {offset}")));
+        assert!(debug_text(&error).contains(&format!("option at byte {offset}")));
     }
 }
 
@@ -171,7 +172,7 @@ fn a_system_event_has_no_options() {
 proptest! {
     #![proptest_config(crate::many_cases())]
 
-    /// Any bytes give a typed result, and a legal message is read completely.
+    /// Any bytes give a typed result, and a valid message is read completely.
     #[test]
     fn arbitrary_payloads_never_panic(bytes in prop::collection::vec(any::<u8>(), 0..600)) {
         let mut out = [0; 4096];
@@ -182,7 +183,7 @@ proptest! {
                 prop_assert_eq!(&out[..length], &bytes[..]);
             }
             Err(error) => {
-                prop_assert!(!told(&error).is_empty());
+                prop_assert!(!debug_text(&error).is_empty());
                 prop_assert_eq!(write_command(&bytes, source(), &mut out), Err(error));
             }
         }
@@ -194,7 +195,7 @@ proptest! {
 
     /// The same with bytes that begin like messages, so that they reach the later checks.
     #[test]
-    fn damaged_messages_never_panic(
+    fn corrupt_messages_never_panic(
         row in 0..8usize,
         fields in prop::collection::vec(any::<u8>(), 0..80),
         announced in prop_oneof![Just(None), (0..40u16).prop_map(Some)],

@@ -4,7 +4,7 @@
     reason = "runs agents on threads; the simulator steps them instead"
 )]
 
-use crate::pipeline::MakeAgent;
+use crate::stage::MakeAgent;
 use crate::stage::{Stage, run_cycle};
 use lockstep_api::config::{AgentName, Idle, ThreadConfig};
 use lockstep_runtime::affinity;

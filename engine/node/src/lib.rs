@@ -11,7 +11,8 @@ pub mod pipeline;
 pub mod stage;
 
 use crate::host::run_thread;
-use crate::pipeline::{HelperParts, MakeAgent, Parts, Pipeline};
+use crate::pipeline::{HelperParts, Parts, Pipeline};
+use crate::stage::MakeAgent;
 use lockstep_api::config::{
     AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_folder,
 };

@@ -1,7 +1,7 @@
 //! Builds the consensus of a node that is a member of a group: its log, its links to the others, and its helpers.
 
 use crate::path::LogShare;
-use crate::pipeline::MakeAgent;
+use crate::stage::MakeAgent;
 use lockstep_api::config::{AcknowledgePolicy, Config, JOURNAL_FOLDER};
 use lockstep_cluster::{
     ClusterTime, GroupConsensus, GroupParts, HardStateHelper, Identity, LinkCounters,

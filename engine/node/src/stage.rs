@@ -4,6 +4,14 @@ use lockstep_api::config::AgentName;
 use lockstep_runtime::agent::{Agent, Now, Stop};
 use lockstep_runtime::fatal::Fatal;
 
+/// Creates an agent on the thread that will run it, because an io_uring ring belongs to its thread.
+pub type MakeAgent = Box<dyn FnOnce() -> Result<Box<dyn Agent>, Fatal> + Send>;
+
+/// Wraps an agent that can be created on any thread.
+pub(crate) fn made<A: Agent + Send + 'static>(agent: A) -> MakeAgent {
+    Box::new(move || Ok(Box::new(agent)))
+}
+
 /// Position in the order of stopping: that of the data flow, with the gateway last, because it sends the answers.
 fn stop_order(name: AgentName) -> usize {
     match name {

@@ -1,0 +1,304 @@
+//! Collects the agents and workers of a node. Each `add_*` method wires one crate.
+//!
+//! To add a pipeline stage, give it an [`AgentName`] and a stop order, and call [`Builder::add_agent`]. To add a consumer of the
+//! committed log, pass it a [`LogShare`] and call [`Builder::add_helper`], as [`Builder::add_backup`] does.
+
+use super::parts::{Parts, setup_fatal};
+use super::venue::{Control, Sessions};
+use crate::path::LogShare;
+use crate::stage::{MakeAgent, made};
+use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
+use lockstep_cluster::OperatorRequests;
+use lockstep_cluster::{GroupQueries, reports};
+use lockstep_control::admin::carriers::Carriers;
+use lockstep_control::admin::report::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
+use lockstep_control::admin::submit::Submitter;
+use lockstep_control::admin::{AdminServer, CommandContext, GroupWatch};
+use lockstep_control::run::{Commands, OperatorHelper, OperatorParts, Skips};
+use lockstep_journal::storage::Storage;
+use lockstep_net::BypassRequests;
+use lockstep_net::{Limits, Waker};
+use lockstep_order_entry::passwords::Verifier;
+use lockstep_order_entry::{Elsewhere, Gateway, GatewayAgent, GatewayParts, GatewaySetup, Network};
+use lockstep_pipeline::pages::StatePages;
+use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::questions::{Questions, RecordResultReceiver};
+use lockstep_pipeline::status::Status;
+use lockstep_runtime::agent::{Agent, Stop};
+use lockstep_runtime::counters::Counters;
+use lockstep_runtime::event_log::Bucket;
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::helper::Helper;
+use lockstep_runtime::keyed_hash::KeyedHash;
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_runtime::ring;
+use lockstep_runtime::sleeper::Sleeper;
+use lockstep_runtime::task::Steps;
+use lockstep_storage::keeper::{KeeperParts, KeeperWork};
+use lockstep_storage::live_copy::LiveCopyHelper;
+use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
+use lockstep_storage::stream_agent::StreamAgent;
+use lockstep_storage::streams::EarlierStreams;
+use lockstep_storage::streams::{DayReaders, DayStreams};
+use lockstep_wire::soup::Timing;
+use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
+
+/// The node under construction, and what all its parts share.
+pub(super) struct Builder<'a> {
+    pub config: &'a Config,
+    pub counters: &'a Counters,
+    pub platform: SharedPlatform,
+    pub status: Arc<Status>,
+    pub stop: Arc<Stop>,
+    pub snapshot_request: Arc<SnapshotRequest>,
+    pub agents: Vec<(AgentName, MakeAgent)>,
+    pub helpers: Vec<Box<dyn Helper>>,
+}
+
+/// How order entry is connected to the order path.
+pub(super) struct OrderEntryEnds {
+    pub ingress: ring::Producer,
+    /// One reader for the connections, one for the stream files.
+    pub egress: Vec<ring::Consumer>,
+    pub waker: Option<Waker>,
+}
+
+/// How control is connected to the rest of the node.
+pub(super) struct ControlEnds {
+    pub records: ring::Producer,
+    pub results: RecordResultReceiver,
+    pub queries: Arc<Questions>,
+    pub engine_waker: Option<Waker>,
+    pub cluster: Option<OperatorRequests>,
+    pub bypass: Option<BypassRequests>,
+    pub server: Option<AdminServer>,
+    pub skips: Skips,
+    pub sleeper: Sleeper,
+}
+
+impl<'a> Builder<'a> {
+    pub fn new(
+        config: &'a Config,
+        counters: &'a Counters,
+        platform: &SharedPlatform,
+        status: Arc<Status>,
+    ) -> Self {
+        Self {
+            config,
+            counters,
+            platform: Arc::clone(platform),
+            status,
+            stop: Arc::default(),
+            snapshot_request: Arc::default(),
+            agents: Vec::new(),
+            helpers: Vec::new(),
+        }
+    }
+
+    pub fn add_agent(&mut self, name: AgentName, agent: impl Agent + Send + 'static) {
+        self.agents.push((name, made(agent)));
+    }
+
+    pub fn add_helper(&mut self, helper: impl Helper + 'static) {
+        self.helpers.push(Box::new(helper));
+    }
+
+    /// Adds sealing, archiving and retention.
+    pub fn add_archiver<S: Storage>(
+        &mut self,
+        log: &LogShare<S>,
+        parts: KeeperParts<S>,
+        streams: S,
+    ) -> Result<(), Fatal> {
+        let boot_id = self.platform.boot_id().map_err(setup_fatal("boot id"))?;
+        self.add_helper(KeeperWork::new(
+            self.config,
+            parts,
+            &log.storage,
+            &log.meta,
+            Arc::clone(&log.buffer),
+            Arc::clone(&self.platform),
+            (streams, boot_id),
+        )?);
+        Ok(())
+    }
+
+    /// Adds the continuous backup, if it is configured.
+    pub fn add_backup<S: Storage>(&mut self, log: &LogShare<S>) {
+        if let Some(archive) = log.archive.clone().filter(|_| self.config.archive.live) {
+            let buffer = Arc::clone(&log.buffer);
+            self.add_helper(LiveCopyHelper::new(
+                &log.storage,
+                &log.meta,
+                archive,
+                buffer,
+                self.counters,
+            ));
+        }
+    }
+
+    /// Adds the snapshot agent, if a thread is configured for it.
+    pub fn add_snapshots<S: Storage>(&mut self, log: &LogShare<S>, pages: Arc<StatePages>) {
+        if !self.has_snapshots() {
+            return;
+        }
+        let agent = SnapshotAgent::new(
+            log.storage.clone(),
+            log.meta,
+            self.config.snapshot.clone(),
+            Arc::clone(&log.buffer),
+            Arc::clone(&self.snapshot_request),
+            self.counters,
+        )
+        .in_group(self.config.cluster.is_group())
+        .scrubbing(pages)
+        .with_capacity(self.platform.capacity());
+        self.add_agent(AgentName::Snapshot, agent);
+    }
+
+    fn has_snapshots(&self) -> bool {
+        let mut threads = self.config.threads.iter();
+        threads.any(|thread| thread.agents.contains(&AgentName::Snapshot))
+    }
+
+    /// Adds order entry, the stream store, and their workers.
+    pub fn add_order_entry<S: Storage, N: Network + 'static>(
+        &mut self,
+        parts: Parts<N>,
+        ends: OrderEntryEnds,
+        sessions: Sessions,
+        (streams, reader): (DayStreams<S>, DayReaders<S>),
+    ) -> Result<(), Fatal> {
+        let config = self.config;
+        let Ok([egress, to_streams]) = <[_; 2]>::try_from(ends.egress) else {
+            unreachable!("the egress ring has two readers");
+        };
+        let (earlier_streams, stream_loader) =
+            EarlierStreams::new(streams.root().clone(), &config.streams);
+        let flush_wanted = Arc::<AtomicBool>::default();
+        let store = StreamAgent::new(
+            to_streams,
+            streams,
+            Arc::clone(&flush_wanted),
+            self.counters,
+        );
+        self.add_agent(AgentName::Stream, store);
+
+        let (verifier, cache_checker, hashers) = Verifier::new(sessions.verifier);
+        self.add_helper(stream_loader);
+        self.add_helper(cache_checker);
+        hashers
+            .into_iter()
+            .for_each(|hasher| self.add_helper(hasher));
+
+        let hash_key = self
+            .platform
+            .random_id()
+            .map_err(setup_fatal("random numbers"))?;
+        let redirect = || Elsewhere::new(config.cluster.node, Arc::clone(&self.status));
+        let gateway = GatewayParts {
+            timing: timing(config),
+            connections_max: parts.connections_max as usize,
+            requests_max: config.network.requests_per_second_max,
+            proxies: config.network.proxies.clone(),
+            next_numbers: sessions.next_numbers,
+            day_over: sessions.is_day_over,
+            ingress: ends.ingress,
+            egress,
+            verifier,
+            logins: config.logins.clone(),
+            streams: reader,
+            earlier_streams,
+            earlier_readers_max: config.streams.readers_max as usize,
+            flush_wanted,
+            hash: KeyedHash(hash_key),
+            elsewhere: config.cluster.is_group().then(redirect),
+        };
+        let gateway = Gateway::new(gateway, self.counters);
+        if let Some(waker) = &ends.waker {
+            self.status.set_gateway_waker(waker.clone());
+        }
+        let setup = GatewaySetup {
+            network: parts.network,
+            limits: limits(config, parts.connections_max),
+            listen: config.network.listen,
+            ready: sessions.ready,
+            status: Arc::clone(&self.status),
+            waker: ends.waker,
+        };
+        let make: MakeAgent = Box::new(move || Ok(Box::new(GatewayAgent::new(gateway, setup)?)));
+        self.agents.push((AgentName::Gateway, make));
+        Ok(())
+    }
+
+    /// Adds the worker that serves the admin socket and follows the calendar. Returns its command queue.
+    pub fn add_control(&mut self, ends: ControlEnds, state: Control) -> Commands {
+        let (steps, commands) = (Steps::default(), Commands::default());
+        let (status, stop) = (&self.status, &self.stop);
+        let report = || reports::of_this_program(self.config.cluster.node, &*self.platform);
+        let context = CommandContext {
+            config: self.config.clone(),
+            queries: EngineQueries::new(ends.queries, steps.clone()).with_waker(ends.engine_waker),
+            watch: ends.cluster.is_some().then(|| GroupWatch::new(report())),
+            group: ends
+                .cluster
+                .map(|requests| GroupQueries::new(requests, steps.clone())),
+            submitter: Submitter::new(
+                ends.records,
+                ends.results,
+                Arc::clone(stop),
+                steps.clone(),
+                Arc::clone(status),
+            ),
+            schedule: state.schedule,
+            passwords: state.passwords,
+            space: state.space,
+            status: Arc::clone(status),
+            snapshots: self
+                .has_snapshots()
+                .then(|| Arc::clone(&self.snapshot_request)),
+            carriers: Carriers {
+                requests: ends.bypass,
+                steps: steps.clone(),
+                captured_at_ns: 0,
+            },
+            refusals: Bucket::new(REFUSALS_BURST, REFUSALS_PERIOD_NS),
+            platform: Arc::clone(&self.platform),
+            featured: Vec::new(),
+            unfinished: Default::default(),
+        };
+        self.add_helper(OperatorHelper::new(OperatorParts {
+            context,
+            server: ends.server,
+            opening: state.opening,
+            skips: ends.skips,
+            begun: state.begun,
+            commands: commands.clone(),
+            stop: Arc::clone(&self.stop),
+            steps,
+            sleeper: ends.sleeper,
+        }));
+        commands
+    }
+}
+
+fn timing(config: &Config) -> Timing {
+    const MS: u64 = 1_000_000;
+    Timing {
+        login_timeout_ns: config.network.login_timeout_ms * MS,
+        heartbeat_interval_ns: config.network.heartbeat_ms * MS,
+        idle_timeout_ns: config.network.peer_timeout_ms * MS,
+    }
+}
+
+fn limits(config: &Config, connections_max: u32) -> Limits {
+    Limits {
+        connections_max: connections_max + SPARE_CONNECTIONS,
+        // After a start, all members may connect at once.
+        accept_burst: connections_max,
+        send_buffer_bytes: config.network.send_buffer_bytes,
+        receive_tail_max: 2 * lockstep_wire::soup::CLIENT_FRAME_LENGTH_MAX as u32,
+        ..Limits::default()
+    }
+}

@@ -1,0 +1,129 @@
+//! The dependencies that the caller injects into a node, and recovery with them.
+
+use crate::member::{self};
+use lockstep_api::config::Config;
+use lockstep_control::admin::AdminServer;
+use lockstep_journal::recovery::Decides;
+use lockstep_journal::seal::SealKey;
+use lockstep_journal::storage::Storage;
+use lockstep_net::NetError;
+use lockstep_order_entry::Network;
+use lockstep_runtime::agent::Agent;
+use lockstep_runtime::clock::compare_with_log;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::helper::Helper;
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_storage::keeper::KeeperParts;
+use lockstep_storage::recovery::{Outside, Recovered, host_of, recover_in};
+use std::sync::Arc;
+
+/// What a node gets from outside, in addition to its configuration and storage.
+#[derive(Debug)]
+pub struct Parts<N> {
+    pub platform: SharedPlatform,
+    pub network: N,
+    /// As configured, or fewer if there are not enough file descriptors.
+    pub connections_max: u32,
+    /// Receives lines for the operator about the start.
+    pub report: fn(&str),
+    /// If true, the operator confirms that the clock is right, however far it is from the log's last batch.
+    pub accept_clock: bool,
+    /// If true, recovery uses only the caller's thread, so that a run depends only on its seed.
+    pub uses_one_thread: bool,
+    /// By which the nodes of a group know each other; a node that runs alone needs none.
+    pub cluster_key: Option<SealKey>,
+}
+
+impl<N: Network> Parts<N> {
+    /// Recovers the node with the data folder `data`. Pass the result to [`Pipeline::new`].
+    pub fn recover<S: Storage>(
+        &mut self,
+        config: &Config,
+        data: &S,
+    ) -> Result<Recovered<S>, Fatal> {
+        if !config.cluster.is_group() {
+            member::refuse_to_run_alone(data)?;
+        }
+        let network = &mut self.network;
+        let mut reserve = || {
+            let reserved = network.reserve(config.network.listen);
+            reserved.map_err(|e| reserve_fatal(&e))
+        };
+        let mut outside = Outside {
+            host: host_of(&self.platform)?,
+            platform: Arc::clone(&self.platform),
+            report: self.report,
+            reserve_address: &mut reserve,
+            uses_one_thread: self.uses_one_thread,
+            decides: match config.cluster.is_group() {
+                true => Decides::InGroup,
+                false => Decides::Alone,
+            },
+        };
+        let recovered = recover_in(data, config, &mut outside)?;
+        let log_ns = recovered.log.tail.timestamp;
+        // A node of a cluster whose clock is behind the log can take cluster time from a peer, and writes nothing before it has.
+        // A clock that is far ahead still stops it: retention would remove snapshots and segments by that clock.
+        if !config.cluster.is_group() || self.platform.wall_ns() >= log_ns {
+            self.check_clock(log_ns)?;
+        }
+        Ok(recovered)
+    }
+
+    /// The platform, network and key for connections to peers.
+    pub(super) fn for_peers(&mut self) -> Result<(SharedPlatform, N, SealKey), Fatal> {
+        let missing = || {
+            Fatal::new(
+                ExitCode::Configuration,
+                "a cluster node needs `cluster.key_file`",
+            )
+        };
+        let key = self.cluster_key.take().ok_or_else(missing)?;
+        Ok((Arc::clone(&self.platform), self.network.for_nodes(), key))
+    }
+
+    /// Refuses a wrong clock before anything is written with it.
+    fn check_clock(&self, log_ns: u64) -> Result<(), Fatal> {
+        let compared = compare_with_log(self.platform.wall_ns(), log_ns, self.accept_clock);
+        let line = compared.map_err(|refusal| Fatal::new(ExitCode::Clock, refusal.to_string()))?;
+        line.iter().for_each(|line| (self.report)(line));
+        Ok(())
+    }
+}
+
+/// What the helpers get from outside.
+#[derive(Debug)]
+pub struct HelperParts<S: Storage> {
+    pub keeper: KeeperParts<S>,
+    /// `None`: the admin socket is not served.
+    pub admin: Option<AdminServer>,
+    /// Nice value of the helper that creates segments.
+    pub segments_nice: Option<i32>,
+}
+
+impl<S: Storage> HelperParts<S> {
+    /// Without archive, key for seals and admin socket.
+    pub fn none() -> Self {
+        Self {
+            keeper: KeeperParts {
+                key: None,
+                archive: None,
+            },
+            admin: None,
+            segments_nice: None,
+        }
+    }
+}
+
+fn reserve_fatal(error: &NetError) -> Fatal {
+    match error {
+        NetError::NoCard { .. } | NetError::BypassImpossible { .. } => {
+            Fatal::new(ExitCode::Setup, format!("network.bypass: {error}"))
+        }
+        _ => Fatal::new(ExitCode::Bind, format!("network.listen: {error}")),
+    }
+}
+
+pub(super) fn setup_fatal(what: &'static str) -> impl Fn(std::io::Error) -> Fatal {
+    move |e| Fatal::new(ExitCode::Setup, format!("{what}: {e}"))
+}

@@ -1,0 +1,203 @@
+//! Reads what order entry and control need from the recovered state, before the engine agent takes it.
+
+use super::parts::{Parts, setup_fatal};
+use lockstep_api::config::{Config, SPARE_CONNECTIONS};
+use lockstep_api::proposals::{self, Proposal};
+use lockstep_control::disk_space::SpaceWatch;
+use lockstep_control::schedule::Schedule;
+use lockstep_core::StateMachine;
+use lockstep_core::inspect::SessionView;
+use lockstep_journal::storage::Storage;
+use lockstep_net::Waker;
+use lockstep_order_entry::credentials;
+use lockstep_order_entry::passwords::{self, Passwords, Proofs, VerifierParts};
+use lockstep_pipeline::logins::SharedLogins;
+use lockstep_record::{LogIndex, Sequence, Timestamp};
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::counters::Counters;
+use lockstep_runtime::event_log::{self};
+use lockstep_runtime::fatal::Fatal;
+use lockstep_runtime::task::at_once;
+use lockstep_storage::recovery::Recovered;
+use lockstep_wire::soup::User;
+use std::sync::Arc;
+
+/// Values from the recovered state, read before the engine takes it.
+pub(super) struct Venue {
+    /// The login cache that the nodes of a cluster share.
+    pub logins: Arc<SharedLogins>,
+    pub sessions: Sessions,
+    pub control: Control,
+}
+
+/// The initial state of order entry.
+pub(super) struct Sessions {
+    pub verifier: VerifierParts,
+    /// The last record of [`Control::opening`]. Clients are served once it has been applied.
+    pub ready: Sequence,
+    pub next_numbers: Vec<u64>,
+    pub is_day_over: bool,
+}
+
+/// The initial state of the control worker.
+pub(super) struct Control {
+    pub passwords: Passwords,
+    pub schedule: Schedule,
+    pub space: SpaceWatch,
+    /// The records to propose first.
+    pub opening: Vec<Proposal>,
+    pub begun: LogIndex,
+}
+
+impl Venue {
+    pub(super) fn new<S: Storage, N>(
+        config: &Config,
+        recovered: &Recovered<S>,
+        parts: &Parts<N>,
+        gateway_waker: Option<Waker>,
+        counters: &Counters,
+    ) -> Result<Self, Fatal> {
+        let (machine, log) = (&recovered.machine, &recovered.log);
+        let passwords = Passwords::new(credentials::of_start(
+            &users(machine),
+            &passwords::credentials(config)?,
+        ));
+        let sessions_max = sessions_max(config, machine);
+        let logins = Arc::new(SharedLogins::new(sessions_max));
+        let proofs = proofs(config, recovered, parts, sessions_max)?;
+        let verifier = VerifierParts {
+            passwords: passwords.clone(),
+            proofs: match &parts.cluster_key {
+                Some(key) => proofs.share(key, Arc::clone(&logins)),
+                None => proofs,
+            },
+            connections_max: (parts.connections_max + SPARE_CONNECTIONS) as usize,
+            hash_threads: config.logins.hash_threads as usize,
+            waker: gateway_waker,
+        };
+        name_instruments(config, machine);
+        let day = machine.day();
+        let open_date = day.open.then_some(day.date);
+        let platform = &parts.platform;
+        let mut schedule = Schedule::new(
+            config.day.clone(),
+            open_date,
+            day.date,
+            Arc::clone(platform),
+        );
+        let venue_now_ns = platform.wall_ns().max(log.tail.timestamp);
+        schedule.resume(log.tail.timestamp);
+        if machine.handover().closes_at != Timestamp(0) {
+            schedule.continue_close(machine.handover().closes_at.0);
+        }
+        // A member of a group sees to the calendar when it leads.
+        let mut opening = match config.cluster.is_group() {
+            false => opening_proposals(config, machine, &mut schedule, venue_now_ns),
+            true => at_once(proposals::explained_proposals(config, machine)),
+        };
+        let is_alone = !config.cluster.is_group();
+        // In a group, the state may be due to another node's disks.
+        let is_cancel_only = is_alone && machine.is_cancel_only();
+        let streams = recovered.streams.root();
+        let mut space = SpaceWatch::new(config, log, streams, is_cancel_only, counters);
+        // This happens before any client is served.
+        let now = Now {
+            monotonic_ns: platform.monotonic_ns(),
+        };
+        if is_alone {
+            let first_look = space.look(now, platform.wall_ns());
+            opening.extend(first_look.map(Proposal::new));
+        }
+        // A follower redirects clients to the leader, so it has no opening records to wait for.
+        let awaited = if is_alone {
+            opening.len() + recovered.unlogged.skips.len()
+        } else {
+            0
+        };
+        Ok(Self {
+            logins,
+            sessions: Sessions {
+                verifier,
+                ready: Sequence(machine.last_sequence().0 + awaited as u64),
+                next_numbers: next_numbers(config, machine),
+                is_day_over: !day.open,
+            },
+            control: Control {
+                passwords,
+                schedule,
+                space,
+                opening,
+                begun: machine.last_index(),
+            },
+        })
+    }
+}
+
+/// Opens the proofs of passwords from earlier processes since the machine's start. Without them, every member's next
+/// login costs a hash.
+fn proofs<S: Storage, N>(
+    config: &Config,
+    recovered: &Recovered<S>,
+    parts: &Parts<N>,
+    sessions_max: u32,
+) -> Result<Proofs, Fatal> {
+    let journal = recovered.log.meta.journal_id.to_string();
+    let platform = || Arc::clone(&parts.platform);
+    let kept = Proofs::of_folder(&config.data.directory, &journal, sessions_max, platform());
+    kept.or_else(|error| {
+        (parts.report)(&format!("logins: no proofs outlive this process: {error}"));
+        let made = Proofs::of_process(sessions_max, platform());
+        made.map_err(setup_fatal("key of login proofs"))
+    })
+}
+
+/// Gives the event log the symbols of instruments: those in the state, and those that the configuration will define.
+fn name_instruments(config: &Config, machine: &StateMachine) {
+    let defined = machine.instruments().map(|instrument| {
+        let symbol = String::from_utf8_lossy(&instrument.symbol);
+        (instrument.instrument.0, symbol.trim_end().to_owned())
+    });
+    let configured = config.instruments.iter().map(|i| (i.id, i.symbol.clone()));
+    event_log::name_instruments(configured.chain(defined).collect());
+}
+
+/// The first records that the node proposes: definitions which the log lacks, and what the schedule demands.
+fn opening_proposals(
+    config: &Config,
+    machine: &StateMachine,
+    schedule: &mut Schedule,
+    venue_now_ns: u64,
+) -> Vec<Proposal> {
+    let mut proposals = at_once(proposals::explained_proposals(config, machine));
+    if schedule.is_left_open() {
+        proposals::leave_day_times(&mut proposals);
+    }
+    let due = schedule.due_at_start(venue_now_ns);
+    proposals.extend(due.into_iter().map(Proposal::new));
+    proposals
+}
+
+/// The sessions with their users in the state.
+fn users(machine: &StateMachine) -> Vec<(u32, User)> {
+    let user = |session: SessionView| {
+        let name = String::from_utf8_lossy(&session.user).trim_end().to_owned();
+        Some((session.session.0, User::new(&name).ok()?))
+    };
+    machine.sessions().filter_map(user).collect()
+}
+
+/// Highest id of a session, by the log or by the configuration.
+fn sessions_max(config: &Config, machine: &StateMachine) -> u32 {
+    let bound = machine.bounds().sessions_max;
+    bound.max(config.bounds.sessions_max)
+}
+
+/// Next outbound number of each session, by id. Index 0 is not used.
+fn next_numbers(config: &Config, machine: &StateMachine) -> Vec<u64> {
+    let highest = sessions_max(config, machine);
+    let mut numbers = vec![1; highest as usize + 1];
+    for session in machine.sessions() {
+        numbers[session.session.0 as usize] = session.next_outbound.0;
+    }
+    numbers
+}

@@ -118,7 +118,7 @@ pub fn run(arguments: &StartArguments) -> Result<Report, StartError> {
         // A snapshot can be used only with the clients' streams, and the first start writes them.
         serve_once(program, folder)?;
         let data = folder.data().display().to_string();
-        call(program, &["snapshot", "take", "--here", &data])?;
+        call(program, &["snapshot", "take", "--in-process", &data])?;
     }
     let mut starts = [Vec::new(), Vec::new()];
     let mut live_orders = [0, 0];

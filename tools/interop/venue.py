@@ -79,7 +79,7 @@ class Venue:
         path.write_text(self._configuration(driver, policy, close_at))
         errors = open(self.folder / "serve.log", "a")
         self.output = []
-        self.process = subprocess.Popen([self.binary, "serve", "--config", path, "--format"],
+        self.process = subprocess.Popen([self.binary, "serve", "--config", path, "--create-journal"],
                                         stdout=subprocess.PIPE, stderr=errors, text=True)
         errors.close()
         listening = threading.Event()

@@ -10,23 +10,26 @@ pub mod latency;
 mod site;
 mod upgrade;
 
+use crate::table::Table;
 use clap::Args;
 use lockstep_api::admin::client::ClientError;
 use lockstep_bench::measure::latency::us;
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::parse_duration;
 use lockstep_runtime::signals;
 use lockstep_testkit::audit::{self, AuditError};
 use lockstep_testkit::flow::{Flow, FlowError, Totals};
 use lockstep_testkit::standby::StandbyError;
 use lockstep_testkit::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
 use std::io::{IsTerminal, Write};
+use std::ops::RangeInclusive;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Longest load in seconds, because the clients remember every message of a run.
-const SECONDS_MAX: u64 = 600;
+/// Valid durations of the load. The clients keep every message of a run in memory.
+const LOAD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(600);
 /// Requests a second over all sessions together.
 const RATE_PER_S: u64 = 20_000;
 /// The same for `--stay`. It is low, because somebody watches and the clients remember every message.
@@ -42,27 +45,36 @@ const TRADES_MIN: u64 = 50;
 
 #[derive(Args)]
 pub struct DemoArguments {
-    /// Seconds of load, before and after the kill together
-    #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(2..=SECONDS_MAX))]
-    seconds: u64,
-    /// A new folder for all files [default: demo-TIME in the build's target folder, or here for an installed binary]
+    /// Duration of the load, before and after the kill together; 2s to 10m
+    #[arg(long, value_name = "DURATION", default_value = "6s", value_parser = parse_load)]
+    duration: Duration,
+    /// New directory for all files [default: demo-TIME in the build's target directory, or in the current directory
+    /// for an installed binary]
     #[arg(long, value_name = "DIR")]
     dir: Option<PathBuf>,
-    /// Also keep the folders of the latency table
+    /// Also keep the directories of the latency measurements
     #[arg(long)]
     keep: bool,
-    /// Keep a venue with a moving book running until Ctrl-C
+    /// Keep a venue running with live order flow until Ctrl-C
     #[arg(long)]
     stay: bool,
-    /// Three nodes that hold one log: the leader is killed, and another one takes over
+    /// Run a three-node cluster, kill its leader and fail over
     #[arg(long, conflicts_with_all = ["stay", "keep"])]
     cluster: bool,
-    /// The same three nodes: an operator changes the rules of matching in the middle of the load, and takes them back
+    /// Run a three-node cluster, and activate and revert matching features under load
     #[arg(long, conflicts_with_all = ["stay", "keep", "cluster"])]
     upgrade: bool,
-    /// Instead, compare kernel bypass with the kernel's network stack, on virtual network cards; needs root
+    /// Compare kernel bypass with the kernel's network stack on virtual NICs; requires root
     #[arg(long, conflicts_with_all = ["keep", "stay", "cluster", "upgrade"])]
     bypass: bool,
+}
+
+fn parse_load(text: &str) -> Result<Duration, String> {
+    let load = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
+    if !LOAD.contains(&load) {
+        return Err(format!("must be {:?} to {:?}", LOAD.start(), LOAD.end()));
+    }
+    Ok(load)
 }
 
 /// Why the demo ended early.
@@ -119,7 +131,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     let result = match (arguments.cluster, arguments.bypass) {
         _ if arguments.upgrade => upgrade::run(&binary, &path, arguments),
         (true, _) => cluster::run(&binary, &path, arguments),
-        (_, true) => bypass::run(&binary, &path, Duration::from_secs(arguments.seconds)),
+        (_, true) => bypass::run(&binary, &path, arguments.duration),
         _ => Demo::new(&binary, &path, arguments).and_then(|demo| demo.run()),
     };
     if let Err(error) = &result
@@ -207,7 +219,7 @@ impl<'a> Demo<'a> {
             path,
             keep: arguments.keep,
             stay: arguments.stay,
-            load: Duration::from_secs(arguments.seconds),
+            load: arguments.duration,
             allow_volatile,
             folder: VenueDir::create(path, plan)?,
             _log_buffer: log_buffer,
@@ -362,7 +374,8 @@ impl<'a> Demo<'a> {
             "latency of one order at a time, {}, µs",
             cores.describe()
         ));
-        say("  policy   driver       orders/s      p50      p99    p99.9      max");
+        let header = ["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"];
+        let mut table = Table::new(header).align_numbers();
         for policy in ["durable", "local"] {
             let path = self.path.join(format!("latency-{policy}"));
             let place = LogBufferPlace::new(&path, policy);
@@ -385,13 +398,14 @@ impl<'a> Demo<'a> {
                     )
                 });
             match row {
-                Ok(row) => say(&table_row(&row)),
-                Err(error) => say(&format!("  {policy:<8} not measured: {error}")),
+                Ok(row) => table.row(table_row(&row)),
+                Err(error) => say(&format!("  {policy} not measured: {error}")),
             }
             if !self.keep {
                 let _ = std::fs::remove_dir_all(&path);
             }
         }
+        say_table(&table);
         if cfg!(debug_assertions) {
             say(
                 "  (this build is not optimised; `cargo run --release -- demo` gives realistic figures)",
@@ -469,18 +483,23 @@ fn at_least(what: &'static str, compared: u64, least: u64) -> Result<(), DemoErr
     Ok(())
 }
 
-fn table_row(row: &latency::Row) -> String {
+fn table_row(row: &latency::Row) -> [String; 7] {
     let s = &row.summary;
-    format!(
-        "  {:<8} {:<9} {:>11} {:>8} {:>8} {:>8} {:>8}",
-        row.policy,
-        row.driver,
-        row.per_s,
+    [
+        row.policy.to_string(),
+        row.driver.to_string(),
+        row.per_s.to_string(),
         us(s.p50),
         us(s.p99),
         us(s.p99_9),
-        us(s.max)
-    )
+        us(s.max),
+    ]
+}
+
+fn say_table(table: &Table) {
+    for line in table.to_string().lines() {
+        say(&format!("  {line}"));
+    }
 }
 
 /// Shows progress: one line that is overwritten on a terminal, otherwise one line a second.

@@ -14,6 +14,7 @@ mod kernel;
 mod memory;
 mod network;
 
+use crate::config_file::ConfigFile;
 use crate::output::print;
 use bypass::BypassPlan;
 use clap::Args;
@@ -28,13 +29,12 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub struct DoctorArguments {
-    /// Configuration whose cores, folders and limits are checked; default: only the host in general
-    #[arg(long)]
-    config: Option<PathBuf>,
-    /// Network interface of the clients; default: every physical one that is up
-    #[arg(long)]
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Client-facing network interface; can be repeated [default: every physical interface that is up]
+    #[arg(long, value_name = "NAME")]
     interface: Vec<String>,
-    /// Also check whether kernel bypass can work, if the configuration does not ask for it
+    /// Run the kernel bypass checks even if the configuration does not enable bypass
     #[arg(long)]
     bypass: bool,
     /// Print one JSON object
@@ -65,7 +65,9 @@ struct Plan {
 
 impl Plan {
     fn new(arguments: &DoctorArguments, host: &Host) -> Result<Self, Fatal> {
-        let config = arguments.config.as_deref().map(Config::load).transpose()?;
+        // Without a configuration, only the host is checked.
+        let file = arguments.config.find();
+        let config = file.as_deref().map(Config::load).transpose()?;
         let mut interfaces = arguments.interface.clone();
         if interfaces.is_empty() {
             interfaces = network::interfaces_up(host);
@@ -152,7 +154,7 @@ mod tests {
     #[test]
     fn each_check_answers_on_this_host() {
         let arguments = DoctorArguments {
-            config: None,
+            config: ConfigFile::default(),
             interface: Vec::new(),
             bypass: false,
             json: false,

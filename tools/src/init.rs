@@ -1,5 +1,6 @@
 //! `lockstep init`: writes a complete first configuration with new passwords.
 
+use crate::config_file::{ConfigFile, DEFAULT_PATHS};
 use clap::Args;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_journal::random_id;
@@ -9,7 +10,6 @@ use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
-use std::path::PathBuf;
 
 /// The commented example of the documents. Its users all have the password `test-only`.
 const EXAMPLE: &str = include_str!("../../docs/venue.toml");
@@ -33,22 +33,21 @@ const PASSWORD_LENGTH: usize = 10;
 
 #[derive(Args)]
 pub struct InitArguments {
-    /// The file to write; it must not exist
-    #[arg(value_name = "FILE", default_value = "venue.toml")]
-    file: PathBuf,
+    #[command(flatten)]
+    config: ConfigFile,
 }
 
 pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
     let (text, passwords) = configuration()?;
-    let path = &arguments.file;
+    let path = arguments.config.named().unwrap_or(DEFAULT_PATHS[0].into());
     // Only the owner may read the hashes.
     let mut options = OpenOptions::new();
-    let file = options.write(true).create_new(true).mode(0o600).open(path);
+    let file = options.write(true).create_new(true).mode(0o600).open(&path);
     let written = file.and_then(|mut file| file.write_all(text.as_bytes()));
     written.map_err(|e| {
         let advice = match e.kind() {
-            ErrorKind::AlreadyExists => "name a file that does not exist yet",
-            ErrorKind::NotFound => "make its folder first",
+            ErrorKind::AlreadyExists => "name a file that does not exist yet with --config FILE",
+            ErrorKind::NotFound => "create its directory first",
             _ => "name a file that you may write",
         };
         let what = format!("{}: {e}; {advice}", path.display());

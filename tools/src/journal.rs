@@ -5,6 +5,7 @@
 
 mod ahead;
 mod archive;
+mod arguments;
 mod cursor;
 mod diff;
 mod event_fields;
@@ -18,6 +19,7 @@ mod inspect;
 mod log_buffers;
 pub mod loss;
 mod output;
+mod progress;
 mod proofs;
 pub mod readable;
 mod record_line;
@@ -34,6 +36,7 @@ mod verdict;
 mod verify;
 mod walk;
 
+pub use arguments::JournalArguments;
 pub use folder::ArchiveArguments;
 
 use clap::Subcommand;
@@ -46,26 +49,25 @@ use std::path::Path;
 
 #[derive(Subcommand)]
 pub enum JournalCommand {
-    /// Show the identity and the content of a journal: hard state, segments, log buffer, records
+    /// Show a journal's identity, hard state, segments, log buffer and records
     Inspect(inspect::InspectArguments),
-    /// Check every byte that has a checksum or a rule; exit code 1 if anything is damaged
+    /// Verify all checksums and format invariants; exit code 1 if anything is corrupt
     Verify(verify::VerifyArguments),
     /// Apply the log to a new state machine and print the resulting state
     Replay(replay::ReplayArguments),
     /// Find the first difference between two journals; exit code 1 if there is one
     Diff(diff::DiffArguments),
-    /// Export what happened for other programs: tables as CSV or Parquet, a day as ITCH 5.0
+    /// Export tables as CSV or Parquet, or a trading day as ITCH 5.0
     Export(export::ExportArguments),
-    /// List the log buffers in this host's shared memory, their folders, and which are not needed any more
+    /// List the log buffers in this host's shared memory, and whether their journals still need them
     Buffers(log_buffers::BuffersArguments),
-    /// Cut a log that a start refuses; keeps a copy of what it cuts
+    /// Truncate a log that recovery rejects, keeping a copy of the removed part
     Repair(repair::RepairArguments),
-    /// Copy closed segments and snapshots, compressed, to another folder; --trim then removes what the journal does not
-    /// need any more
+    /// Copy closed segments and snapshots to a compressed archive, and optionally trim the journal
     Archive(archive::ArchiveArguments),
-    /// Copy files back from an archive: those missing in the journal, or named ones
+    /// Restore missing or named files from an archive
     Restore(archive::RestoreArguments),
-    /// Show the life of an order: every command and event, with earlier and later replacements
+    /// Show an order's life cycle: every command and event, across replacements
     Trace(trace::TraceArguments),
 }
 

@@ -6,19 +6,22 @@
 
 mod admin;
 mod allocation;
+mod config_file;
 mod demo;
 mod doctor;
 mod init;
 mod journal;
 mod output;
+mod reference;
 mod serve;
 mod snapshotter;
 mod table;
 
-use clap::{Parser, Subcommand};
+use clap::{CommandFactory, Parser, Subcommand};
 use lockstep_bench::cli::BenchError;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
+use std::path::PathBuf;
 
 #[derive(Parser)]
 #[command(
@@ -28,48 +31,59 @@ use std::io::ErrorKind;
     max_term_width = 100
 )]
 struct Arguments {
+    /// Configuration file [default: $LOCKSTEP_CONFIG, then ./venue.toml, then /etc/lockstep/venue.toml]
+    #[arg(long, value_name = "FILE", global = true)]
+    config: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
 }
 
 #[derive(Subcommand)]
 enum Command {
-    /// Write a first configuration, with two members, new passwords and two instruments
+    /// Write a sample configuration with two firms, two instruments and new passwords
     Init(init::InitArguments),
-    /// Run a venue from a configuration file; SIGTERM stops it cleanly
+    /// Run a node; SIGTERM stops it cleanly
     Serve(serve::ServeArguments),
-    /// Create the journal folder that a configuration names; do this once
+    /// Create a node's journal; required once, before the first start
     Format(serve::FormatArguments),
     /// Measure: load generator, order book, journal, market replay
     #[command(subcommand)]
     Bench(Box<lockstep_bench::cli::BenchCommand>),
-    /// Show everything: trade, kill the venue under load, restart it, prove that nothing was lost
+    /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
     Demo(demo::DemoArguments),
-    /// Inspect, verify, replay, export and repair a journal
+    /// Inspect, verify, replay, export, archive and repair a journal
     #[command(subcommand)]
     Journal(journal::JournalCommand),
     /// List, verify, show and take snapshots of a journal
     #[command(subcommand)]
     Snapshot(journal::snapshots::SnapshotCommand),
-    /// Control a running node over its admin socket; hash passwords
+    /// Operate a running node through its admin socket
     Admin(Box<admin::AdminArguments>),
-    /// Show a group of nodes, and hand its leadership over
+    /// Manage a Raft cluster: status, membership, leadership transfer and disaster recovery
     Cluster(admin::ClusterArguments),
-    /// Change how a running venue matches, and go back
+    /// Activate and revert matching features on a running venue
     Feature(admin::FeatureArguments),
-    /// Check whether this host is fit for low latency, and name the command that corrects each problem
+    /// Check this host's tuning for low latency, and print a fix for each problem
     Doctor(doctor::DoctorArguments),
-    /// Print the counters of a node, running or not
+    /// Print the counters of a running or stopped node
     Counters(admin::CountersArguments),
-    /// Run whole nodes with random faults that follow from a seed, and check every rule
+    /// Run the deterministic simulator: whole nodes, seeded fault injection and invariant checks
+    #[command(hide = true)]
     Sim(lockstep_sim::cli::SimArguments),
-    /// Follow a journal in a separate process, and take snapshots
+    /// Follow a journal and take periodic snapshots in a separate process
     Snapshotter(snapshotter::SnapshotterArguments),
+    /// Print the command reference, docs/cli.md
+    #[command(hide = true)]
+    Reference,
 }
 
 fn main() -> std::process::ExitCode {
     let arguments = Arguments::parse();
     let result = match arguments.command {
+        Command::Bench(_) | Command::Demo(_) | Command::Sim(_) if arguments.config.is_some() => {
+            let what = "`bench`, `demo` and `sim` read no configuration: omit --config";
+            Err(Fatal::new(ExitCode::Usage, what))
+        }
         Command::Init(a) => init::run(&a),
         Command::Serve(a) => serve::serve(&a),
         Command::Format(a) => serve::format(&a),
@@ -84,6 +98,7 @@ fn main() -> std::process::ExitCode {
         Command::Counters(a) => admin::counters(&a),
         Command::Sim(a) => sim(&a),
         Command::Snapshotter(a) => snapshotter::run(&a),
+        Command::Reference => output::print(&reference::markdown(Arguments::command())),
     };
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,

@@ -8,6 +8,7 @@ use lockstep_bench::cli::Verdict;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Display;
 use std::io::{self, Write};
+use std::path::Path;
 
 /// The exit code for a failed write.
 pub fn write_code(error: &io::Error) -> ExitCode {
@@ -42,6 +43,12 @@ pub fn exit_with(verdict: Verdict) -> Result<(), Fatal> {
         Verdict::Bad => (ExitCode::CheckFailed, "the result is invalid"),
     };
     Err(Fatal::new(code, format!("bench: {what}; see the report")))
+}
+
+/// Reports which directory a destructive command is about to modify. The operator may not have typed it.
+pub fn announce_target(directory: &Path) {
+    let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
+    complain(format_args!("lockstep: acting on {}", absolute.display()));
 }
 
 /// Prints a line on standard error. If this fails, nobody can be told.

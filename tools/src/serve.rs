@@ -1,5 +1,6 @@
 //! `lockstep serve` and `lockstep format`.
 
+use crate::config_file::ConfigFile;
 use clap::Args;
 use lockstep_api::config;
 use lockstep_api::config::Config;
@@ -25,30 +26,27 @@ const CALM: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub struct ServeArguments {
-    /// Configuration file (TOML; docs/configuration.md lists every key)
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// Check the configuration, print it with all defaults, and exit
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Validate the configuration, print it with all defaults, and exit
     #[arg(long)]
     check_config: bool,
-    /// Create the journal folder if it does not exist; an existing folder is never changed
+    /// Create the journal if its directory does not exist; an existing directory is never modified
     #[arg(long)]
-    format: bool,
-    /// Start although the clock and the log's last batch are far apart; use it only once, when you know that the clock
-    /// is right
+    create_journal: bool,
+    /// Start although the clock is far from the time of the last batch; use it once, after verifying the clock
     #[arg(long)]
     accept_clock: bool,
-    /// End at once, as by SIGKILL, when the process that started this one ends
+    /// Terminate immediately, as on SIGKILL, when the parent process exits
     #[arg(long)]
     end_with_parent: bool,
 }
 
 #[derive(Args)]
 pub struct FormatArguments {
-    /// Configuration file that names the journal folder and the segment length
-    #[arg(long, value_name = "FILE")]
-    config: PathBuf,
-    /// `journal.meta` of a node whose log this one will share. A group that began as one node needs it
+    #[command(flatten)]
+    config: ConfigFile,
+    /// `journal.meta` of an existing node; required to join a cluster that began as a single node
     #[arg(long, value_name = "FILE")]
     like: Option<PathBuf>,
 }
@@ -103,7 +101,7 @@ fn abort_on_panic() {
 }
 
 pub fn format(arguments: &FormatArguments) -> Result<(), Fatal> {
-    let config = Config::load(&arguments.config)?;
+    let config = arguments.config.load()?;
     let folder = lockstep_node::format_journal(&config, arguments.like.as_deref())?;
     say(&format!("made the journal {}", folder.display()));
     Ok(())
@@ -120,8 +118,13 @@ fn preload_line(preloaded: Option<&OsStr>, is_static: bool) -> Option<String> {
 }
 
 pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
-    let config = Config::load(&arguments.config)?;
-    let effective = format!("# effective configuration\n{}", config.effective());
+    let path = arguments.config.path()?;
+    let config = Config::load(&path)?;
+    let effective = format!(
+        "# effective configuration, from {}\n{}",
+        escaped(&path.to_string_lossy()),
+        config.effective()
+    );
     if arguments.check_config {
         say(&effective);
         return Ok(());
@@ -148,7 +151,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
             "warning: if this process is killed, the other nodes will notice it later: {error}"
         ));
     }
-    if arguments.format && !config::journal_folder(&config).exists() {
+    if arguments.create_journal && !config::journal_folder(&config).exists() {
         lockstep_node::format_journal(&config, None)?;
     }
     let options = NodeOptions {

@@ -53,7 +53,7 @@ fn copy_of_golden(version: u16) -> TempDir {
 fn facts(directory: &Path) -> Value {
     let replayed = tool(
         directory,
-        &["journal", "replay", "{dir}", "--json", "--streams"],
+        &["journal", "replay", "{dir}", "--json", "--show=streams"],
     );
     let snapshots = tool(directory, &["snapshot", "list", "{dir}", "--json"]);
     let snapshot = &snapshots["snapshots"][0];

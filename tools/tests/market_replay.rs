@@ -58,7 +58,7 @@ impl Venue {
         let file = folder.path().join("venue.toml");
         std::fs::write(&file, configuration(instruments)).unwrap();
         let mut child = Command::new(LOCKSTEP)
-            .args(["serve", "--format", "--config"])
+            .args(["serve", "--create-journal", "--config"])
             .arg(&file)
             .start()
             .unwrap();

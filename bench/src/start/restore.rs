@@ -75,7 +75,12 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, StartError> {
         call(&this, command).map(|()| begun.elapsed())
     };
     let restore = timed(&[
-        "journal", "restore", &of_data, "--from", &of_copy, "--remake",
+        "journal",
+        "restore",
+        &of_data,
+        "--archive",
+        &of_copy,
+        "--rebuild",
     ])?;
     let verify = timed(&["journal", "verify", &of_data])?;
     let begun = Instant::now();

@@ -77,7 +77,7 @@ fn waste_an_id(group: &mut Group, leader: usize) {
     );
 }
 
-/// The disk as `journal restore --remake` leaves it: a backup has no hard state.
+/// The disk as `journal restore --rebuild` leaves it: a backup has no hard state.
 pub fn restored(disk: &MemoryStorage) -> MemoryStorage {
     let disk = disk.backup();
     let journal = disk.open_folder(JOURNAL_FOLDER).unwrap();

@@ -8,6 +8,7 @@ use crate::scenario::{SCENARIOS, Scenario, Trouble};
 use crate::shrink;
 use clap::Args;
 use clap::builder::PossibleValuesParser;
+use lockstep_runtime::notation::parse_duration;
 use std::fmt;
 use std::io::{self, Write};
 use std::str::FromStr;
@@ -46,14 +47,14 @@ impl fmt::Display for Failure {
             Self::RuleBroken => write!(f, "a rule was broken; see above"),
             Self::NeverFired { faults, runs } => write!(
                 f,
-                "these faults of the scenario never fired in {runs} runs, so nothing has tested them: {}. Raise --ticks, or leave \
-                 them out with --without. If the runs had the default length, the fault injection is broken",
+                "these faults of the scenario never fired in {runs} runs, so nothing has tested them: {}. Raise --duration, or leave \
+                 them out with --disable. If the runs had the default length, the fault injection is broken",
                 faults.join(", ")
             ),
             Self::Unavailable(fault) => write!(
                 f,
                 "this binary cannot inject the fault `{0}`, which needs a build with debug assertions. Run `cargo run --profile sim \
-                 -- sim …` in the source tree, or leave it out with `--without {0}`",
+                 -- sim …` in the source tree, or leave it out with `--disable {0}`",
                 fault.name()
             ),
             Self::Io(error) => error.fmt(f),
@@ -108,36 +109,32 @@ fn trouble_names() -> PossibleValuesParser {
 }
 
 #[derive(Args, Clone, Debug)]
-#[command(
-    override_usage = "lockstep sim [--seed SEED] [--seeds COUNT] [--ticks MS] [--scenario NAME] [--without TROUBLE]... \
-                      [--shrink] [--report] [--events] [--trace]"
-)]
 pub struct SimArguments {
-    /// The same seed gives the same run, on every machine
+    /// Seed; the same seed gives the same run on every machine
     #[arg(long, default_value = "1")]
     pub seed: Seed,
-    /// Number of seeds to run, from --seed on; stops when one breaks a rule, and runs more if a fault has not fired yet
-    #[arg(long, default_value_t = 1, value_name = "COUNT")]
+    /// Number of consecutive seeds to run; stops at the first violation, and continues until every fault has fired
+    #[arg(long, default_value_t = 1, value_name = "N")]
     pub seeds: u64,
-    /// Simulated time with faults, in milliseconds
-    #[arg(long, default_value_t = 60_000, value_name = "MS")]
-    pub ticks: u64,
-    /// The kinds of trouble that occur
+    /// Simulated time with fault injection, rounded down to milliseconds
+    #[arg(long, default_value = "60s", value_name = "DURATION", value_parser = parse_duration)]
+    pub duration: u64,
+    /// Scenario, which selects the faults to inject
     #[arg(long, default_value = SCENARIOS[0].name, value_name = "NAME", value_parser = scenario_names())]
     pub scenario: String,
-    /// Leave out a kind of trouble; can be given several times
-    #[arg(long, value_name = "TROUBLE", value_parser = trouble_names())]
-    pub without: Vec<String>,
-    /// After a failure, search for a shorter run with less trouble that breaks the same rule
+    /// Do not inject this fault; can be repeated
+    #[arg(long, value_name = "FAULT", value_parser = trouble_names())]
+    pub disable: Vec<String>,
+    /// After a violation, search for a shorter run with fewer faults that violates the same invariant
     #[arg(long)]
     pub shrink: bool,
-    /// Report how fast the simulator is, and how much it compared
+    /// Report the simulator's speed and coverage
     #[arg(long)]
     pub report: bool,
-    /// Print the last events even if no rule was broken
+    /// Print the last events even if no invariant was violated
     #[arg(long)]
     pub events: bool,
-    /// Print every event when it happens
+    /// Print every event as it happens
     #[arg(long)]
     pub trace: bool,
 }
@@ -146,11 +143,11 @@ impl SimArguments {
     fn run(&self, seed: u64) -> Run {
         Run {
             seed,
-            ticks: self.ticks,
+            ticks: self.duration / 1_000_000,
             // The parser knows all names.
             scenario: Scenario::named(&self.scenario).unwrap_or(&SCENARIOS[0]),
             without: self
-                .without
+                .disable
                 .iter()
                 .filter_map(|name| Trouble::named(name))
                 .collect(),

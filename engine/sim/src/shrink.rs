@@ -20,11 +20,11 @@ pub fn arguments(run: &Run) -> Vec<String> {
         Seed(run.seed).to_string(),
         "--scenario".to_owned(),
         run.scenario.name.to_owned(),
-        "--ticks".to_owned(),
-        run.ticks.to_string(),
+        "--duration".to_owned(),
+        format!("{}ms", run.ticks),
     ];
     for trouble in &run.without {
-        arguments.extend(["--without".to_owned(), trouble.name().to_owned()]);
+        arguments.extend(["--disable".to_owned(), trouble.name().to_owned()]);
     }
     arguments
 }

@@ -21,7 +21,7 @@ fn sim(line: &str) -> (Result<(), Failure>, String) {
 /// Story: CI ran `poison-sites` with a binary that has no poison records, and every run said "every rule holds".
 #[test]
 fn a_poison_scenario_aborts_a_node_or_is_refused() {
-    let (result, out) = sim("--scenario poison-alone --ticks 20000 --report");
+    let (result, out) = sim("--scenario poison-alone --duration 20s --report");
     if cfg!(debug_assertions) {
         result.unwrap();
         assert!(out.contains(", poison "), "{out}");
@@ -35,11 +35,11 @@ fn a_poison_scenario_aborts_a_node_or_is_refused() {
 /// The first power cut is due after 1.1 s at the earliest, and the first kill after 0.9 s.
 #[test]
 fn a_fault_that_never_fires_fails_the_command_unless_it_is_left_out() {
-    let (result, _) = sim("--scenario crashes --ticks 1 --without kill");
+    let (result, _) = sim("--scenario crashes --duration 1ms --disable kill");
     let failure = result.unwrap_err().to_string();
     assert!(failure.contains("never fired in 201 runs"), "{failure}");
     assert!(failure.contains("them: power-cut."), "{failure}");
-    let (result, out) = sim("--scenario crashes --ticks 1 --without kill --without power-cut");
+    let (result, out) = sim("--scenario crashes --duration 1ms --disable kill --disable power-cut");
     result.unwrap();
     assert_eq!(out.lines().count(), 1, "{out}");
 }
@@ -47,7 +47,7 @@ fn a_fault_that_never_fires_fails_the_command_unless_it_is_left_out() {
 /// `steady` kills its node after 10 to 190 s, so few runs of 20 s have a kill.
 #[test]
 fn a_batch_continues_until_every_fault_has_fired() {
-    let (result, out) = sim("--scenario steady --ticks 20000 --seeds 2 --report");
+    let (result, out) = sim("--scenario steady --duration 20s --seeds 2 --report");
     result.unwrap();
     assert!(out.contains("not fired yet: kill;"), "{out}");
     assert!(out.ends_with("faults fired: kill 1\n"), "{out}");

@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
     AcceptLoss, AcceptedLoss, AddNode, ClusterView, Command, GroupPolicy, JoinView, PolicyView,
     RemoveNode, ReplaceNode, SetPolicy, SkipPoison, TransferLeadership, TransferView,
 };
-use lockstep_api::config::{self, Config};
+use lockstep_api::config;
 use lockstep_control::admin::own_uid;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::journal::storage_code;
@@ -224,14 +224,14 @@ fn skip(reach: &Reach, connection: &mut NodeConnection<'_>, sequence: u64) -> Re
         confirm::confirm(&command, connection)?;
     }
     // If the file cannot be read, the connection says so.
-    let config = reach
-        .config
-        .as_ref()
-        .and_then(|path| Config::load(path).ok());
+    // With `--socket`, a file that happens to be found may belong to another node.
+    let config = reach.config.load().ok().filter(|_| reach.socket.is_none());
     let Some(config) = config.filter(|config| !config.cluster.is_group()) else {
         return put(reach, command, connection);
     };
-    let journal = DirectStorage::open(&config::journal_folder(&config));
+    let directory = config::journal_folder(&config);
+    crate::output::announce_target(&directory);
+    let journal = DirectStorage::open(&directory);
     let journal = journal.map_err(|e| Fatal::new(storage_code(&e), e.to_string()))?;
     let (user, process) = (own_uid(), std::process::id());
     let note = reach.note.as_ref().map(|note| format!(": {note}"));

@@ -1,38 +1,47 @@
-//! `lockstep counters`: shows the counters of a node from its file, whether the node runs or not.
+//! `lockstep counters`: prints a node's counters from its file, whether or not the node is running.
 
+use crate::config_file::ConfigFile;
 use crate::output::print;
+use crate::table::Table;
 use clap::Args;
+use lockstep_runtime::counters::help;
 use lockstep_runtime::counters::read_counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::path::PathBuf;
 
 #[derive(Args)]
 pub struct CountersArguments {
-    /// The node's data directory, or the file `counters` in it
-    #[arg(value_name = "DIRECTORY")]
-    path: PathBuf,
-    /// Print one JSON object with labels and values
+    /// Data directory, or the file `counters` in it [default: from the configuration]
+    #[arg(value_name = "DIR")]
+    path: Option<PathBuf>,
+    #[command(flatten)]
+    config: ConfigFile,
+    /// Print one JSON object of names and values
     #[arg(long)]
     json: bool,
 }
 
 pub fn counters(arguments: &CountersArguments) -> Result<(), Fatal> {
-    let file = match arguments.path.is_dir() {
-        true => arguments.path.join("counters"),
-        false => arguments.path.clone(),
+    let file = match &arguments.path {
+        Some(path) if path.is_dir() => path.join("counters"),
+        Some(path) => path.clone(),
+        None => arguments.config.data_directory()?.join("counters"),
     };
-    let values = read_counters(&file)
+    let counters = read_counters(&file)
         .map_err(|e| Fatal::new(ExitCode::Io, format!("counters {}: {e}", file.display())))?;
+    let values = counters.iter().map(|c| (c.label.as_str(), c.value));
     if arguments.json {
-        let object: serde_json::Map<_, _> = values
-            .into_iter()
-            .map(|c| (c.label, c.value.into()))
-            .collect();
-        print(&format!("{}\n", serde_json::Value::Object(object)))
+        print(&format!("{}\n", values.collect::<serde_json::Value>()))
     } else {
-        let lines = values
-            .iter()
-            .map(|counter| format!("{:>20}  {}\n", counter.value, counter.label));
-        print(&lines.collect::<String>())
+        print(&table(values))
     }
+}
+
+/// Each counter's name, value and description.
+pub fn table<'a>(values: impl Iterator<Item = (&'a str, u64)>) -> String {
+    let mut table = Table::default().align_numbers();
+    for (name, value) in values {
+        table.row([name, &value.to_string()]);
+    }
+    table.to_string()
 }

@@ -50,10 +50,9 @@ pub struct AdminArguments {
 /// How to reach a node, and how to talk to it.
 #[derive(Args)]
 pub struct Reach {
-    /// The node's configuration file, which says where its admin socket is
-    #[arg(long, value_name = "FILE", global = true)]
-    config: Option<PathBuf>,
-    /// Path of the admin socket
+    #[command(flatten)]
+    config: crate::config_file::ConfigFile,
+    /// Admin socket of the node [default: from the configuration]
     #[arg(long, value_name = "PATH", global = true, conflicts_with = "config")]
     socket: Option<PathBuf>,
     /// Print the node's answer as JSON
@@ -284,7 +283,7 @@ fn put(reach: &Reach, request: Command, connection: &mut NodeConnection<'_>) -> 
 fn unconfirmed(look: &str) -> String {
     format!(
         ". Sent, not yet confirmed: its sequence is not known, and it may have taken effect. Run `lockstep {look}` \
-         to see; `lockstep journal inspect DIR --records` lists every command that is in the log"
+         to see; `lockstep journal inspect DIR --show records` lists every command that is in the log"
     )
 }
 

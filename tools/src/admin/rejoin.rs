@@ -20,8 +20,8 @@ const META: &str = "journal.meta";
 const ASIDE_MAX: u32 = 1000;
 
 pub fn rejoin(reach: &Reach) -> Result<(), Fatal> {
-    let path = reach.config.clone();
-    let config = Config::load(&path.unwrap_or_else(|| PathBuf::from("venue.toml")))?;
+    let config = reach.config.load()?;
+    crate::output::announce_target(&config.data.directory);
     lockstep_node::refuse_second_start(&config)?;
     print(&prepare(&config, reach.yes, &mut || Ok(()))?)
 }

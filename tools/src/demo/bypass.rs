@@ -5,7 +5,8 @@
 //! removes them when the demo ends, also when it is interrupted or killed.
 
 use super::latency::{self, Cores, LatencyError};
-use super::{DemoError, LogBufferPlace, PATIENCE, SEED, SESSIONS, say};
+use super::{DemoError, LogBufferPlace, PATIENCE, SEED, SESSIONS, say, say_table};
+use crate::table::Table;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{CarriersView, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
@@ -110,7 +111,7 @@ impl Demo {
             say("  no figures: this machine is too busy to measure");
             return Ok(());
         }
-        say("            kernel     bypass     ratio");
+        let mut table = Table::new(["", "kernel", "bypass", "ratio"]).align_numbers();
         let figures: [(&str, Figure); 3] = [
             ("p50", |summary| summary.p50),
             ("p99", |summary| summary.p99),
@@ -119,8 +120,9 @@ impl Demo {
         for (name, figure) in figures {
             let of = |rounds: &[Summary]| median(rounds.iter().map(figure).collect());
             let (kernel, bypass) = (of(&kernel), of(&bypass));
-            say(&row(name, kernel, bypass));
+            table.row(row(name, kernel, bypass));
         }
+        say_table(&table);
         let answered: u64 = bypass.iter().map(|summary| summary.count).sum();
         if sent < answered / 2 {
             say(
@@ -192,13 +194,8 @@ impl Demo {
 
 type Figure = fn(&Summary) -> u64;
 
-fn row(name: &str, kernel: u64, bypass: u64) -> String {
+fn row(name: &str, kernel: u64, bypass: u64) -> [String; 4] {
     let percent = bypass * 100 / kernel.max(1);
-    format!(
-        "  {name:<6} {:>9} {:>10} {:>6}.{:02}",
-        us(kernel),
-        us(bypass),
-        percent / 100,
-        percent % 100
-    )
+    let ratio = format!("{}.{:02}", percent / 100, percent % 100);
+    [name.to_owned(), us(kernel), us(bypass), ratio]
 }

@@ -64,7 +64,7 @@ impl ClusterDemo {
         let mut demo = Self {
             group,
             flow,
-            load: Duration::from_secs(arguments.seconds),
+            load: arguments.duration,
             leader: 0,
         };
         for at in 0..NODES {

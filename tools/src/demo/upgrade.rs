@@ -2,8 +2,9 @@
 //! gives every live order a new field. Another one goes too far, and its guard takes it back.
 
 use super::cluster::{ClusterDemo, RATE_PER_S};
-use super::{DemoArguments, DemoError, PATIENCE, Progress, say};
+use super::{DemoArguments, DemoError, PATIENCE, Progress, say, say_table};
 use crate::journal::{self, ArchiveArguments};
+use crate::table::Table;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
     Command, Commanded, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, ProblemCode,
@@ -224,23 +225,28 @@ fn trade(
 /// The clients' latency before and after each change.
 fn table(steps: &[Step], moments: &[Moment], answers: &[Response]) {
     say(&format!(
-        "latency of a new order in the {} ms before and after each change, in µs\n  {:<34}{:>24}   {:>24}  rejected",
-        WINDOW.as_millis(),
-        "",
-        "before: p50   p99   max",
-        "after: p50   p99   max"
+        "latency of a new order in the {} ms before and after each change, in µs",
+        WINDOW.as_millis()
     ));
+    let header = [
+        "",
+        "before: p50",
+        "p99",
+        "max",
+        "after: p50",
+        "p99",
+        "max",
+        "rejected",
+    ];
+    let mut table = Table::new(header).align_numbers();
     for (step, moment) in steps.iter().zip(moments) {
         let before = between(answers, moment.asked - WINDOW, moment.asked);
         let after = between(answers, moment.asked, moment.done + WINDOW);
         let rejected = after.iter().filter(|answer| answer.is_rejected).count();
-        say(&format!(
-            "  {:<34}{:>24}   {:>24}  {rejected:>8}",
-            step.what,
-            figures(&before),
-            figures(&after)
-        ));
+        let (what, rejected) = ([step.what.to_string()], [rejected.to_string()]);
+        table.row([&what[..], &figures(&before), &figures(&after), &rejected].concat());
     }
+    say_table(&table);
 }
 
 fn between(answers: &[Response], from: Instant, until: Instant) -> Vec<Response> {
@@ -248,17 +254,16 @@ fn between(answers: &[Response], from: Instant, until: Instant) -> Vec<Response>
     answers.iter().filter(sent).copied().collect()
 }
 
-fn figures(answers: &[Response]) -> String {
+fn figures(answers: &[Response]) -> [String; 3] {
     let mut took: Vec<_> = answers
         .iter()
         .map(|answer| answer.took.as_micros())
         .collect();
     took.sort_unstable();
     let Some(last) = took.len().checked_sub(1) else {
-        return "no order".to_owned();
+        return ["-"; 3].map(str::to_owned);
     };
-    let at = |percent: usize| took[last * percent / 100];
-    format!("{} {:>5} {:>5}", at(50), at(99), at(100))
+    [50, 99, 100].map(|percent| took[last * percent / 100].to_string())
 }
 
 /// The last change is over although nobody took it back.

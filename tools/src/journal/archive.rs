@@ -1,8 +1,10 @@
 //! `lockstep journal archive | restore`: makes compressed copies of finished files in another folder, and restores
 //! them.
 
+use super::arguments::Directory;
 use super::folder::{self, Opened};
-use super::output::{Failure, Progress, row};
+use super::output::{Failure, row};
+use super::progress::Progress;
 use super::walk::{Break, Place, Visitor, walk};
 use clap::Args;
 use lockstep_journal::archive::retention::Retention;
@@ -30,17 +32,17 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 #[derive(Args)]
 pub struct ArchiveArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
-    /// The archive's folder; created if it does not exist
-    #[arg(long, value_name = "FOLDER")]
-    to: PathBuf,
-    /// Then remove from the journal what is archived and not needed any more; not while a node runs
+    #[command(flatten)]
+    directory: Directory,
+    /// Archive directory; created if it does not exist
+    #[arg(long, value_name = "DIR")]
+    out: PathBuf,
+    /// Then delete archived files that the journal no longer needs; the node must be stopped
     #[arg(long)]
     trim: bool,
-    /// With --trim: number of newest snapshots that stay
+    /// Number of newest snapshots that --trim retains
     #[arg(long, value_name = "N", default_value_t = 3)]
-    keep: u32,
+    retain_snapshots: u32,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -48,26 +50,26 @@ pub struct ArchiveArguments {
 
 #[derive(Args)]
 pub struct RestoreArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
-    /// The archive's folder
-    #[arg(long, value_name = "FOLDER", required_unless_present = "drill")]
-    from: Option<PathBuf>,
-    /// Only this segment; can be repeated; default: everything that the journal lacks
+    #[command(flatten)]
+    directory: Directory,
+    /// Archive to restore from
+    #[arg(long, value_name = "DIR", required_unless_present = "drill")]
+    archive: Option<PathBuf>,
+    /// Restore only this segment; can be repeated [default: every missing file]
     #[arg(long, value_name = "NUMBER")]
     segment: Vec<u64>,
-    /// Only this snapshot; can be repeated
+    /// Restore only this snapshot; can be repeated
     #[arg(long, value_name = "INDEX")]
     snapshot: Vec<u64>,
-    /// Replace an existing file which differs; the old one is kept as NAME.replaced
+    /// Replace an existing file that differs; the old one is kept as NAME.replaced
     #[arg(long)]
     replace: bool,
-    /// Make journal.meta and hard.state again if they are missing or damaged, from a segment in the journal or in the
-    /// archive; also the folder itself. The log then ends where its segments end
+    /// Rebuild a missing or corrupt journal.meta, hard.state or journal directory from a segment of the journal or the
+    /// archive. The log then ends with its last segment
     #[arg(long)]
-    remake: bool,
+    rebuild: bool,
     /// Restore for a drill, with a new cluster identity: the node can never fence or join production, or write to its
-    /// archive. Implies --remake. Without --from, the directory must be a file-level copy that was never started
+    /// archive. Implies --rebuild. Without --archive, the directory must be a file-level copy that was never started
     #[arg(long, conflicts_with_all = ["segment", "snapshot", "replace"])]
     drill: bool,
     /// Print one JSON object
@@ -98,7 +100,12 @@ fn hold(opened: &Opened) -> Result<JournalFolder<LayeredStorage>, Failure> {
 }
 
 pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = folder::open(&arguments.directory, None)?;
+    let directory = if arguments.trim {
+        arguments.directory.path_to_modify()?
+    } else {
+        arguments.directory.path()?
+    };
+    let opened = folder::open(&directory, None)?;
     if is_drill(opened.storage.journal())? {
         let what = format!(
             "{} is a drill, and its log must never reach an archive: nothing is archived",
@@ -109,32 +116,34 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
     let held = arguments.trim.then(|| hold(&opened)).transpose()?;
     let closed = closed_segments(&opened)?;
     refuse_broken(&opened, &closed)?;
-    let target = DirectStorage::create(&arguments.to).map_err(|e| storage_failure(&e))?;
+    let target = DirectStorage::create(&arguments.out).map_err(|e| storage_failure(&e))?;
     if arguments.trim {
         note_archive(opened.storage.journal(), &target).map_err(|e| failure(&e))?;
     }
     let mut archive = Archive::open(target).map_err(|e| failure(&e))?;
-    let progress = Progress::new("archived");
     let segments = closed.iter().map(|number| (ArchiveKind::Segment, *number));
     let whole = opened.snapshots.iter().filter(|seen| seen.facts.is_some());
     let snapshots = whole.map(|seen| (ArchiveKind::Snapshot, seen.index));
     let before = archive.entries().len();
-    for (kind, number) in segments.chain(snapshots) {
+    let files: Vec<_> = segments.chain(snapshots).collect();
+    let progress = Progress::of_files("archiving", files.len());
+    for (kind, number) in files {
         archive
             .add_when_free(&opened.storage, kind, number)
             .map_err(|e| failure(&e))?;
+        progress.file_done();
     }
     let entries = archive.entries().len();
     let trimmed = if held.is_some() {
-        trim(&opened, archive, arguments.keep)?
+        trim(&opened, archive, arguments.retain_snapshots)?
     } else {
         Vec::new()
     };
-    let elapsed_ns = progress.elapsed().as_nanos() as u64;
+    let elapsed_ns = progress.finish().as_nanos() as u64;
     let open = open_segment(&opened, &closed)?;
     if arguments.json {
         let object = json!({
-            "archive": arguments.to.display().to_string(),
+            "archive": arguments.out.display().to_string(),
             "entries": entries,
             "added": entries - before,
             "trimmed": trimmed,
@@ -146,7 +155,7 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
         });
         writeln!(out, "{object}")?;
     } else {
-        row(out, "archive", arguments.to.display())?;
+        row(out, "archive", arguments.out.display())?;
         row(
             out,
             "files in it",
@@ -272,19 +281,20 @@ fn trim(
 }
 
 pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(), Failure> {
+    let directory = &arguments.directory.path_to_modify()?;
     let open = |from: &PathBuf| {
         let source = DirectStorage::open(from).map_err(|e| storage_failure(&e))?;
         Archive::open(source).map_err(|e| failure(&e))
     };
-    let archive = arguments.from.as_ref().map(open).transpose()?;
+    let archive = arguments.archive.as_ref().map(open).transpose()?;
     if arguments.drill {
-        begin_drill(&arguments.directory, archive.is_some())?;
+        begin_drill(directory, archive.is_some())?;
     }
     let (made, restored) = match &archive {
-        Some(archive) => restore_files(arguments, archive)?,
+        Some(archive) => restore_files(arguments, directory, archive)?,
         None => Default::default(),
     };
-    let drill = is_drill(&DirectStorage::at(&folder::locate(&arguments.directory)?))?;
+    let drill = is_drill(&DirectStorage::at(&folder::locate(directory)?))?;
     if arguments.json {
         let object = json!({ "restored": restored, "made": made, "drill": drill });
         writeln!(out, "{object}")?;
@@ -352,21 +362,25 @@ fn new_folder(directory: &Path) -> PathBuf {
 /// Returns the names of the files that were made anew, and of those that were restored.
 fn restore_files(
     arguments: &RestoreArguments,
+    directory: &Path,
     archive: &Archive<DirectStorage>,
 ) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
-    let remakes = arguments.remake || arguments.drill;
+    let remakes = arguments.rebuild || arguments.drill;
     let (made, mut restored) = match remakes {
-        true => remake(arguments, archive)?,
+        true => remake(directory, archive)?,
         false => (Vec::new(), Vec::new()),
     };
-    let opened = folder::open(&arguments.directory, None)?;
+    let opened = folder::open(directory, None)?;
     let _held = hold(&opened)?;
     let names = opened.storage.list().map_err(|e| storage_failure(&e))?;
-    for (kind, number) in wanted(arguments, archive) {
+    let files = wanted(arguments, archive);
+    let progress = Progress::of_files("restoring", files.len());
+    for (kind, number) in files {
         let name = kind.name(number);
         let there = names.contains(&name);
         let named = !arguments.segment.is_empty() || !arguments.snapshot.is_empty();
         if there && !named {
+            progress.file_done();
             continue;
         }
         let mut result = archive.restore(&opened.storage, kind, number);
@@ -378,6 +392,7 @@ fn restore_files(
         }
         result.map_err(|error| failure(&error))?;
         restored.push(name);
+        progress.file_done();
     }
     if arguments.segment.is_empty() && arguments.snapshot.is_empty() {
         let end = restore_end(archive, opened.storage.journal());
@@ -391,10 +406,10 @@ fn restore_files(
 
 /// Makes the missing files of the folder again. Returns their names, and what it had to restore first.
 fn remake(
-    arguments: &RestoreArguments,
+    directory: &Path,
     archive: &Archive<DirectStorage>,
 ) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
-    let (directory, mut restored) = (&arguments.directory, Vec::new());
+    let mut restored = Vec::new();
     let opened = match folder::open(directory, None) {
         Err(Failure::Fatal(fatal)) if fatal.code == ExitCode::JournalMissing => {
             restored = begin_folder(directory, archive)?;

@@ -1,9 +1,11 @@
 //! `lockstep journal diff`: finds the first difference between two journals.
 
+use super::arguments::JournalArguments;
 use super::cursor::Cursor;
 use super::fields;
 use super::folder::{self, ArchiveArguments, Opened};
-use super::output::{Failure, Progress, row};
+use super::output::{Failure, row};
+use super::progress::Progress;
 use super::time::Utc;
 use super::verdict::{self, Outcome};
 use clap::Args;
@@ -18,39 +20,36 @@ use std::path::PathBuf;
 const BATCHES_A_TICK: u64 = 4096;
 
 #[derive(Args)]
+#[command(allow_missing_positional = true)]
 pub struct DiffArguments {
-    /// The first data directory, or the journal folder in it
-    a: PathBuf,
-    /// The second data directory, or the journal folder in it
+    #[command(flatten)]
+    journal: JournalArguments,
+    /// Data directory or journal directory to compare with
+    #[arg(value_name = "DIR_B")]
     b: PathBuf,
-    /// Compare only what is applied: kind, term, time and records of each batch; no ids, commit indexes, digests and
+    /// Compare only what is applied (kind, term, time and records of each batch), not ids, commit indexes, digests or
     /// checksums
     #[arg(long)]
     applied: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Log buffer of the first journal, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
-    /// Log buffer of the second journal
+    /// Log buffer file of the second journal
     #[arg(long, value_name = "FILE")]
     log_buffer_b: Option<PathBuf>,
-    /// Archive of the first journal; default: the one that the journal names
-    #[arg(long, value_name = "FOLDER")]
+    /// Archive of the first journal [default: the one recorded in the journal]
+    #[arg(long, value_name = "DIR")]
     archive: Option<PathBuf>,
     /// Archive of the second journal
-    #[arg(long, value_name = "FOLDER")]
+    #[arg(long, value_name = "DIR")]
     archive_b: Option<PathBuf>,
 }
 
 pub fn run(arguments: &DiffArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let open = |journal: &PathBuf, log_buffer: &Option<PathBuf>, archive: &Option<PathBuf>| {
-        let archive = ArchiveArguments::named(archive.clone());
-        folder::open_whole(journal, log_buffer.as_deref(), &archive)
-    };
-    let a = open(&arguments.a, &arguments.log_buffer, &arguments.archive)?;
-    let b = open(&arguments.b, &arguments.log_buffer_b, &arguments.archive_b)?;
+    let [archive_a, archive_b] = [&arguments.archive, &arguments.archive_b]
+        .map(|path| ArchiveArguments::named(path.clone()));
+    let a = arguments.journal.open_whole(&archive_a)?;
+    let b = folder::open_whole(&arguments.b, arguments.log_buffer_b.as_deref(), &archive_b)?;
     let compared = compare(&a, &b, arguments.applied)?;
     if arguments.json {
         writeln!(out, "{}", compared.to_json(&a, &b))?;
@@ -143,8 +142,7 @@ struct Compared {
 
 fn compare(a: &Opened, b: &Opened, applied: bool) -> Result<Compared, Failure> {
     let (mut left, mut right) = (Cursor::new(a), Cursor::new(b));
-    let mut progress = Progress::new("compared");
-    let total = a.segments.len() as u64 * a.meta.segment_data_length;
+    let progress = Progress::of_log("comparing", a);
     // If the beginning of one journal was trimmed, the comparison begins later.
     let first_sequence = a.first_sequence().max(b.first_sequence());
     for cursor in [&mut left, &mut right] {
@@ -184,7 +182,7 @@ fn compare(a: &Opened, b: &Opened, applied: bool) -> Result<Compared, Failure> {
             compared.last_sequence = batch.header.next_sequence() - 1;
         }
         if compared.batches.is_multiple_of(BATCHES_A_TICK) {
-            progress.tick(done, total, compared.records);
+            progress.reach(done);
         }
     }
     Ok(compared)

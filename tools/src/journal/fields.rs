@@ -138,8 +138,7 @@ struct Hex<const N: usize>([u8; N]);
 
 impl<const N: usize> Shown for Hex<N> {
     fn shown(&self) -> Value {
-        let digits = self.0.iter().map(|byte| format!("{byte:02x}"));
-        digits.collect::<String>().into()
+        hex::encode(self.0).into()
     }
 }
 
@@ -358,14 +357,7 @@ pub fn part_name(tag: PartTag) -> String {
 
 /// The part's value. In hexadecimal if its tag or length is not known.
 pub fn part_value(part: &Part<'_>) -> Value {
-    let hex = || -> Value {
-        let digits: String = part
-            .value
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect();
-        digits.into()
-    };
+    let hex = || Value::from(hex::encode(part.value));
     match part_known(part.tag) {
         Some((_, PartValue::Text)) => trimmed(part.value).into(),
         Some((_, PartValue::Integer)) => integer(part).map_or_else(hex, Value::from),

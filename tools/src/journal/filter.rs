@@ -1,48 +1,51 @@
 //! Selects the records that an operator wants to see.
 
+use super::fields::trimmed;
 use super::output::Failure;
 use super::time::{self, Utc};
 use clap::Args;
 use lockstep_feed::ledger::OrderKey;
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{
-    CancelOrder, DefineInstrument, EnterOrder, MassCancel, ModifyOrder, OperatorCancel,
-    OperatorMassCancel, ReplaceOrder, RetireInstrument, SetInstrumentState, SetPosition,
-    SetReferencePrice, SetSchedule, StartAuction,
+    CancelOrder, DefineInstrument, DefineSession, EnterOrder, MassCancel, ModifyOrder,
+    OperatorCancel, OperatorMassCancel, ReplaceOrder, RetireInstrument, SetInstrumentState,
+    SetPosition, SetReferencePrice, SetSchedule, StartAuction,
 };
 use lockstep_record::{Kind, PartTag, Record};
 use lockstep_runtime::fatal::ExitCode;
-use std::collections::HashSet;
+use lockstep_wire::soup::User;
+use std::collections::{HashMap, HashSet};
 
 /// Highest number of orders that `--symbol` can follow. If there are more, the command reports this and ends.
 pub const ORDERS_FOLLOWED_MAX: usize = 1 << 24;
 
 #[derive(Args, Default)]
 pub struct FilterArguments {
-    /// First sequence
+    /// First sequence number
     #[arg(long, value_name = "SEQ")]
     from: Option<u64>,
-    /// Last sequence
+    /// Last sequence number
     #[arg(long, value_name = "SEQ")]
-    to: Option<u64>,
+    until: Option<u64>,
     /// Only records of this session (0: operator and system)
-    #[arg(long, value_name = "ID")]
-    session: Option<u32>,
+    #[arg(long, value_name = "USER|ID", value_parser = parse_session)]
+    session: Option<SessionName>,
     /// Only records of this kind, by name (enter_order) or number; can be repeated
     #[arg(long, value_name = "KIND", value_parser = parse_kind)]
     kind: Vec<Kind>,
-    /// Only records about this instrument: orders, later requests about them, definitions, operators' commands
+    /// Only records about this instrument: orders, later requests about them, definitions and operator commands
     #[arg(long, value_parser = parse_symbol)]
     symbol: Option<[u8; 8]>,
-    /// Only requests about this order and the orders that replaced it: SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER
+    /// Only requests about this order and its replacements: session and UserRefNum (3:17, ALFA01:17), or the same with
+    /// UserRefIdx (3:1:17)
     #[arg(long, value_name = "ORDER", value_parser = parse_order)]
-    order: Option<OrderKey>,
-    /// Not before this time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
+    order: Option<(SessionName, OrderKey)>,
+    /// Earliest time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
-    time_from: Option<Utc>,
-    /// Not after this time
+    from_time: Option<Utc>,
+    /// Latest time
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
-    time_to: Option<Utc>,
+    until_time: Option<Utc>,
 }
 
 fn parse_kind(text: &str) -> Result<Kind, String> {
@@ -61,9 +64,27 @@ fn parse_kind(text: &str) -> Result<Kind, String> {
     })
 }
 
-fn parse_order(text: &str) -> Result<OrderKey, String> {
+#[derive(Clone, Copy)]
+enum SessionName {
+    Id(u32),
+    /// The session that has this user at the time of a record.
+    User([u8; 6]),
+}
+
+fn parse_session(text: &str) -> Result<SessionName, String> {
+    if let Ok(id) = text.parse() {
+        return Ok(SessionName::Id(id));
+    }
+    let user = User::new(text).map_err(|e| format!("neither a session id nor a user: {e}"))?;
+    Ok(SessionName::User(*user.padded()))
+}
+
+/// The session in the returned key is a placeholder.
+fn parse_order(text: &str) -> Result<(SessionName, OrderKey), String> {
     let wrong = || format!("`{text}` is no order: SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER");
-    OrderKey::parse(text).ok_or_else(wrong)
+    let (session, rest) = text.split_once(':').ok_or_else(wrong)?;
+    let key = OrderKey::parse(&format!("0:{rest}")).ok_or_else(wrong)?;
+    Ok((parse_session(session)?, key))
 }
 
 fn parse_symbol(text: &str) -> Result<[u8; 8], String> {
@@ -77,56 +98,64 @@ fn parse_symbol(text: &str) -> Result<[u8; 8], String> {
 }
 
 impl FilterArguments {
+    /// The users that `--session` and `--order` name.
+    fn users(&self) -> impl Iterator<Item = [u8; 6]> {
+        let names = [self.session, self.order.map(|(session, _)| session)];
+        names.into_iter().filter_map(|name| match name? {
+            SessionName::Id(_) => None,
+            SessionName::User(user) => Some(user),
+        })
+    }
+
+    /// Returns whether the filter depends on earlier records: those that define an instrument, an order or a user.
+    fn needs_history(&self) -> bool {
+        self.symbol.is_some() || self.order.is_some() || self.users().next().is_some()
+    }
+
     /// Returns whether neither this batch nor a later one can have selected records.
     pub fn is_past(&self, header: &BatchHeader) -> bool {
-        self.to.is_some_and(|to| header.first_sequence > to)
-            || self.time_to.is_some_and(|to| header.timestamp > to.0)
+        self.until.is_some_and(|to| header.first_sequence > to)
+            || self.until_time.is_some_and(|to| header.timestamp > to.0)
     }
 
     /// Returns whether all selected records are in this batch, the first of a segment, or later. `None` if the
     /// beginning of the log must be read.
     pub fn may_begin_at(&self, header: &BatchHeader) -> Option<bool> {
-        // The instrument of an order is known only from the beginning of its life.
-        if self.symbol.is_some()
-            || self.order.is_some()
-            || (self.from.is_none() && self.time_from.is_none())
-        {
+        if self.needs_history() || (self.from.is_none() && self.from_time.is_none()) {
             return None;
         }
         let sequence = self.from.is_some_and(|from| header.first_sequence <= from);
         let time = self
-            .time_from
+            .from_time
             .is_some_and(|from| header.timestamp <= from.0);
         Some(sequence || time)
     }
 
     /// Returns whether no record before this sequence is needed.
     pub fn begins_at(&self, sequence: u64) -> bool {
-        // The names of an order or an instrument are known only from the beginning of its life.
-        let follows = self.symbol.is_some() || self.order.is_some();
-        !follows && self.from.is_some_and(|from| from >= sequence)
+        !self.needs_history() && self.from.is_some_and(|from| from >= sequence)
     }
 
     /// Returns whether any record may be left out.
     pub fn is_set(&self) -> bool {
         let Self {
             from,
-            to,
+            until,
             session,
             kind,
             symbol,
             order,
-            time_from,
-            time_to,
+            from_time,
+            until_time,
         } = self;
         from.is_some()
-            || to.is_some()
+            || until.is_some()
             || session.is_some()
             || !kind.is_empty()
             || symbol.is_some()
             || order.is_some()
-            || time_from.is_some()
-            || time_to.is_some()
+            || from_time.is_some()
+            || until_time.is_some()
     }
 }
 
@@ -139,6 +168,10 @@ pub struct Filter<'a> {
     names: HashSet<OrderKey>,
     /// Ids with which the symbol was defined.
     instruments: Vec<u32>,
+    /// The current user of each session.
+    users: HashMap<u32, [u8; 6]>,
+    /// Every user that a session has had.
+    users_seen: HashSet<[u8; 6]>,
 }
 
 impl<'a> Filter<'a> {
@@ -159,25 +192,51 @@ impl<'a> Filter<'a> {
         let Some(wanted) = self.arguments else {
             return Ok(true);
         };
+        if let Some(defined) = record.body::<DefineSession>() {
+            self.users.insert(defined.session.to_native(), defined.user);
+            self.users_seen.insert(defined.user);
+        }
         // This comes first, because it learns from every record.
         if let Some(symbol) = wanted.symbol
             && !self.is_about(symbol, record)?
         {
             return Ok(false);
         }
-        if let Some(order) = wanted.order
-            && !self.is_of(order, record)
+        let session = record.header().source.session.0;
+        if let Some((name, key)) = wanted.order
+            && !(self.is_named(session, name) && self.is_of(OrderKey { session, ..key }, record))
         {
             return Ok(false);
         }
-        let source = record.header().source.session.0;
         let (kind, time) = (record.header().kind, Utc(header.timestamp));
         Ok(wanted.from.is_none_or(|from| sequence >= from)
-            && wanted.to.is_none_or(|to| sequence <= to)
-            && wanted.session.is_none_or(|session| source == session)
+            && wanted.until.is_none_or(|to| sequence <= to)
+            && wanted
+                .session
+                .is_none_or(|name| self.is_named(session, name))
             && (wanted.kind.is_empty() || wanted.kind.contains(&kind))
-            && wanted.time_from.is_none_or(|from| time >= from)
-            && wanted.time_to.is_none_or(|to| time <= to))
+            && wanted.from_time.is_none_or(|from| time >= from)
+            && wanted.until_time.is_none_or(|to| time <= to))
+    }
+
+    /// Fails if a named user was not defined in any record so far. An empty result would hide a typing error.
+    pub fn require_known_users(&self) -> Result<(), Failure> {
+        let mut named = self.arguments.into_iter().flat_map(FilterArguments::users);
+        let Some(user) = named.find(|user| !self.users_seen.contains(user)) else {
+            return Ok(());
+        };
+        let what = format!(
+            "no record that was read defines the user `{}`: check the name, or give the session id",
+            trimmed(&user)
+        );
+        Err(Failure::new(ExitCode::CheckFailed, what))
+    }
+
+    fn is_named(&self, session: u32, name: SessionName) -> bool {
+        match name {
+            SessionName::Id(id) => id == session,
+            SessionName::User(user) => self.users.get(&session) == Some(&user),
+        }
     }
 
     /// Returns whether a request is about the order or one that replaced it.

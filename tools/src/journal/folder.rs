@@ -64,10 +64,10 @@ impl ArchiveArguments {
 /// Where to read the trimmed part of the log.
 #[derive(Args, Clone, Default, Debug)]
 pub struct ArchiveArguments {
-    /// Archive folder with the trimmed part of the log; default: the one that the journal names
-    #[arg(long, value_name = "FOLDER")]
+    /// Archive with the trimmed part of the log [default: the one recorded in the journal]
+    #[arg(long, value_name = "DIR")]
     archive: Option<PathBuf>,
-    /// Read only what is in the journal's folder
+    /// Read only the journal directory, not the archive
     #[arg(long, conflicts_with = "archive")]
     no_archive: bool,
 }
@@ -258,8 +258,8 @@ impl Opened {
     /// The error if an answer does not cover the whole log, with the sequence from which it is valid.
     pub fn incomplete(&self, what: &str, from_sequence: u64) -> Fatal {
         let archive = match &self.archive_missed {
-            Some(why) => format!("{why}; name the right one with --archive FOLDER"),
-            None => "name its archive with --archive FOLDER".to_owned(),
+            Some(why) => format!("{why}; name the right one with --archive DIR"),
+            None => "name its archive with --archive DIR".to_owned(),
         };
         let what = format!(
             "{what} from sequence {from_sequence} on; what was before is not in the journal's folder: {archive}"

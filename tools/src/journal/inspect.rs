@@ -1,57 +1,68 @@
 //! `lockstep journal inspect`: shows the identity and the content of a journal.
 
+use super::arguments::JournalArguments;
 use super::fields::kind_name;
 use super::filter::{Filter, FilterArguments};
 use super::finding::Finding;
-use super::folder::{self, ArchiveArguments, Opened};
-use super::output::{Failure, Progress, row};
+use super::folder::{ArchiveArguments, Opened};
+use super::output::{Failure, row};
+use super::progress::Progress;
 use super::record_line::RecordLine;
 use super::segment_table::SegmentRow;
 use super::time::Utc;
 use super::verdict::{self, Verdict};
 use super::walk::{Break, Place, SegmentFile, Visitor, walk};
-use clap::Args;
-use lockstep_journal::segment::{SegmentSource, segment_file_length};
+use clap::{Args, ValueEnum};
+use lockstep_journal::segment::SegmentSource;
 use lockstep_journal::{BatchView, LogPosition};
 use lockstep_record::{Kind, Record};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;
-use std::path::PathBuf;
 
 /// Highest number of breaks in the summary. Others are only counted.
 const BREAKS_MAX: usize = 1000;
 
 #[derive(Args)]
 pub struct InspectArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
-    /// Print JSON: one object, or with --records one object on each line
+    #[command(flatten)]
+    journal: JournalArguments,
+    /// Print JSON: one object for the summary, or one per line for records
     #[arg(long)]
     json: bool,
-    /// Print the records, one on each line, instead of the summary
-    #[arg(long)]
-    records: bool,
+    /// What to print
+    #[arg(long, value_name = "WHAT", default_value = "summary")]
+    show: View,
     /// Print at most this many records
     #[arg(long, value_name = "N")]
     limit: Option<u64>,
     #[command(flatten)]
     filter: FilterArguments,
-    /// Where the log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
     #[command(flatten)]
     archive: ArchiveArguments,
 }
 
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+enum View {
+    /// Identity, segments and the number of records of each kind
+    Summary,
+    /// The records, one per line
+    Records,
+}
+
+impl InspectArguments {
+    fn shows_records(&self) -> bool {
+        self.show == View::Records
+    }
+}
+
 pub fn run(arguments: &InspectArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let log_buffer = arguments.log_buffer.as_deref();
     // The summary describes the folder, but a list of records needs the whole log.
-    let of_log = arguments.records || arguments.filter.is_set();
+    let of_log = arguments.shows_records() || arguments.filter.is_set();
     let opened = if of_log || arguments.archive.is_named() {
-        folder::open_whole(&arguments.directory, log_buffer, &arguments.archive)?
+        arguments.journal.open_whole(&arguments.archive)?
     } else {
-        folder::open(&arguments.directory, log_buffer)?
+        arguments.journal.open()?
     };
     inspect(arguments, &opened, out)?;
     let first = opened.first_sequence();
@@ -69,7 +80,7 @@ fn inspect(
 ) -> Result<(), Failure> {
     let mut look = Look::new(opened, arguments, out);
     let first = arguments
-        .records
+        .shows_records()
         .then(|| first_segment(opened, &arguments.filter));
     let until = opened.is_live().then(|| opened.usable_log_buffer());
     let until = until.flatten().map(|buffer| buffer.durable_position);
@@ -154,7 +165,7 @@ impl<'a, W: Write> Look<'a, W> {
             past: false,
             in_log_buffer: false,
             log_buffer_batches: 0,
-            progress: Progress::new("read"),
+            progress: Progress::of_log("reading", opened),
         }
     }
 
@@ -163,7 +174,7 @@ impl<'a, W: Write> Look<'a, W> {
         self.records += u64::from(batch.header.record_count);
         self.bytes += batch.bytes().len() as u64;
         self.log_buffer_batches += u64::from(self.in_log_buffer);
-        self.past = self.arguments.records && self.arguments.filter.is_past(&batch.header);
+        self.past = self.arguments.shows_records() && self.arguments.filter.is_past(&batch.header);
         let mut rest = batch.body();
         for number in 0..batch.header.record_count {
             // The rest of the batch after a malformed record cannot be read. `verify` reports the place.
@@ -192,8 +203,11 @@ impl<'a, W: Write> Look<'a, W> {
             .arguments
             .limit
             .is_none_or(|limit| self.printed < limit);
-        if !self.arguments.records || !more {
+        if !self.arguments.shows_records() || !more {
             return Ok(());
+        }
+        if self.printed == 0 {
+            self.progress.finish();
         }
         self.printed += 1;
         if self.arguments.json {
@@ -205,7 +219,9 @@ impl<'a, W: Write> Look<'a, W> {
     }
 
     fn conclude(&mut self, verdict: &Verdict) -> Result<(), Failure> {
-        if self.arguments.records {
+        self.progress.finish();
+        self.filter.require_known_users()?;
+        if self.arguments.shows_records() {
             return Ok(());
         }
         if self.arguments.json {
@@ -313,11 +329,7 @@ impl<'a, W: Write> Look<'a, W> {
     }
 
     fn print_segments(&mut self) -> Result<(), Failure> {
-        writeln!(self.out)?;
-        SegmentRow::print_heading(self.out)?;
-        for segment in &self.segments {
-            segment.print(self.out)?;
-        }
+        write!(self.out, "\n{}", SegmentRow::table(&self.segments))?;
         for (from, to) in &self.missing {
             writeln!(self.out, "missing: segments {from} to {}", to - 1)?;
         }
@@ -446,9 +458,8 @@ impl<W: Write> Visitor for Look<'_, W> {
         if let Some(row) = self.segments.last_mut() {
             row.end(used);
         }
-        let file = segment_file_length(self.opened.meta.segment_data_length);
-        let total = file * self.opened.segments.len() as u64;
-        self.progress.tick((number + 1) * file, total, self.records);
+        let end = (number + 1).saturating_mul(self.opened.meta.segment_data_length);
+        self.progress.reach(end);
         Ok(())
     }
 
@@ -473,7 +484,7 @@ impl<W: Write> Visitor for Look<'_, W> {
     }
 
     fn wants_more(&self) -> bool {
-        let limited = self.arguments.records
+        let limited = self.arguments.shows_records()
             && self
                 .arguments
                 .limit

@@ -19,12 +19,12 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct BuffersArguments {
-    /// Remove log buffers whose folder exists and does not need them, and proofs of logins whose folder is gone
+    /// Delete log buffers that their journal no longer needs, and login caches whose journal is gone
     #[arg(long)]
     remove_unneeded: bool,
-    /// The folder to search
-    #[arg(long, value_name = "FOLDER", default_value = DEFAULT_FOLDER)]
-    folder: PathBuf,
+    /// Directory to search
+    #[arg(long, value_name = "DIR", default_value = DEFAULT_FOLDER)]
+    dir: PathBuf,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
@@ -87,7 +87,7 @@ fn named_by(buffer: &ObservedLogBuffer) -> Option<LogBufferId> {
 
 pub fn run(arguments: &BuffersArguments, out: &mut impl Write) -> Result<(), Failure> {
     let mut rows = Vec::new();
-    for buffer in list(&arguments.folder) {
+    for buffer in list(&arguments.dir) {
         let state = Use::of(&buffer);
         let remove = arguments.remove_unneeded && state == Use::Unneeded;
         if remove {
@@ -122,7 +122,7 @@ fn remove_file(path: &Path) -> Result<(), Failure> {
 /// member.
 fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Value>, Failure> {
     let mut rows = Vec::new();
-    for file in ProofsFile::list(&arguments.folder) {
+    for file in ProofsFile::list(&arguments.dir) {
         let is_wanted = file.is_wanted();
         let remove = arguments.remove_unneeded && !is_wanted;
         if remove {

@@ -4,6 +4,7 @@
 //! it caused is listed: these are acknowledgements that do not count any more. What operators, the schedule and the configuration
 //! decided there is listed too, because the group does not know it either.
 
+use super::arguments::JournalArguments;
 use super::cursor::Cursor;
 use super::event_fields::{event_fields, event_name};
 use super::fields;
@@ -29,22 +30,19 @@ use std::path::PathBuf;
 
 #[derive(Args)]
 pub struct LossArguments {
-    /// Data directory of a node of the old site
-    old: PathBuf,
-    /// Data directory of the node that went on alone, or of one that has joined it; a copy is enough
-    #[arg(long, value_name = "FOLDER", required_unless_present = "after")]
+    #[command(flatten)]
+    journal: JournalArguments,
+    /// Data directory (or a copy) of the promoted node, or of a node that has joined it
+    #[arg(long, value_name = "DIR", required_unless_present = "after")]
     new: Option<PathBuf>,
-    /// Instead of `--new`: the last record that both have. `cluster promote` has named the next one
+    /// Instead of --new: the last sequence number that both logs share; `cluster promote` printed the next one
     #[arg(long, value_name = "SEQ", conflicts_with = "new")]
     after: Option<u64>,
-    /// Where the old log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
 }
 
 pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Result<(), Failure> {
     let archive = ArchiveArguments::named(None);
-    let old = folder::open_whole(&arguments.old, arguments.log_buffer.as_deref(), &archive)?;
+    let old = arguments.journal.open_whole(&archive)?;
     if old.segments.is_empty()
         || old
             .hard_state

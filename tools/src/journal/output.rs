@@ -2,8 +2,8 @@
 
 use crate::output::printed;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use std::io::{self, IsTerminal, Write};
-use std::time::{Duration, Instant};
+use std::io::{self, Write};
+use std::time::Duration;
 
 /// Why a tool ends early.
 #[derive(Debug)]
@@ -43,65 +43,6 @@ impl Failure {
         match self {
             Self::Fatal(fatal) => Err(fatal),
             Self::Output(error) => printed(Err(error)),
-        }
-    }
-}
-
-/// Prints a line on standard error from time to time, so that people see the progress of a long run.
-#[derive(Debug)]
-pub struct Progress {
-    verb: &'static str,
-    begun: Instant,
-    due: Instant,
-    terminal: bool,
-    printed: bool,
-}
-
-const FIRST_AFTER: Duration = Duration::from_secs(1);
-
-impl Progress {
-    pub fn new(verb: &'static str) -> Self {
-        let begun = Instant::now();
-        let terminal = io::stderr().is_terminal();
-        let due = begun + FIRST_AFTER;
-        Self {
-            verb,
-            begun,
-            due,
-            terminal,
-            printed: false,
-        }
-    }
-
-    pub fn elapsed(&self) -> Duration {
-        self.begun.elapsed()
-    }
-
-    /// Call this for each segment, or every few thousand batches. `done` of `total` bytes are finished.
-    pub fn tick(&mut self, done: u64, total: u64, records: u64) {
-        let now = Instant::now();
-        if now < self.due {
-            return;
-        }
-        self.due = now + Duration::from_secs(if self.terminal { 1 } else { 10 });
-        self.printed = true;
-        let end = if self.terminal { '\r' } else { '\n' };
-        let percent = (done * 100).checked_div(total).unwrap_or(100).min(100);
-        // If the progress cannot be printed, this is no error.
-        let _ = write!(
-            io::stderr(),
-            "{} {} of {} MiB ({percent} %), {records} records{end}",
-            self.verb,
-            done >> 20,
-            total >> 20
-        );
-    }
-}
-
-impl Drop for Progress {
-    fn drop(&mut self) {
-        if self.printed && self.terminal {
-            let _ = writeln!(io::stderr());
         }
     }
 }

@@ -18,10 +18,10 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct ProofArguments {
-    /// File with the key of the seals
+    /// File with the HMAC key of the seals
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
-    /// File with seals that an earlier run printed (`last seal`); the chains must contain them
+    /// File with the `last seal` lines of an earlier run; the hash chains must contain them
     #[arg(long, value_name = "FILE")]
     anchors: Option<PathBuf>,
 }

@@ -128,10 +128,7 @@ fn value_of_feature(record: &Record<'_>) -> impl Fn(&str, u64) -> Option<String>
 fn body_hex(record: &Record<'_>) -> String {
     let length = usize::from(record.header().body_length);
     let body = &record.bytes()[lockstep_record::RECORD_HEADER_LENGTH..];
-    body[..length]
-        .iter()
-        .map(|byte| format!("{byte:02x}"))
-        .collect()
+    hex::encode(&body[..length])
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 //! `--cut-at SEQ` ends the log there. It keeps a copy of every byte that it removes, and never removes what a snapshot
 //! proves, or a clean stop of the only node. `--take-log-buffer` continues with a log buffer that belongs to another folder.
 
+use super::arguments::JournalArguments;
 use super::folder::{self, Opened};
 use super::output::{Failure, row};
 use super::time::Utc;
@@ -25,31 +26,28 @@ use std::path::{Path, PathBuf};
 
 #[derive(Args)]
 pub struct RepairArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
-    /// The first sequence to lose, which a refused start or `verify` names; it must be the first of a batch
+    #[command(flatten)]
+    journal: JournalArguments,
+    /// First sequence number to discard, as reported by a failed start or by `verify`; it must begin a batch
     #[arg(long, value_name = "SEQ", required_unless_present = "take_log_buffer")]
     cut_at: Option<u64>,
-    /// Use this if the folder was moved to another file system after a crash: lets the next start take what the log
-    /// buffer of its last run holds
+    /// Let the next start recover the last run's log buffer, after a crashed journal was moved to another file system
     #[arg(long, conflicts_with_all = ["cut_at", "dry_run"])]
     take_log_buffer: bool,
-    /// Only say what would be cut
+    /// Only report what would be truncated
     #[arg(long)]
     dry_run: bool,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Where the log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
 }
 
 pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Failure> {
+    let directory = arguments.journal.directory.path_to_modify()?;
     let Some(sequence) = arguments.cut_at else {
-        return take(arguments, out);
+        return take(arguments, &directory, out);
     };
-    let opened = folder::open(&arguments.directory, arguments.log_buffer.as_deref())?;
+    let opened = folder::open(&directory, arguments.journal.log_buffer.as_deref())?;
     let options = OpenOptions {
         policy: AcknowledgementPolicy::Local,
         allow_volatile: true,
@@ -78,8 +76,12 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
     report.print(arguments, &opened, out)
 }
 
-fn take(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let path = folder::locate(&arguments.directory)?;
+fn take(
+    arguments: &RepairArguments,
+    directory: &Path,
+    out: &mut impl Write,
+) -> Result<(), Failure> {
+    let path = folder::locate(directory)?;
     let failed = |error: StorageError| Failure::new(storage_code(&error), error.to_string());
     let options = OpenOptions {
         policy: AcknowledgementPolicy::Local,
@@ -87,7 +89,7 @@ fn take(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Failure
     };
     let storage = DirectStorage::open(&path).map_err(failed)?;
     let held = JournalFolder::open(storage, options).map_err(|error| folder_fatal(&error))?;
-    let taken = take_log_buffer(&held, arguments.log_buffer.as_deref());
+    let taken = take_log_buffer(&held, arguments.journal.log_buffer.as_deref());
     let taken = taken.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))?;
     if arguments.json {
         let (journal, log_buffer) = (path.display().to_string(), taken.display().to_string());

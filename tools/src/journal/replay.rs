@@ -1,14 +1,16 @@
 //! `lockstep journal replay`: calculates the state at the end of the log or at any sequence.
 
-use super::folder::{self, ArchiveArguments, Opened};
-use super::output::{Failure, Progress};
+use super::arguments::JournalArguments;
+use super::folder::{ArchiveArguments, Opened};
+use super::output::Failure;
+use super::progress::Progress;
 use super::replay_report::Report;
 use super::start;
 use super::stream_hash::StreamHashes;
 use super::time::{self, Utc};
 use super::verdict::{self, Outcome, Verdict};
 use crate::output::complain;
-use clap::Args;
+use clap::{Args, ValueEnum};
 use lockstep_core::StateMachine;
 use lockstep_journal::reader::ReadOptions;
 use lockstep_journal::{BatchHeader, BatchView, LogPosition, LogTail};
@@ -19,7 +21,6 @@ use lockstep_record::event::{EventSink, NullSink};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::replay::Replayer;
 use std::io::Write;
-use std::path::PathBuf;
 use std::time::Duration;
 
 /// Number of batches between two updates of the progress.
@@ -27,39 +28,45 @@ const BATCHES_A_TICK: u64 = 4096;
 
 #[derive(Args)]
 pub struct ReplayArguments {
-    /// The data directory, or the journal folder in it
-    pub directory: PathBuf,
+    #[command(flatten)]
+    journal: JournalArguments,
     #[command(flatten)]
     pub extent: Extent,
     /// Print one JSON object
     #[arg(long)]
     pub json: bool,
-    /// Print the price levels of every instrument
-    #[arg(long)]
-    pub books: bool,
-    /// Print every open order
-    #[arg(long)]
-    pub orders: bool,
-    /// Print every session with the next number of its outbound stream
-    #[arg(long)]
-    pub sessions: bool,
-    /// Make the day's outbound streams again; print their lengths and SHA-256
-    #[arg(long)]
-    pub streams: bool,
-    /// Where the log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    pub log_buffer: Option<PathBuf>,
+    /// Details to add to the summary, separated by commas
+    #[arg(long, value_name = "WHAT", value_delimiter = ',')]
+    show: Vec<Detail>,
     #[command(flatten)]
-    pub archive: ArchiveArguments,
+    archive: ArchiveArguments,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, ValueEnum)]
+pub enum Detail {
+    /// The price levels of every instrument
+    Books,
+    /// Every open order
+    Orders,
+    /// Every session, with its next outbound sequence number
+    Sessions,
+    /// Length and SHA-256 of the day's outbound streams, regenerated from the log
+    Streams,
+}
+
+impl ReplayArguments {
+    pub fn shows(&self, detail: Detail) -> bool {
+        self.show.contains(&detail)
+    }
 }
 
 /// How much of the log is replayed.
 #[derive(Args, Clone, Copy, Default, Debug)]
 pub struct Extent {
-    /// Stop after this sequence, also in the middle of a batch
+    /// Stop after this sequence number, even in the middle of a batch
     #[arg(long, value_name = "SEQ")]
     pub until: Option<u64>,
-    /// Stop after the last batch that is not later than this: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
+    /// Stop after the last batch at or before this time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
     #[arg(long, value_name = "TIME", value_parser = time::parse)]
     pub until_time: Option<Utc>,
     /// Stop after this batch.
@@ -68,11 +75,11 @@ pub struct Extent {
     /// Also apply the batches at the end of a group member's log that are not known to be committed.
     #[arg(skip)]
     pub with_uncommitted: bool,
-    /// Leave out what is only in the log buffer
+    /// Ignore batches that are only in the log buffer
     #[arg(long)]
     pub segments_only: bool,
-    /// Begin after this snapshot (its batch index); default: the beginning of the log, or if that was trimmed, the
-    /// oldest usable snapshot
+    /// Start from the snapshot with this batch index [default: the start of the log, or the oldest usable snapshot if
+    /// the log was trimmed]
     #[arg(long, value_name = "INDEX")]
     pub from_snapshot: Option<u64>,
 }
@@ -95,7 +102,7 @@ impl LogSink for NullSink {}
 impl LogSink for StreamHashes {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         if machine.day().open {
-            let what = "--streams needs the log from the day's begin, but replay begins in the middle of \
+            let what = "`--show streams` needs the log from the day's begin, but replay begins in the middle of \
                         it: restore earlier segments, or leave --from-snapshot out";
             return Err(Failure::new(ExitCode::Usage, what));
         }
@@ -105,7 +112,7 @@ impl LogSink for StreamHashes {
 
 pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = open(arguments)?;
-    let (replayed, streams) = if arguments.streams {
+    let (replayed, streams) = if arguments.shows(Detail::Streams) {
         let (replayed, streams) = replay(&opened, &arguments.extent, StreamHashes::default())?;
         (replayed, Some(streams))
     } else {
@@ -125,13 +132,13 @@ pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Fail
 /// Opens the journal. The state at the end of the log can be calculated from any snapshot. An earlier state, or a day's
 /// streams, may need the trimmed part.
 fn open(arguments: &ReplayArguments) -> Result<Opened, Failure> {
-    let log_buffer = arguments.log_buffer.as_deref();
     let extent = &arguments.extent;
-    let needs_begin = arguments.streams || extent.until.is_some() || extent.until_time.is_some();
+    let needs_begin =
+        arguments.shows(Detail::Streams) || extent.until.is_some() || extent.until_time.is_some();
     if needs_begin || arguments.archive.is_named() {
-        folder::open_whole(&arguments.directory, log_buffer, &arguments.archive)
+        arguments.journal.open_whole(&arguments.archive)
     } else {
-        folder::open(&arguments.directory, log_buffer)
+        arguments.journal.open()
     }
 }
 
@@ -249,8 +256,8 @@ pub fn replay<S: LogSink>(
         done: extent.until.is_some_and(|until| until < first_sequence),
         stopped: None,
     };
-    let mut progress = Progress::new("replayed");
-    let tail = segments(opened, from, &mut run, &mut progress)?;
+    let progress = Progress::of_log("replaying", opened);
+    let tail = segments(opened, from, &mut run, &progress)?;
     let mut verdict = None;
     let mut log_buffer_batches = 0;
     if !run.done || run.is_at_uncommitted {
@@ -271,7 +278,7 @@ pub fn replay<S: LogSink>(
         }
         verdict = Some(judged);
     }
-    let elapsed = progress.elapsed();
+    let elapsed = progress.finish();
     let replayed = Replayed {
         first_sequence,
         batches: run.replayer.batches,
@@ -305,14 +312,13 @@ fn segments<S: LogSink>(
     opened: &Opened,
     from: LogTail,
     run: &mut Run<S>,
-    progress: &mut Progress,
+    progress: &Progress,
 ) -> Result<LogTail, Failure> {
     let durable = opened
         .is_live()
         .then(|| opened.usable_log_buffer())
         .flatten();
     let until = durable.map_or(LogPosition(u64::MAX), |buffer| buffer.durable_position);
-    let total = opened.segments.len() as u64 * opened.meta.segment_data_length;
     let options = ReadOptions {
         from,
         ..ReadOptions::ALL
@@ -330,7 +336,7 @@ fn segments<S: LogSink>(
         tail = LogTail::after(&batch.header, batch.position);
         count += 1;
         if count.is_multiple_of(BATCHES_A_TICK) {
-            progress.tick(tail.position.0, total, run.replayer.records);
+            progress.reach(tail.position.0);
         }
     }
     Ok(tail)

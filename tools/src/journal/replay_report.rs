@@ -3,9 +3,10 @@
 use super::fields::{text, trimmed};
 use super::folder::Opened;
 use super::output::{Failure, per_second, row};
-use super::replay::{ReplayArguments, Replayed};
+use super::replay::{Detail, ReplayArguments, Replayed};
 use super::stream_hash::StreamHashes;
 use super::time::Utc;
+use crate::table::Table;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
 use lockstep_record::Side;
@@ -20,11 +21,6 @@ pub struct Report<'a> {
     pub streams: Option<&'a StreamHashes>,
 }
 
-/// Bytes as hexadecimal digits.
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 impl Report<'_> {
     pub fn print(&self, out: &mut impl Write) -> Result<(), Failure> {
         if self.arguments.json {
@@ -32,13 +28,13 @@ impl Report<'_> {
             return Ok(());
         }
         self.print_state(out)?;
-        if self.arguments.sessions {
+        if self.arguments.shows(Detail::Sessions) {
             self.print_sessions(out)?;
         }
-        if self.arguments.books {
+        if self.arguments.shows(Detail::Books) {
             self.print_books(out)?;
         }
-        if self.arguments.orders {
+        if self.arguments.shows(Detail::Orders) {
             self.print_orders(out)?;
         }
         self.print_streams(out)
@@ -98,7 +94,7 @@ impl Report<'_> {
             "day",
             format!("{} {state}, session `{name}`", day.date),
         )?;
-        row(out, "state hash", hex(&machine.state_hash()))?;
+        row(out, "state hash", hex::encode(machine.state_hash()))?;
         row(out, "digest", format!("{:016x}", machine.digest()))?;
         let compared = format!(
             "{} compared, {} too far back",
@@ -127,25 +123,28 @@ impl Report<'_> {
     }
 
     fn print_sessions(&self, out: &mut impl Write) -> Result<(), Failure> {
-        writeln!(
-            out,
-            "\n{:>8} {:<8} {:>6} {:>6} {:>12} {:>12} connected",
-            "session", "user", "firm", "epoch", "next number", "open orders"
-        )?;
+        let header = [
+            "session",
+            "user",
+            "firm",
+            "epoch",
+            "next number",
+            "open orders",
+            "connected",
+        ];
+        let mut table = Table::new(header).align_numbers();
         for session in self.machine().sessions() {
-            writeln!(
-                out,
-                "{:>8} {:<8} {:>6} {:>6} {:>12} {:>12} {}",
-                session.session.0,
-                text(&session.user),
-                session.firm.0,
-                session.epoch.0,
-                session.next_outbound.0,
-                session.open_orders,
-                session.connected
-            )?;
+            table.row([
+                session.session.0.to_string(),
+                trimmed(&session.user),
+                session.firm.0.to_string(),
+                session.epoch.0.to_string(),
+                session.next_outbound.0.to_string(),
+                session.open_orders.to_string(),
+                session.connected.to_string(),
+            ]);
         }
-        Ok(())
+        Ok(write!(out, "\n{table}")?)
     }
 
     fn print_books(&self, out: &mut impl Write) -> Result<(), Failure> {
@@ -158,11 +157,8 @@ impl Report<'_> {
                 Price(u64::from(instrument.tick_size)),
                 instrument.state
             )?;
-            writeln!(
-                out,
-                "{:>8} {:>12} {:>14} | {:<14} {:<12} {:<8}",
-                "orders", "shares", "bid", "ask", "shares", "orders"
-            )?;
+            let header = ["orders", "quantity", "bid", "ask", "quantity", "orders"];
+            let mut table = Table::new(header).align_numbers();
             let side = |side| self.machine().depth(instrument.instrument, side);
             let (mut bids, mut asks) = (side(Side::Buy), side(Side::Sell));
             loop {
@@ -179,16 +175,14 @@ impl Report<'_> {
                     None => Default::default(),
                 };
                 let (bid, ask) = (cell(bid), cell(ask));
-                writeln!(
-                    out,
-                    "{:>8} {:>12} {:>14} | {:<14} {:<12} {:<8}",
-                    bid.0, bid.1, bid.2, ask.2, ask.1, ask.0
-                )?;
+                table.row([bid.0, bid.1, bid.2, ask.2, ask.1, ask.0]);
             }
+            write!(out, "{table}")?;
         }
         Ok(())
     }
 
+    /// The columns have fixed widths, because a `Table` would hold millions of orders in memory.
     fn print_orders(&self, out: &mut impl Write) -> Result<(), Failure> {
         writeln!(
             out,
@@ -234,21 +228,16 @@ impl Report<'_> {
             "\nstreams of trading session `{}`",
             name.unwrap_or_default()
         )?;
-        writeln!(
-            out,
-            "{:>8} {:>12} {:>14} sha256",
-            "session", "messages", "bytes"
-        )?;
+        let mut table = Table::new(["session", "messages", "bytes", "sha256"]).align_numbers();
         for (session, stream) in &streams.sessions {
-            writeln!(
-                out,
-                "{session:>8} {:>12} {:>14} {}",
-                stream.last_number,
-                stream.bytes,
-                hex(&stream.sha256())
-            )?;
+            table.row([
+                session.to_string(),
+                stream.last_number.to_string(),
+                stream.bytes.to_string(),
+                hex::encode(stream.sha256()),
+            ]);
         }
-        Ok(())
+        Ok(write!(out, "{table}")?)
     }
 
     fn to_json(&self) -> Value {
@@ -276,7 +265,7 @@ impl Report<'_> {
                 "midnight_ns": day.midnight,
                 "session_name": trimmed(&day.session_name),
             },
-            "state_hash": hex(&machine.state_hash()),
+            "state_hash": hex::encode(machine.state_hash()),
             "digest": format!("{:016x}", machine.digest()),
             "digests_compared": replayed.digests_compared,
             "digests_too_old": replayed.digests_too_old,
@@ -290,16 +279,16 @@ impl Report<'_> {
             "records_per_second": self.speed(),
         });
         let mut put = |name: &str, value: Vec<Value>| object[name] = value.into();
-        if arguments.sessions {
+        if arguments.shows(Detail::Sessions) {
             put("sessions", machine.sessions().map(session_json).collect());
         }
-        if arguments.books {
+        if arguments.shows(Detail::Books) {
             put(
                 "books",
                 machine.instruments().map(|i| self.book_json(&i)).collect(),
             );
         }
-        if arguments.orders {
+        if arguments.shows(Detail::Orders) {
             put("orders", self.orders().map(order_json).collect());
         }
         if let Some(streams) = self.streams {
@@ -308,7 +297,7 @@ impl Report<'_> {
                     "session": session,
                     "last_number": stream.last_number,
                     "bytes": stream.bytes,
-                    "sha256": hex(&stream.sha256()),
+                    "sha256": hex::encode(stream.sha256()),
                 })
             });
             put("streams", rows.collect());

@@ -2,10 +2,10 @@
 
 use super::time::Utc;
 use super::walk::SegmentFile;
+use crate::table::Table;
 use lockstep_journal::BatchHeader;
 use lockstep_journal::segment::segment_name;
 use serde_json::{Value, json};
-use std::io::{self, Write};
 
 /// One segment's row.
 pub struct SegmentRow {
@@ -69,15 +69,24 @@ impl SegmentRow {
         })
     }
 
-    pub fn print_heading(out: &mut impl Write) -> io::Result<()> {
-        writeln!(
-            out,
-            "{:>8} {:>12} {:>22} {:>22} {:>22} {:<63} header",
-            "segment", "used bytes", "index", "position", "sequence", "time"
-        )
+    pub fn table(segments: &[Self]) -> Table {
+        let header = [
+            "segment",
+            "used bytes",
+            "index",
+            "position",
+            "sequence",
+            "time",
+            "header",
+        ];
+        let mut table = Table::new(header).align_numbers();
+        for segment in segments {
+            table.row(segment.cells());
+        }
+        table
     }
 
-    pub fn print(&self, out: &mut impl Write) -> io::Result<()> {
+    fn cells(&self) -> [String; 7] {
         let range = |of: fn(&BatchHeader) -> u64| match (self.first, self.last) {
             (Some(first), Some(last)) => format!("{}..{}", of(&first), of(&last)),
             _ => "-".to_owned(),
@@ -95,16 +104,14 @@ impl SegmentRow {
             }
             _ => "-".to_owned(),
         };
-        writeln!(
-            out,
-            "{:>8} {:>12} {:>22} {:>22} {:>22} {:<63} {}",
-            self.file.number,
-            self.used,
+        [
+            self.file.number.to_string(),
+            self.used.to_string(),
             range(|header| header.index),
             range(|header| header.position.0),
             sequences,
             times,
-            self.header_state()
-        )
+            self.header_state(),
+        ]
     }
 }

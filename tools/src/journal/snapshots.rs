@@ -1,10 +1,11 @@
 //! `lockstep snapshot list | verify | show | take`: works with the snapshots of a journal.
 
-use super::folder::{self, Opened};
+use super::arguments::JournalArguments;
+use super::folder::Opened;
 use super::output::{Failure, row};
 use super::replay::{Extent, replay};
-use super::replay_report::hex;
 use super::time::Utc;
+use crate::table::Table;
 use clap::{Args, Subcommand};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{Command, ShowSnapshot, SnapshotState, SnapshotView};
@@ -24,36 +25,33 @@ const POLL: Duration = Duration::from_millis(20);
 
 #[derive(Subcommand)]
 pub enum SnapshotCommand {
-    /// List every snapshot with the values in its header
-    List(FolderArguments),
-    /// Load every snapshot, or one, and check each byte, the state hash and the place in the log
+    /// List every snapshot with its header fields
+    List(ListArguments),
+    /// Load snapshots and verify their checksums, state hashes and log positions
     Verify(VerifyArguments),
-    /// Show the content of one snapshot
+    /// Show the contents of a snapshot
     Show(ShowArguments),
-    /// Take a snapshot of everything that is committed: by the running node's agent, if it has one and permits this
-    /// user, otherwise in this process; trading is not disturbed
+    /// Snapshot the committed state without interrupting trading: through the running node if it has a snapshot agent
+    /// and permits this user, otherwise in this process
     Take(TakeArguments),
 }
 
 #[derive(Args)]
-pub struct FolderArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
+pub struct ListArguments {
+    #[command(flatten)]
+    journal: JournalArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Where the log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
 }
 
 #[derive(Args)]
 pub struct VerifyArguments {
     #[command(flatten)]
-    folder: FolderArguments,
-    /// Only the snapshot after this batch
-    #[arg(long)]
-    index: Option<u64>,
+    common: ListArguments,
+    /// Verify only the snapshot with this batch index
+    #[arg(long, value_name = "INDEX")]
+    snapshot: Option<u64>,
     /// Replay the log up to each snapshot, and compare the state hashes
     #[arg(long)]
     replay: bool,
@@ -62,22 +60,22 @@ pub struct VerifyArguments {
 #[derive(Args)]
 pub struct TakeArguments {
     #[command(flatten)]
-    folder: FolderArguments,
-    /// The node's admin socket, if not at its default place
+    common: ListArguments,
+    /// Admin socket of the node [default: from the configuration, or admin.sock in DIR]
     #[arg(long, value_name = "PATH")]
     socket: Option<PathBuf>,
-    /// Take it in this process, even if the node could do it
+    /// Take the snapshot in this process, even if the node is running
     #[arg(long, conflicts_with = "socket")]
-    here: bool,
+    in_process: bool,
 }
 
 #[derive(Args)]
 pub struct ShowArguments {
     #[command(flatten)]
-    folder: FolderArguments,
-    /// The batch after which it was taken; default: the newest
-    #[arg(long)]
-    index: Option<u64>,
+    common: ListArguments,
+    /// Batch index of the snapshot [default: the newest]
+    #[arg(long, value_name = "INDEX")]
+    snapshot: Option<u64>,
 }
 
 pub fn run(command: &SnapshotCommand) -> Result<(), Fatal> {
@@ -95,10 +93,6 @@ pub fn run(command: &SnapshotCommand) -> Result<(), Fatal> {
     }
 }
 
-fn open(arguments: &FolderArguments) -> Result<Opened, Failure> {
-    folder::open(&arguments.directory, arguments.log_buffer.as_deref())
-}
-
 fn header_json(header: &SnapshotHeader) -> Value {
     let (facts, tail) = (&header.facts, &header.facts.tail);
     json!({
@@ -108,7 +102,7 @@ fn header_json(header: &SnapshotHeader) -> Value {
         "time": Utc(tail.timestamp).to_string(),
         "time_ns": tail.timestamp,
         "bytes": header.file_length,
-        "state_hash": hex(&facts.state_hash),
+        "state_hash": hex::encode(facts.state_hash),
         "digest": format!("{:016x}", facts.digest),
         "engine_version": facts.engine_version,
         "image_version": facts.image_version,
@@ -118,8 +112,8 @@ fn header_json(header: &SnapshotHeader) -> Value {
     })
 }
 
-fn list(arguments: &FolderArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = open(arguments)?;
+fn list(arguments: &ListArguments, out: &mut impl Write) -> Result<(), Failure> {
+    let opened = arguments.journal.open()?;
     let mut rows = Vec::new();
     for seen in &opened.snapshots {
         let file = SnapshotFile::open(&opened.storage, seen.index, opened.meta.cluster_id);
@@ -133,27 +127,32 @@ fn list(arguments: &FolderArguments, out: &mut impl Write) -> Result<(), Failure
         writeln!(out, "{}", json!({ "snapshots": rows.collect::<Vec<_>>() }))?;
         return Ok(());
     }
-    writeln!(
-        out,
-        "{:>12} {:>12} {:<30} {:>12} {:<10} state hash",
-        "index", "sequence", "time", "bytes", "version"
-    )?;
+    let header = [
+        "index",
+        "sequence",
+        "time",
+        "bytes",
+        "version",
+        "state hash",
+    ];
+    let mut table = Table::new(header).align_numbers();
     for (index, header) in &rows {
         match header {
-            Ok(header) => writeln!(
-                out,
-                "{:>12} {:>12} {:<30} {:>12} {:<10} {}",
-                index,
-                header.facts.tail.next_sequence - 1,
+            Ok(header) => table.row([
+                index.to_string(),
+                (header.facts.tail.next_sequence - 1).to_string(),
                 Utc(header.facts.tail.timestamp).to_string(),
-                header.file_length,
-                header.facts.engine_version,
-                hex(&header.facts.state_hash)
-            )?,
-            Err(error) => writeln!(out, "{index:>12} unusable: {error}")?,
+                header.file_length.to_string(),
+                header.facts.engine_version.to_string(),
+                hex::encode(header.facts.state_hash),
+            ]),
+            Err(error) => {
+                let why = format!("unusable: {error}");
+                table.row([index.to_string().as_str(), "-", "-", "-", "-", &why]);
+            }
         }
     }
-    Ok(())
+    Ok(write!(out, "{table}")?)
 }
 
 fn load_one(opened: &Opened, index: u64) -> Result<LoadedSnapshot, Unusable> {
@@ -162,11 +161,11 @@ fn load_one(opened: &Opened, index: u64) -> Result<LoadedSnapshot, Unusable> {
 }
 
 fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = open(&arguments.folder)?;
-    let chosen = |index: &u64| arguments.index.is_none_or(|wanted| wanted == *index);
+    let opened = arguments.common.journal.open()?;
+    let chosen = |index: &u64| arguments.snapshot.is_none_or(|wanted| wanted == *index);
     let indices: Vec<u64> = opened.snapshots.iter().map(|seen| seen.index).collect();
     let indices: Vec<u64> = indices.into_iter().filter(chosen).collect();
-    if let (Some(wanted), true) = (arguments.index, indices.is_empty()) {
+    if let (Some(wanted), true) = (arguments.snapshot, indices.is_empty()) {
         return Err(not_there(wanted));
     }
     let (mut rows, mut bad) = (Vec::new(), 0u64);
@@ -179,7 +178,7 @@ fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failu
         bad += u64::from(wrong.is_some());
         rows.push((index, wrong));
     }
-    if arguments.folder.json {
+    if arguments.common.json {
         let rows = rows
             .iter()
             .map(|(index, wrong)| json!({ "index": index, "wrong": wrong }));
@@ -226,16 +225,16 @@ fn disagreement(opened: &Opened, loaded: &LoadedSnapshot) -> Result<Option<Strin
     Ok((!same).then(|| {
         format!(
             "a replay gives the state hash {} after batch {}",
-            hex(&hash),
+            hex::encode(hash),
             replayed.machine.last_index()
         )
     }))
 }
 
 fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = open(&arguments.folder)?;
+    let opened = arguments.common.journal.open()?;
     let newest = opened.snapshots.last().map(|seen| seen.index);
-    let Some(index) = arguments.index.or(newest) else {
+    let Some(index) = arguments.snapshot.or(newest) else {
         let what = "the journal has no snapshot";
         return Err(Failure::new(ExitCode::CheckFailed, what));
     };
@@ -254,7 +253,7 @@ fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> 
     object["sessions"] = machine.sessions().count().into();
     object["firms"] = machine.firms().count().into();
     object["instruments"] = machine.instruments().count().into();
-    if arguments.folder.json {
+    if arguments.common.json {
         writeln!(out, "{object}")?;
         return Ok(());
     }
@@ -270,7 +269,7 @@ fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> 
 }
 
 fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = open(&arguments.folder)?;
+    let opened = arguments.common.journal.open()?;
     let (header, by) = match by_the_node(&opened, arguments)? {
         Some(index) => {
             let file = SnapshotFile::open(&opened.storage, index, opened.meta.cluster_id);
@@ -280,12 +279,12 @@ fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failu
         }
         None => {
             let mut report = |line: &str| crate::output::complain(line);
-            let log_buffer = arguments.folder.log_buffer.clone();
+            let log_buffer = arguments.common.journal.log_buffer.clone();
             let taken = take(&opened.storage, log_buffer, &mut report)?;
             (taken, "this process")
         }
     };
-    if arguments.folder.json {
+    if arguments.common.json {
         let taken = header.as_ref().map(header_json);
         writeln!(out, "{}", json!({ "taken": taken, "by": by }))?;
         return Ok(());
@@ -297,7 +296,7 @@ fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failu
             row(out, "by", by)?;
             row(out, "sequence", tail.next_sequence - 1)?;
             row(out, "bytes", header.file_length)?;
-            row(out, "state hash", hex(&header.facts.state_hash))?;
+            row(out, "state hash", hex::encode(header.facts.state_hash))?;
         }
         None => row(out, "taken", "none: the newest one is of this moment")?,
     }
@@ -306,12 +305,17 @@ fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failu
 
 /// Asks the agent of a running node and waits for the snapshot. Returns its index. `None`: there is no agent to ask.
 fn by_the_node(opened: &Opened, arguments: &TakeArguments) -> Result<Option<u64>, Failure> {
-    if arguments.here || !opened.is_live() {
+    if arguments.in_process || !opened.is_live() {
         return Ok(None);
     }
     let data = opened.folder.parent().unwrap_or(&opened.folder);
     let beside = || AdminConfig::default().socket_path(data);
-    let path = arguments.socket.clone().unwrap_or_else(beside);
+    let configured = || arguments.common.journal.directory.admin_socket();
+    let path = arguments
+        .socket
+        .clone()
+        .or_else(configured)
+        .unwrap_or_else(beside);
     let refused = |error: ClientError| Failure::new(ExitCode::CheckFailed, error.to_string());
     let named = arguments.socket.is_some();
     let mut client = match AdminClient::connect(&path) {

@@ -3,10 +3,11 @@
 //! A life is a chain of orders, each replaced by the next. Its name is the sequence of the record that entered the
 //! first one. The log is replayed twice: first to find the lives that the given name belongs to, then to print them.
 
+use super::arguments::JournalArguments;
 use super::event_fields::{event_fields, event_name};
 use super::fields;
 use super::filter::key;
-use super::folder::{self, ArchiveArguments};
+use super::folder::ArchiveArguments;
 use super::output::Failure;
 use super::readable::field;
 use super::record_line::RecordLine;
@@ -24,27 +25,24 @@ use lockstep_wire::soup::User;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write;
-use std::path::PathBuf;
 
 /// Highest number of lives with the same name. A client may give every order the same id.
 pub const LIVES_MAX: usize = 10_000;
 
 #[derive(Args)]
+#[command(allow_missing_positional = true)]
 pub struct TraceArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
-    /// Order reference (42), session or user and UserRefNum (3:17, ALFA01:17), with UserRefIdx (3:1:17), client order
+    #[command(flatten)]
+    journal: JournalArguments,
+    /// Order reference (42), session and UserRefNum (3:17, ALFA01:17), the same with UserRefIdx (3:1:17), client order
     /// id (id:ABC), or match number (match:7)
     #[arg(value_name = "ORDER", value_parser = parse_name)]
     name: Name,
-    /// Print JSON, one object a line
+    /// Print one JSON object per line
     #[arg(long)]
     json: bool,
     #[command(flatten)]
     extent: Extent,
-    /// Where the log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
     #[command(flatten)]
     archive: ArchiveArguments,
 }
@@ -107,8 +105,7 @@ fn of_user(text: &str) -> Option<Name> {
 }
 
 pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let log_buffer = arguments.log_buffer.as_deref();
-    let opened = folder::open_whole(&arguments.directory, log_buffer, &arguments.archive)?;
+    let opened = arguments.journal.open_whole(&arguments.archive)?;
     let search = Search {
         name: arguments.name,
         ledger: Ledger::default(),

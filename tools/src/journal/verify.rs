@@ -1,8 +1,10 @@
 //! `lockstep journal verify`: checks a journal: every byte that a checksum or a rule covers.
 
+use super::arguments::JournalArguments;
 use super::finding::{Finding, Severity};
-use super::folder::{self, ArchiveArguments, Opened};
-use super::output::{Failure, Progress, per_second, row};
+use super::folder::{ArchiveArguments, Opened};
+use super::output::{Failure, per_second, row};
+use super::progress::Progress;
 use super::proofs::{ProofArguments, Proofs};
 use super::replay::Extent;
 use super::start;
@@ -11,7 +13,6 @@ use super::walk::{Break, Place, SegmentFile, Visitor, walk};
 use clap::Args;
 use lockstep_journal::folder::refuse_unfinished;
 use lockstep_journal::reader::EndReason;
-use lockstep_journal::segment::segment_file_length;
 use lockstep_journal::{BLOCK_LENGTH, BatchView, LogTail};
 use lockstep_pipeline::journal::folder_fatal;
 use lockstep_record::Record;
@@ -21,37 +22,32 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::replay::Replayer;
 use serde_json::{Value, json};
 use std::io::Write;
-use std::path::PathBuf;
 
 /// Highest number of findings that are kept. Others are only counted.
 pub const FINDINGS_MAX: usize = 10_000;
 
 #[derive(Args)]
 pub struct VerifyArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
+    #[command(flatten)]
+    journal: JournalArguments,
     /// Print one JSON object
     #[arg(long)]
     json: bool,
-    /// Also apply the log, and compare every digest in it
+    /// Also replay the log and compare every state digest in it
     #[arg(long)]
     replay: bool,
     #[command(flatten)]
     proofs: ProofArguments,
-    /// Where the log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
     #[command(flatten)]
     archive: ArchiveArguments,
 }
 
 pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let log_buffer = arguments.log_buffer.as_deref();
     // Without a replay, only this folder is checked, not the archive.
     let mut opened = if arguments.replay || arguments.archive.is_named() {
-        folder::open_whole(&arguments.directory, log_buffer, &arguments.archive)?
+        arguments.journal.open_whole(&arguments.archive)?
     } else {
-        folder::open(&arguments.directory, log_buffer)?
+        arguments.journal.open()?
     };
     refuse_unfinished(opened.storage.journal()).map_err(|error| folder_fatal(&error))?;
     let mut check = Check::new(&opened);
@@ -93,8 +89,6 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
 
 /// Collects all problems.
 struct Check {
-    segment_data_length: u64,
-    total_bytes: u64,
     findings: Vec<Finding>,
     findings_dropped: u64,
     breaks: Vec<Break>,
@@ -119,10 +113,7 @@ struct Check {
 
 impl Check {
     fn new(opened: &Opened) -> Self {
-        let file = segment_file_length(opened.meta.segment_data_length);
         Self {
-            segment_data_length: opened.meta.segment_data_length,
-            total_bytes: file * opened.segments.len() as u64,
             findings: Vec::new(),
             findings_dropped: 0,
             breaks: Vec::new(),
@@ -137,7 +128,7 @@ impl Check {
             diverged: false,
             durable_known: false,
             meta: opened.meta,
-            progress: Progress::new("verified"),
+            progress: Progress::of_log("verifying", opened),
             proofs: Proofs::default(),
         }
     }
@@ -241,7 +232,7 @@ impl Check {
         json: bool,
         out: &mut impl Write,
     ) -> Result<(), Failure> {
-        let elapsed = self.progress.elapsed();
+        let elapsed = self.progress.finish();
         if json {
             let object = self.to_json(opened, verdict, elapsed.as_nanos() as u64);
             writeln!(out, "{object}")?;
@@ -350,8 +341,8 @@ impl Visitor for Check {
     }
 
     fn segment_end(&mut self, number: u64, _used: u64) -> Result<(), Failure> {
-        let done = (number + 1) * segment_file_length(self.segment_data_length);
-        self.progress.tick(done, self.total_bytes, self.records);
+        let end = (number + 1).saturating_mul(self.meta.segment_data_length);
+        self.progress.reach(end);
         Ok(())
     }
 

@@ -39,7 +39,7 @@ fn tool(folder: &VenueDir, command: &str, more: &[&str]) -> Result<Value, String
 /// Verifies the journal (all checksums and the hash chain) and replays it (all state digests).
 pub fn ask(folder: &VenueDir) -> Result<Asked, String> {
     let verified = tool(folder, "verify", &[])?;
-    let replayed = tool(folder, "replay", &["--sessions"])?;
+    let replayed = tool(folder, "replay", &["--show=sessions"])?;
     if verified["damage"] != 0 || verified["last_sequence"] != replayed["sequence"] {
         return Err(format!("verify and replay disagree: {verified} {replayed}"));
     }

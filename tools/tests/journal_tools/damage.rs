@@ -54,7 +54,7 @@ fn a_flipped_bit_is_named_and_hides_nothing_else() {
         assert!(replay.out.contains(&last));
         assert_eq!(made.run(&["replay", "{dir}", "--until", &last]).code, 0);
         // `inspect` still shows the records after the damage, and marks them.
-        let ran = made.run(&["inspect", "{dir}", "--records"]);
+        let ran = made.run(&["inspect", "{dir}", "--show=records"]);
         assert!(ran.out.lines().last().unwrap().contains("[after a break]"));
     }
 }

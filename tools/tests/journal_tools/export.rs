@@ -31,7 +31,14 @@ fn export(made: &Made, folder: &Path, more: &[&str]) -> Value {
 /// Returns the displayed order book after a replay.
 fn book(made: &Made, until: u64) -> Value {
     let until = until.to_string();
-    let (code, seen) = made.json(&["replay", "{dir}", "--json", "--books", "--until", &until]);
+    let (code, seen) = made.json(&[
+        "replay",
+        "{dir}",
+        "--json",
+        "--show=books",
+        "--until",
+        &until,
+    ]);
     assert_eq!(code, 0);
     seen["books"].clone()
 }

@@ -57,7 +57,7 @@ fn a_stopped_journal_is_described_and_not_touched() {
 }
 
 fn records(made: &Made, filter: &[&str]) -> Vec<Value> {
-    let mut arguments = vec!["inspect", "{dir}", "--records", "--json"];
+    let mut arguments = vec!["inspect", "{dir}", "--show=records", "--json"];
     arguments.extend(filter);
     let ran = made.run(&arguments);
     assert_eq!(ran.code, 0, "{}", ran.err);
@@ -90,20 +90,30 @@ fn records_are_shown_whole_and_filtered() {
         assert!(found.iter().eq(expected), "{filter:?}");
     };
     let sequence = |record: &Value| record["sequence"].as_u64().unwrap();
-    expect(&["--from", "1000", "--to", "1234"], &|r| {
+    expect(&["--from", "1000", "--until", "1234"], &|r| {
         (1000..=1234).contains(&sequence(r))
     });
     expect(&["--session", "3"], &|r| r["session"] == 3);
+    let is_definition = |r: &&Value| r["kind"] == "define_session" && r["fields"]["session"] == 3;
+    let user = &all.iter().find(is_definition).unwrap()["fields"]["user"];
+    let user = user.as_str().unwrap();
+    expect(&["--session", user], &|r| r["session"] == 3);
+    let of_order = records(&made, &["--order", "3:1"]);
+    expect(&["--order", &format!("{user}:1")], &|r| {
+        of_order.contains(r)
+    });
+    let unknown = made.run(&["inspect", "{dir}", "--session", "NOBODY"]);
+    assert!(unknown.code == 1 && unknown.err.contains("NOBODY"));
     expect(&["--session", "0"], &|r| r["session"] == 0);
     expect(&["--kind", "cancel_order", "--kind", "login"], &|r| {
         r["kind"] == "cancel_order" || r["kind"] == "login"
     });
     let middle = all[all.len() / 2]["time_ns"].as_u64().unwrap();
     let time = all[all.len() / 2]["time"].as_str().unwrap().to_owned();
-    expect(&["--time-from", &time], &|r| {
+    expect(&["--from-time", &time], &|r| {
         r["time_ns"].as_u64().unwrap() >= middle
     });
-    expect(&["--time-to", &middle.to_string()], &|r| {
+    expect(&["--until-time", &middle.to_string()], &|r| {
         r["time_ns"].as_u64().unwrap() <= middle
     });
     expect(&["--limit", "10"], &|r| sequence(r) <= 10);
@@ -113,7 +123,7 @@ fn records_are_shown_whole_and_filtered() {
         of_symbol.contains(&sequence(r)) && sequence(r) >= 2000
     });
     // The text output has the same number of lines, and each begins with its sequence.
-    let text = made.run(&["inspect", "{dir}", "--records", "--from", "500"]);
+    let text = made.run(&["inspect", "{dir}", "--show=records", "--from", "500"]);
     let first = text.out.lines().next().unwrap();
     assert_eq!(first.split_whitespace().next(), Some("500"));
     assert_eq!(text.out.lines().count(), all.len() - 499);
@@ -187,7 +197,7 @@ fn a_reader_that_has_seen_enough_is_no_failure() {
     drop(head);
     let mut child = Running::spawn(
         Command::new(env!("CARGO_BIN_EXE_lockstep"))
-            .args(["journal", "inspect", "--records"])
+            .args(["journal", "inspect", "--show=records"])
             .arg(made.directory.path())
             .stdout(writer)
             .stderr(Stdio::piped()),
@@ -210,7 +220,7 @@ fn a_command_line_that_means_nothing_is_refused() {
     for wrong in [
         ["inspect", "{dir}", "--kind", "entre_order"],
         ["inspect", "{dir}", "--symbol", "TOOLONGSYMBOL"],
-        ["inspect", "{dir}", "--time-from", "yesterday"],
+        ["inspect", "{dir}", "--from-time", "yesterday"],
     ] {
         let ran = made.run(&wrong);
         assert_eq!(ran.code, 2, "{wrong:?}: {}", ran.err);

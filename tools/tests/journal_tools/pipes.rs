@@ -10,10 +10,10 @@ use std::process::{Command, Output, Stdio};
 use tempfile::TempDir;
 
 const COMMANDS: &[&[&str]] = &[
-    &["journal", "inspect", "{dir}", "--records"],
+    &["journal", "inspect", "{dir}", "--show=records"],
     &["journal", "inspect", "{dir}"],
     &["journal", "verify", "{dir}"],
-    &["journal", "replay", "{dir}", "--orders"],
+    &["journal", "replay", "{dir}", "--show=orders"],
     &["journal", "trace", "{dir}", "1:1"],
     &["journal", "diff", "{dir}", "{dir}"],
     &["snapshot", "list", "{dir}"],

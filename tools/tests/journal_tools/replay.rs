@@ -20,9 +20,9 @@ fn a_replay_leads_to_the_state_that_was() {
         "replay",
         "{dir}",
         "--json",
-        "--books",
-        "--orders",
-        "--sessions",
+        "--show=books",
+        "--show=orders",
+        "--show=sessions",
     ];
     let (code, seen) = made.json(&arguments);
     let machine = &made.machine;
@@ -56,7 +56,13 @@ fn a_replay_leads_to_the_state_that_was() {
         seen["orders"].as_array().unwrap().len() as u32,
         machine.open_order_count()
     );
-    let text = made.run(&["replay", "{dir}", "--books", "--orders", "--sessions"]);
+    let text = made.run(&[
+        "replay",
+        "{dir}",
+        "--show=books",
+        "--show=orders",
+        "--show=sessions",
+    ]);
     assert_eq!(text.code, 0);
     assert!(text.out.contains(&hex(&machine.state_hash())) && text.out.contains("LKSA"));
 }
@@ -240,7 +246,7 @@ fn streams_are_regenerated_byte_for_byte() {
     let mut making = begin(&mut sent);
     making.batches(20, &mut sent);
     let made = making.stop();
-    let (code, seen) = made.json(&["replay", "{dir}", "--json", "--streams"]);
+    let (code, seen) = made.json(&["replay", "{dir}", "--json", "--show=streams"]);
     assert_eq!(code, 0);
     let streams = seen["streams"].as_array().unwrap();
     assert_eq!(streams.len(), sent.0.len());
@@ -299,7 +305,7 @@ fn a_record_that_says_halt_stops_the_replay_before_it() {
     let ran = made.run(&["replay", "{dir}"]);
     assert_eq!(ran.code, 17, "{}", ran.err);
     assert!(ran.err.contains("999"), "{}", ran.err);
-    let shown = made.run(&["inspect", "{dir}", "--records", "--kind", "999"]);
+    let shown = made.run(&["inspect", "{dir}", "--show=records", "--kind", "999"]);
     assert!(
         shown.out.contains("kind_999") && shown.out.contains("body="),
         "{}",

@@ -85,13 +85,13 @@ fn snapshots_are_listed_shown_and_verified() {
     assert_eq!((code, &seen["index"]), (0, &indices[1].into()));
     assert_eq!(seen["open_orders"], made.machine.open_order_count());
     let first = indices[0].to_string();
-    let shown = run_tool(folder, &["snapshot", "show", "{dir}", "--index", &first]);
+    let shown = run_tool(folder, &["snapshot", "show", "{dir}", "--snapshot", &first]);
     assert!(
         shown.code == 0 && shown.out.contains("state_hash"),
         "{}",
         shown.out
     );
-    let absent = run_tool(folder, &["snapshot", "show", "{dir}", "--index", "7"]);
+    let absent = run_tool(folder, &["snapshot", "show", "{dir}", "--snapshot", "7"]);
     assert_eq!(absent.code, 1);
     let (code, seen) = made.json(&["verify", "{dir}", "--json"]);
     assert_eq!((code, &seen["snapshots"]), (0, &2.into()));
@@ -143,7 +143,14 @@ fn a_trimmed_log_gives_the_same_answers_and_is_restored_completely() {
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
     let arguments = [
-        "archive", "{dir}", "--to", to, "--trim", "--keep", "1", "--json",
+        "archive",
+        "{dir}",
+        "--out",
+        to,
+        "--trim",
+        "--retain-snapshots",
+        "1",
+        "--json",
     ];
     let (code, seen) = made.json(&arguments);
     assert_eq!(code, 0, "{seen}");
@@ -172,7 +179,7 @@ fn a_trimmed_log_gives_the_same_answers_and_is_restored_completely() {
     // The requested sequence is before the start of the trimmed log.
     let early = ["replay", "{dir}", "--until", "30", "--no-archive"];
     assert_eq!(made.run(&early).code, INCOMPLETE);
-    let (code, seen) = made.json(&["restore", "{dir}", "--from", to, "--json"]);
+    let (code, seen) = made.json(&["restore", "{dir}", "--archive", to, "--json"]);
     assert_eq!(
         (code, seen["restored"].as_array().unwrap().len()),
         (0, trimmed)
@@ -206,13 +213,21 @@ fn an_answer_without_the_trimmed_part_says_so() {
     let reference = accepted.unwrap().split(',').nth(11).unwrap();
     let told = made.run(&["trace", "{dir}", reference]);
     assert_eq!(told.code, 0, "{}", told.err);
-    let logins = ["inspect", "{dir}", "--records", "--kind", "login"];
+    let logins = ["inspect", "{dir}", "--show=records", "--kind", "login"];
     let shown = made.run(&logins);
     let untouched = crate::fixture::copy(&made);
 
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
-    let trim = ["archive", "{dir}", "--to", to, "--trim", "--keep", "1"];
+    let trim = [
+        "archive",
+        "{dir}",
+        "--out",
+        to,
+        "--trim",
+        "--retain-snapshots",
+        "1",
+    ];
     assert_eq!(made.run(&trim).code, 0);
     assert!(!made.segment(0).exists(), "nothing was trimmed");
     let (code, err, again) = exported(&made, &[]);
@@ -258,7 +273,7 @@ fn a_damaged_segment_is_replaced_from_the_archive() {
     let made = two_snapshots();
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
-    let copy = ["archive", "{dir}", "--to", to, "--json"];
+    let copy = ["archive", "{dir}", "--out", to, "--json"];
     let (code, seen) = made.json(&copy);
     assert!(code == 0 && seen["added"].as_u64().unwrap() > 3, "{seen}");
     assert_eq!(
@@ -285,7 +300,7 @@ fn a_damaged_segment_is_replaced_from_the_archive() {
     );
     assert_eq!(made.run(&copy).code, 1, "damage must not be archived");
     let number = bad.segment.to_string();
-    let restore = ["restore", "{dir}", "--from", to, "--segment", &number];
+    let restore = ["restore", "{dir}", "--archive", to, "--segment", &number];
     assert_eq!(
         made.run(&restore).code,
         1,
@@ -310,7 +325,7 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     let made = two_snapshots();
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
-    assert_eq!(made.run(&["archive", "{dir}", "--to", to]).code, 0);
+    assert_eq!(made.run(&["archive", "{dir}", "--out", to]).code, 0);
     let before = segments(&made);
     let (meta, hard_state) = (
         made.journal().join("journal.meta"),
@@ -319,9 +334,9 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     for file in [&meta, &hard_state, &made.segment(1)] {
         fs::remove_file(file).unwrap();
     }
-    let restore = ["restore", "{dir}", "--from", to, "--json"];
+    let restore = ["restore", "{dir}", "--archive", to, "--json"];
     assert_eq!(made.run(&restore).code, 11, "not unasked");
-    let remake = [&restore[..], &["--remake"]].concat();
+    let remake = [&restore[..], &["--rebuild"]].concat();
     let (code, seen) = made.json(&remake);
     let names = serde_json::json!(["hard.state", "journal.meta"]);
     assert_eq!((code, &seen["made"]), (0, &names), "{seen}");
@@ -357,7 +372,13 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     let copy = fs::read(&last).unwrap();
     fs::write(&last, b"damaged").unwrap();
     let restore = [
-        "journal", "restore", "{dir}", "--from", to, "--remake", "--json",
+        "journal",
+        "restore",
+        "{dir}",
+        "--archive",
+        to,
+        "--rebuild",
+        "--json",
     ];
     let verify = ["journal", "verify", "{dir}", "--json"];
     assert_eq!(run_tool(part.path(), &restore).code, 1);
@@ -370,7 +391,13 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     let (code, seen) = tool(
         other.path(),
         &[
-            "journal", "restore", "{dir}", "--from", to, "--remake", "--json",
+            "journal",
+            "restore",
+            "{dir}",
+            "--archive",
+            to,
+            "--rebuild",
+            "--json",
         ],
     );
     assert_eq!((code, &seen["made"]), (0, &names), "{seen}");
@@ -408,7 +435,12 @@ fn an_archive_says_what_is_not_in_it() {
     let made = making.stop();
     let last = made.machine.last_sequence().0;
     let archive = TempDir::new().unwrap();
-    let ran = made.run(&["archive", "{dir}", "--to", archive.path().to_str().unwrap()]);
+    let ran = made.run(&[
+        "archive",
+        "{dir}",
+        "--out",
+        archive.path().to_str().unwrap(),
+    ]);
     assert_eq!(ran.code, 0, "{}", ran.err);
     let open = format!("the open segment (sequences 1 to {last}) is not copied");
     assert!(ran.out.contains(&open), "{last}: {}", ran.out);

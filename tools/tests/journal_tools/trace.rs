@@ -179,7 +179,14 @@ fn inspect_shows_the_requests_about_an_order() {
         .iter()
         .filter(|line| line["what"] == "command")
         .collect();
-    let ran = made.run(&["inspect", "{dir}", "--records", "--json", "--order", "1:1"]);
+    let ran = made.run(&[
+        "inspect",
+        "{dir}",
+        "--show=records",
+        "--json",
+        "--order",
+        "1:1",
+    ]);
     assert_eq!(ran.code, 0, "{}", ran.err);
     let shown: Vec<Value> = ran
         .out

@@ -174,7 +174,14 @@ fn a_halt_is_a_record_with_its_operator_and_clients_feel_it() {
     let journal = folder.journal();
     let journal = journal.to_str().expect("UTF-8");
     let kind = ["--kind", "set_instrument_state"];
-    let shown = run(&["journal", "inspect", journal, "--records", kind[0], kind[1]]);
+    let shown = run(&[
+        "journal",
+        "inspect",
+        journal,
+        "--show=records",
+        kind[0],
+        kind[1],
+    ]);
     let shown = String::from_utf8(shown.stdout).expect("UTF-8");
     assert_eq!(
         shown.lines().filter(|l| l.contains("uid ")).count(),

@@ -243,7 +243,7 @@ fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
     let folder = folder.to_str().expect("UTF-8");
-    let output = run(&["demo", "--bypass", "--seconds", "2", "--dir", folder]);
+    let output = run(&["demo", "--bypass", "--duration", "2s", "--dir", folder]);
     let text = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");

@@ -6,8 +6,11 @@ use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
 use argon2::password_hash::phc::PasswordHash;
 use lockstep_api::config::Config;
+use lockstep_testkit::child::WithDeadline;
 use lockstep_wire::soup::Password;
 use std::net::TcpListener;
+use std::path::Path;
+use std::process::Command;
 
 #[test]
 fn check_config_prints_the_effective_configuration_without_hashes() {
@@ -102,6 +105,102 @@ fn wrong_configurations_are_exit_code_10_and_name_what_is_wrong() {
     Config::parse(&good).expect("the good one is good");
 }
 
+/// Runs a command line in `directory`, with `LOCKSTEP_CONFIG` set to `variable`. Returns its exit code and all output.
+fn run_in(directory: &Path, variable: &str, line: &str) -> (i32, String) {
+    let output = Command::new(binary())
+        .args(line.split(' '))
+        .current_dir(directory)
+        .env("LOCKSTEP_CONFIG", variable)
+        .output_in_time()
+        .expect("an exit");
+    let text = [output.stdout, output.stderr].concat();
+    let code = output.status.code().expect("an exit code");
+    (code, String::from_utf8_lossy(&text).into_owned())
+}
+
+/// Story: `admin` needed `--config` even beside `venue.toml`, and `journal` and `counters` rejected it.
+#[test]
+fn every_command_searches_flag_then_variable_then_current_directory() {
+    let directory = tempfile::tempdir().expect("temporary directory");
+    let at = directory.path();
+    for name in ["flag", "variable", "venue"] {
+        let text =
+            format!("[data]\ndirectory = \"of-{name}\"\n[network]\nlisten = \"127.0.0.1:0\"\n");
+        std::fs::write(at.join(format!("{name}.toml")), text).expect("write");
+    }
+    // Each of these prints the data directory, most of them in an error.
+    for command in [
+        "serve --check-config",
+        "admin status",
+        "cluster status",
+        "feature list",
+        "counters",
+        "journal verify",
+        "journal trace 1:1",
+        "journal repair --cut-at 1",
+        "snapshot list",
+    ] {
+        for (variable, line, expected) in [
+            (
+                "variable.toml",
+                format!("{command} --config flag.toml"),
+                "of-flag",
+            ),
+            (
+                "variable.toml",
+                format!("--config flag.toml {command}"),
+                "of-flag",
+            ),
+            ("variable.toml", command.to_owned(), "of-variable"),
+            ("", command.to_owned(), "of-venue"),
+        ] {
+            let (_, text) = run_in(at, variable, &line);
+            assert!(text.contains(expected), "{line}: {text}");
+        }
+        let (code, text) = run_in(at, "missing.toml", command);
+        assert!(
+            code == 10 && text.contains("missing.toml"),
+            "{command}: {text}"
+        );
+    }
+    let (_, text) = run_in(
+        at,
+        "variable.toml",
+        "journal verify copy --config flag.toml",
+    );
+    assert!(text.contains("copy") && !text.contains("of-"), "{text}");
+}
+
+#[test]
+fn destructive_commands_print_their_directory_and_need_a_valid_file() {
+    let fixture = Fixture::formatted(plan());
+    let config = fixture.folder.config();
+    let at = config.parent().expect("a directory");
+    let valid = std::fs::read_to_string(&config).expect("configuration");
+    let journal = fixture.folder.data().join("journal");
+    let target = format!(
+        "acting on {}\n",
+        journal.canonicalize().expect("a journal").display()
+    );
+    for line in [
+        "journal repair --cut-at 1",
+        "journal archive --out archive --trim",
+        "journal restore --archive archive",
+    ] {
+        std::fs::write(&config, &valid).expect("write");
+        let (_, text) = run_in(at, "", line);
+        assert!(text.contains(&target), "{line}: {text}");
+        std::fs::write(&config, format!("unknown = 1\n{valid}")).expect("write");
+        let (code, text) = run_in(at, "", line);
+        assert!(code == 10 && !text.contains("acting on"), "{line}: {text}");
+    }
+    let (code, text) = run_in(at, "", "snapshot list");
+    assert!(
+        code == 0 && text.contains("continuing with the data directory"),
+        "{text}"
+    );
+}
+
 #[test]
 fn an_address_in_use_is_exit_code_22() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("bind");
@@ -120,9 +219,9 @@ fn an_address_in_use_is_exit_code_22() {
 fn an_unknown_command_is_exit_code_2() {
     for arguments in [
         &["trade"][..],
-        &["serve"],
+        &["demo", "--config", "venue.toml"],
         &["serve", "--config"],
-        &["demo", "--seconds", "0"],
+        &["demo", "--duration", "0s"],
     ] {
         assert_eq!(run(arguments).status.code(), Some(2), "{arguments:?}");
     }
@@ -133,9 +232,9 @@ fn counters_are_readable_while_running_and_after_the_end() {
     let (fixture, venue) = Fixture::serving(plan());
     let file = fixture.folder.counters();
     let file = file.to_str().expect("UTF-8");
-    let labels = |text: &[u8]| String::from_utf8_lossy(text).contains("engine: applied sequence");
+    let has_names = |text: &[u8]| String::from_utf8_lossy(text).contains("engine: applied sequence");
     let running = run(&["counters", file]);
-    assert!(running.status.success() && labels(&running.stdout));
+    assert!(running.status.success() && has_names(&running.stdout));
     let ended = stop_in_order(venue);
     let after = run(&["counters", "--json", file]);
     let object: serde_json::Value = serde_json::from_slice(&after.stdout).expect("JSON");
@@ -171,7 +270,7 @@ fn a_load_that_the_venue_refuses_ends_and_says_why() {
 #[test]
 fn the_version_names_the_commit_and_the_profile() {
     let text = String::from_utf8(run(&["--version"]).stdout).expect("UTF-8");
-    let directory = std::path::Path::new(env!("CARGO_BIN_EXE_lockstep")).parent();
+    let directory = Path::new(env!("CARGO_BIN_EXE_lockstep")).parent();
     let profile = directory.and_then(|path| path.file_name()).expect("a name");
     let start = concat!("lockstep ", env!("CARGO_PKG_VERSION"), " (commit ");
     let end = format!(", profile {})\n", profile.display());

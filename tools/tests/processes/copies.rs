@@ -199,7 +199,7 @@ fn proofs_of_logins_of_a_deleted_folder_are_listed_and_removed() {
     std::fs::copy(file, &moved).expect("copy");
     std::fs::remove_file(file).expect("remove");
     std::fs::remove_dir_all(&folder).expect("remove");
-    let only = ["--folder", memory.path().to_str().expect("UTF-8")];
+    let only = ["--dir", memory.path().to_str().expect("UTF-8")];
     assert_eq!(listed(&only).expect("still there")["state"], "folder gone");
     let removed = listed(&[&only[..], &["--remove-unneeded"]].concat());
     assert_eq!(removed.expect("it is told")["removed"], true);

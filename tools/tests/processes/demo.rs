@@ -9,7 +9,7 @@ fn the_demo_proves_and_says_where_its_files_are() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
     let folder = folder.to_str().expect("UTF-8");
-    let output = run(&["demo", "--seconds", "2", "--dir", folder]);
+    let output = run(&["demo", "--duration", "2s", "--dir", folder]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
@@ -36,7 +36,7 @@ fn a_demo_that_stays_shows_a_book_and_ends_in_order() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
-        .args(["demo", "--seconds", "2", "--stay", "--dir"])
+        .args(["demo", "--duration", "2s", "--stay", "--dir"])
         .arg(&folder)
         .start()
         .expect("the binary runs");
@@ -61,7 +61,7 @@ fn an_interrupted_demo_ends_its_venue_and_leaves_no_log_buffer() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
-        .args(["demo", "--seconds", "60", "--dir"])
+        .args(["demo", "--duration", "60s", "--dir"])
         .arg(&folder)
         .start()
         .expect("the binary runs");
@@ -84,7 +84,7 @@ fn a_demo_that_is_killed_takes_its_venue_along() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
-        .args(["demo", "--seconds", "60", "--dir"])
+        .args(["demo", "--duration", "60s", "--dir"])
         .arg(&folder)
         .stdout(Stdio::null())
         .spawn()
@@ -125,7 +125,7 @@ fn the_upgrade_demo_changes_the_rules_and_proves_equal_states() {
     let temporary = tempfile::tempdir().expect("temporary folder");
     let folder = temporary.path().join("demo");
     let folder = folder.to_str().expect("UTF-8");
-    let output = run(&["demo", "--upgrade", "--seconds", "4", "--dir", folder]);
+    let output = run(&["demo", "--upgrade", "--duration", "4s", "--dir", folder]);
     let text = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");

@@ -31,12 +31,12 @@ fn a_halt_works_with_a_broken_configuration_file() {
         "it says which socket it used: {log}"
     );
     assert_eq!(json(folder, &["show", "instruments"])[0]["state"], "halted");
-    // A reload needs the file, so it ends with the file's error. Earlier, it printed the error twice, with "going on"
+    // A reload needs the file, so it ends with the file's error. Earlier, it printed the error twice, with "continuing"
     // in between.
     let (_, log) = said(&admin(folder, &["reload"]));
     assert_eq!(log.matches("TOML parse error").count(), 1, "{log}");
     assert!(
-        log.contains("nothing was reloaded") && !log.contains("going on"),
+        log.contains("nothing was reloaded") && !log.contains("continuing"),
         "{log}"
     );
     std::fs::remove_file(folder.config()).expect("remove");
@@ -198,7 +198,7 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
     let file = folder.config();
     std::fs::remove_file(&file).expect("remove");
     let file = file.to_str().expect("UTF-8");
-    let (passwords, _) = said(&run(&["init", file]));
+    let (passwords, _) = said(&run(&["init", "--config", file]));
     // Only what belongs to this host is changed: port, disk, shared memory and cores.
     let log_buffer = format!("[data]\nlog_buffer = {:?}", folder.log_buffer());
     let text = std::fs::read_to_string(file)

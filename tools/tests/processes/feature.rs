@@ -469,7 +469,7 @@ fn a_program_without_an_active_feature_ends_with_17_and_changes_nothing() {
         "journal",
         "inspect",
         journal,
-        "--records",
+        "--show=records",
         "--kind",
         "activate_feature",
     ]);

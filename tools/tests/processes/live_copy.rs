@@ -133,7 +133,7 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
         );
     };
     assert_refused(
-        &["restore", "data", "--from", "copy", "--drill"],
+        &["restore", "data", "--archive", "copy", "--drill"],
         "may be production's",
     );
     succeed(
@@ -142,7 +142,7 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
             .current_dir(&folder.path),
     );
     assert!(journal(&["restore", "copied", "--drill"]).status.success());
-    assert_refused(&["archive", "copied", "--to", "copy"], "is a drill");
+    assert_refused(&["archive", "copied", "--out", "copy"], "is a drill");
     std::fs::remove_dir_all(folder.data()).expect("a new machine");
     let backup = files(&folder.path.join("copy"));
 
@@ -183,7 +183,7 @@ fn restore_cluster(has_snapshot: bool) {
     if has_snapshot {
         // A start without stream files can use only a snapshot from before the present trading day.
         good(&folder, &["--yes", "close-day"]);
-        let (code, _, said) = take(&folder, &["--here"]);
+        let (code, _, said) = take(&folder, &["--in-process"]);
         assert_eq!(code, 0, "{said}");
         good(&folder, &["reopen-day"]);
         wait_until("the snapshot in the backup", || {

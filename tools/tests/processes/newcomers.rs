@@ -30,7 +30,7 @@ fn venue(path: &std::path::Path) -> (Cluster, usize) {
     let node = &group.nodes[leader];
     let snapshots = || {
         for node in &group.nodes {
-            let (code, _, said) = take(&node.folder, &["--here"]);
+            let (code, _, said) = take(&node.folder, &["--in-process"]);
             assert_eq!(code, 0, "{said}");
         }
     };

@@ -133,7 +133,7 @@ fn in_the_journal(folder: &VenueDir) {
             "journal",
             "inspect",
             journal,
-            "--records",
+            "--show=records",
             "--json",
             "--symbol",
             symbol,

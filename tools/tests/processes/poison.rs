@@ -101,7 +101,7 @@ fn a_venue_on_one_machine_goes_on_without_the_record_that_aborts_it() {
         "journal",
         "inspect",
         data,
-        "--records",
+        "--show=records",
         "--kind",
         "skip_record",
     ]);
@@ -118,7 +118,7 @@ fn a_venue_on_one_machine_goes_on_without_the_record_that_aborts_it() {
         "journal",
         "inspect",
         data,
-        "--records",
+        "--show=records",
         "--kind",
         "skip_record",
     ]);

@@ -84,7 +84,7 @@ fn a_snapshot_is_taken_by_the_running_node_when_asked() {
         "{first} {second}"
     );
     // Another process can take a snapshot, too, with the same result: this index has a snapshot already.
-    let (code, third, said) = take(folder, &["--here"]);
+    let (code, third, said) = take(folder, &["--in-process"]);
     assert_eq!((code, &third["by"]), (0, &"this process".into()), "{said}");
     client.message(&bid(41));
     client.hear_of(b'A', 41);

@@ -121,7 +121,7 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
     fill(&mut client, 1);
     let snapshots = |group: &Cluster| {
         for node in &group.nodes {
-            let (code, _, said) = take(&node.folder, &["--here"]);
+            let (code, _, said) = take(&node.folder, &["--in-process"]);
             assert_eq!(code, 0, "{said}");
         }
     };

@@ -221,7 +221,7 @@ fn demos(sh: &Shell) -> Result<()> {
     for variant in [None, Some("--cluster"), Some("--upgrade"), Some("--bypass")] {
         Transcript::of(cmd!(
             sh,
-            "timeout 10m {lockstep} demo {variant...} --seconds 4"
+            "timeout 10m {lockstep} demo {variant...} --duration 4s"
         ))?
         .check_skips(&[])?;
     }

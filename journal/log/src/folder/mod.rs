@@ -61,14 +61,14 @@ pub enum FolderError {
     #[error("segment data length {length} is no multiple of 4096 from 8192 to 1073741824")]
     SegmentDataLength { length: u64 },
     #[error(
-        "{folder} was not restored to its end, so it lacks records: give `lockstep journal restore` with `--remake` again"
+        "{folder} was not restored to its end, so it lacks records: give `lockstep journal restore` with `--rebuild` again"
     )]
     Unfinished { folder: String },
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
-/// Is in a journal folder while `journal restore --remake` fills it.
+/// Is in a journal folder while `journal restore --rebuild` fills it.
 const RESTORING_NAME: &str = "restoring";
 
 /// Marks a folder that is being restored from an archive. Until [`end_restore`], it lacks a part of the log.

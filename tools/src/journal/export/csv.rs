@@ -8,7 +8,7 @@ use lockstep_runtime::notation::Price;
 use std::io::{self, Write};
 
 pub struct CsvWriter {
-    file: NewFile,
+    csv: csv::Writer<NewFile>,
     table: Table,
     count: u64,
     /// Text of the cell that is being written.
@@ -17,63 +17,56 @@ pub struct CsvWriter {
 
 impl CsvWriter {
     pub fn new(file: NewFile, table: Table) -> Result<Self, Failure> {
-        let mut writer = Self {
-            file,
+        let mut csv = csv::Writer::from_writer(file);
+        let written = csv.write_record(table.columns().iter().map(|column| column.name));
+        written.map_err(|error| failure(&csv, error))?;
+        Ok(Self {
+            csv,
             table,
             count: 0,
             text: Vec::new(),
-        };
-        let names: Vec<&str> = table.columns().iter().map(|column| column.name).collect();
-        let written = writeln!(writer.file.out, "{}", names.join(","));
-        written.map_err(|error| writer.file.failed(&error))?;
-        Ok(writer)
+        })
     }
 
-    fn write(&mut self, cells: &[Cell<'_>]) -> io::Result<()> {
-        let out = &mut self.file.out;
-        for (place, (cell, column)) in cells.iter().zip(self.table.columns()).enumerate() {
-            if place > 0 {
-                out.write_all(b",")?;
-            }
+    fn write(&mut self, cells: &[Cell<'_>]) -> csv::Result<()> {
+        for (cell, column) in cells.iter().zip(self.table.columns()) {
+            let text = &mut self.text;
+            text.clear();
             match (cell, column.holds) {
-                (Cell::Number(number), ColumnType::Price) => write!(out, "{}", Price(*number))?,
-                (Cell::Number(number), ColumnType::Time) => write!(out, "{}", Utc(*number))?,
-                (Cell::Number(number), _) => write!(out, "{number}")?,
-                (text, _) => {
-                    self.text.clear();
-                    text.put(&mut self.text);
-                    write_quoted(&self.text, out)?;
-                }
+                (Cell::Number(number), ColumnType::Price) => write!(text, "{}", Price(*number))?,
+                (Cell::Number(number), ColumnType::Time) => write!(text, "{}", Utc(*number))?,
+                (Cell::Number(number), _) => write!(text, "{number}")?,
+                (cell, _) => cell.put(text),
             }
+            self.csv.write_field(text)?;
         }
-        out.write_all(b"\n")
+        // An empty record terminates the fields written so far.
+        self.csv.write_record(None::<&[u8]>)
     }
 }
 
-/// Writes text, in quotes if a reader could otherwise misunderstand it.
-fn write_quoted(text: &[u8], out: &mut impl Write) -> io::Result<()> {
-    if !text.iter().any(|byte| b",\"\n\r".contains(byte)) {
-        return out.write_all(text);
+/// Preserves the kind of an I/O error, because a full disk has its own exit code.
+fn failure(csv: &csv::Writer<NewFile>, error: csv::Error) -> Failure {
+    let file = csv.get_ref();
+    match error.kind() {
+        csv::ErrorKind::Io(error) => file.failed(error),
+        _ => file.failed(&io::Error::other(error)),
     }
-    out.write_all(b"\"")?;
-    for (place, part) in text.split(|byte| *byte == b'"').enumerate() {
-        if place > 0 {
-            out.write_all(b"\"\"")?;
-        }
-        out.write_all(part)?;
-    }
-    out.write_all(b"\"")
 }
 
 impl TableWriter for CsvWriter {
     fn row(&mut self, cells: &[Cell<'_>]) -> Result<(), Failure> {
         debug_assert_eq!(cells.len(), self.table.columns().len());
         self.count += 1;
-        self.write(cells).map_err(|error| self.file.failed(&error))
+        self.write(cells).map_err(|error| failure(&self.csv, error))
     }
 
     fn finish(self: Box<Self>) -> Result<Written, Failure> {
-        let (path, bytes) = self.file.finish()?;
+        let file = self.csv.into_inner().map_err(|unflushed| {
+            let error = io::Error::new(unflushed.error().kind(), unflushed.to_string());
+            unflushed.into_inner().get_ref().failed(&error)
+        })?;
+        let (path, bytes) = file.finish()?;
         Ok(Written {
             what: self.table.name(),
             path,
@@ -85,18 +78,24 @@ impl TableWriter for CsvWriter {
 
 #[cfg(test)]
 mod tests {
-    use super::write_quoted;
+    use super::*;
 
     #[test]
-    fn text_that_could_mislead_is_quoted() {
-        for (text, written) in [
-            ("AAPL", "AAPL"),
-            ("a,b", "\"a,b\""),
-            ("say \"x\"", "\"say \"\"x\"\"\""),
-        ] {
-            let mut out = Vec::new();
-            write_quoted(text.as_bytes(), &mut out).unwrap();
-            assert_eq!(String::from_utf8(out).unwrap(), written);
-        }
+    fn quotes_only_ambiguous_text() {
+        let directory = tempfile::tempdir().unwrap();
+        let file = NewFile::create(directory.path(), "trades.csv").unwrap();
+        let mut writer = Box::new(CsvWriter::new(file, Table::Trades).unwrap());
+        let count = Table::Trades.columns().len();
+        let texts = ["AAPL", "a,b", "say \"x\""]
+            .into_iter()
+            .chain(std::iter::repeat(""));
+        let cells: Vec<_> = texts.take(count).map(Cell::Text).collect();
+        writer.row(&cells).unwrap();
+        let written = std::fs::read_to_string(writer.finish().unwrap().path).unwrap();
+        let expected = format!(
+            "\nAAPL,\"a,b\",\"say \"\"x\"\"\"{}\n",
+            ",".repeat(count - 3)
+        );
+        assert!(written.ends_with(&expected), "{written}");
     }
 }

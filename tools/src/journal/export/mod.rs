@@ -10,7 +10,8 @@ mod parquet;
 mod rows;
 mod table;
 
-use super::folder::{self, ArchiveArguments};
+use super::arguments::JournalArguments;
+use super::folder::ArchiveArguments;
 use super::output::{Failure, row};
 use super::replay::{Extent, Replayed, replay};
 use crate::output::write_code;
@@ -24,7 +25,7 @@ use table::{Table, TableWriter, Writers};
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, ValueEnum)]
 pub enum Format {
-    /// One comma-separated file for each table, with a heading
+    /// One comma-separated file for each table, with a header row
     Csv,
     /// One Snappy-compressed file for each table
     Parquet,
@@ -34,18 +35,19 @@ pub enum Format {
 
 #[derive(Args)]
 pub struct ExportArguments {
-    /// The data directory, or the journal folder in it
-    directory: PathBuf,
+    #[command(flatten)]
+    journal: JournalArguments,
+    /// Output format
     #[arg(long, value_enum)]
     format: Format,
-    /// Folder for the files; created if it does not exist
-    #[arg(long, value_name = "FOLDER")]
+    /// Output directory; created if it does not exist
+    #[arg(long, value_name = "DIR")]
     out: PathBuf,
-    /// Only this table (CSV, Parquet); can be repeated; default: all
+    /// Export only this table (CSV, Parquet); can be repeated [default: all]
     #[arg(long, value_enum)]
     table: Vec<Table>,
-    /// The trading day as YYYYMMDD, with all its trading sessions, or one session by its name, such as 20261217B
-    /// (ITCH); default: the last day
+    /// Trading day to export (ITCH): YYYYMMDD for all its trading sessions, or a session name such as 20261217B
+    /// [default: the last day]
     #[arg(long, value_name = "DATE|SESSION")]
     day: Option<String>,
     /// Print one JSON object
@@ -53,9 +55,6 @@ pub struct ExportArguments {
     json: bool,
     #[command(flatten)]
     extent: Extent,
-    /// Where the log buffer lies, if not at its default place
-    #[arg(long, value_name = "FILE")]
-    log_buffer: Option<PathBuf>,
     #[command(flatten)]
     archive: ArchiveArguments,
 }
@@ -155,8 +154,7 @@ struct Written {
 }
 
 pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let log_buffer = arguments.log_buffer.as_deref();
-    let opened = folder::open_whole(&arguments.directory, log_buffer, &arguments.archive)?;
+    let opened = arguments.journal.open_whole(&arguments.archive)?;
     let is_itch = arguments.format == Format::Itch;
     if is_itch && !arguments.table.is_empty() {
         return Err(Failure::new(

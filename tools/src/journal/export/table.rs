@@ -15,7 +15,7 @@ pub enum Table {
     Executions,
     /// One row for each match
     Trades,
-    /// One row for each rejected request, with what it asked for
+    /// One row for each rejected request, with the request's fields
     Rejects,
     /// One row for each login, logout and lost connection
     Logins,
@@ -23,7 +23,7 @@ pub enum Table {
     Sessions,
     /// One row for each definition of an instrument
     Instruments,
-    /// One row for each command of an operator: who, when, what, outcome
+    /// One row for each operator command: identity, time, command and outcome
     Operator,
 }
 

@@ -1,0 +1,206 @@
+//! Finds the configuration file, in the same way for every command (decision 0068).
+//!
+//! Commands that need only a path from the file accept one that `serve` would reject: a node may need a halt while its
+//! file is being edited.
+
+use crate::output::complain;
+use clap::Args;
+use lockstep_api::config::{AdminConfig, Config};
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::escaped;
+use std::path::{Path, PathBuf};
+use toml::de::{DeTable, DeValue};
+
+const VARIABLE: &str = "LOCKSTEP_CONFIG";
+/// Searched in this order if neither `--config` nor the variable names a file.
+pub const DEFAULT_PATHS: [&str; 2] = ["./venue.toml", "/etc/lockstep/venue.toml"];
+
+/// A command's access to the global `--config`, which `main.rs` declares.
+#[derive(Args, Default)]
+#[group(skip)]
+pub struct ConfigFile {
+    #[arg(from_global)]
+    config: Option<PathBuf>,
+}
+
+impl ConfigFile {
+    /// The file that `--config` or the variable names, whether or not it exists.
+    pub fn named(&self) -> Option<PathBuf> {
+        let variable = || std::env::var_os(VARIABLE).filter(|value| !value.is_empty());
+        self.config
+            .clone()
+            .or_else(|| variable().map(PathBuf::from))
+    }
+
+    /// The path of the file. A named file never falls back to a default path, which could belong to another node.
+    pub fn path(&self) -> Result<PathBuf, Fatal> {
+        self.named()
+            .map_or_else(|| first_existing(&DEFAULT_PATHS), Ok)
+    }
+
+    /// The path of the file, for commands that also work without one.
+    pub fn find(&self) -> Option<PathBuf> {
+        self.path().ok()
+    }
+
+    /// Reads and validates the whole file.
+    pub fn load(&self) -> Result<Config, Fatal> {
+        Config::load(&self.path()?)
+    }
+
+    /// `data.directory`, even if the rest of the file is invalid.
+    pub fn data_directory(&self) -> Result<PathBuf, Fatal> {
+        self.lenient("data directory", data_directory_in, |config| {
+            config.data.directory
+        })
+    }
+
+    /// The path of the admin socket, even if the rest of the file is invalid.
+    pub fn admin_socket(&self) -> Result<PathBuf, Fatal> {
+        self.lenient("admin socket", admin_socket_in, |config| {
+            config.admin.socket_path(&config.data.directory)
+        })
+    }
+
+    /// One path from the file. If the file is invalid but `in_text` finds the path, prints a warning.
+    fn lenient(
+        &self,
+        what: &str,
+        in_text: fn(&str, &Path) -> Option<PathBuf>,
+        in_config: fn(Config) -> PathBuf,
+    ) -> Result<PathBuf, Fatal> {
+        let file = self.path()?;
+        let text = std::fs::read(&file).unwrap_or_default();
+        let text = String::from_utf8_lossy(&text);
+        let settings = without_definitions(&text);
+        if Config::parse(&settings).is_ok()
+            && let Some(path) = in_text(&settings, &file)
+        {
+            return Ok(path);
+        }
+        let why = match Config::load(&file) {
+            Ok(config) => return Ok(in_config(config)),
+            Err(why) => why,
+        };
+        let Some(path) = in_text(&text, &file) else {
+            return Err(why);
+        };
+        complain(format_args!(
+            "lockstep: {}\nlockstep: continuing with the {what} that the file names: {}",
+            why.message,
+            escaped(&path.to_string_lossy())
+        ));
+        Ok(path)
+    }
+}
+
+fn first_existing(paths: &[&str]) -> Result<PathBuf, Fatal> {
+    let mut tried = format!("--config is not given; {VARIABLE} is not set");
+    for path in paths {
+        // A dangling symbolic link counts as the file, so that it is reported and not skipped.
+        match std::fs::symlink_metadata(path) {
+            Ok(_) => return Ok(path.into()),
+            Err(error) => tried += &format!("; {path}: {}", error.kind()),
+        }
+    }
+    let what = format!("no configuration file ({tried}): name one with --config FILE");
+    Err(Fatal::new(ExitCode::Usage, what))
+}
+
+/// The text without the tables of firms, sessions and instruments. Parsing 20,000 of them would delay every command, and none
+/// says where the socket is.
+fn without_definitions(text: &str) -> String {
+    let mut is_definition = false;
+    let is_kept = |line: &&str| {
+        let line = line.trim();
+        if ["[[firm]]", "[[session]]", "[[instrument]]"].contains(&line) {
+            is_definition = true;
+        } else if line.starts_with('[') && !line.trim_start_matches('[').starts_with("instrument.")
+        {
+            is_definition = false;
+        }
+        !is_definition
+    };
+    text.split_inclusive('\n').filter(is_kept).collect()
+}
+
+fn data_directory_in(text: &str, file: &Path) -> Option<PathBuf> {
+    path_in(text, file, "data", "directory")
+}
+
+fn admin_socket_in(text: &str, file: &Path) -> Option<PathBuf> {
+    let default = || Some(AdminConfig::default().socket_path(&data_directory_in(text, file)?));
+    path_in(text, file, "admin", "socket").or_else(default)
+}
+
+/// The value of one key, as a path relative to `file`. An error before the section's header can hide the section from
+/// the parser, so the text from that header on is parsed too.
+fn path_in(text: &str, file: &Path, section: &str, key: &str) -> Option<PathBuf> {
+    let header = format!("[{section}]");
+    let from_header = text
+        .match_indices(&header)
+        .filter(|(at, _)| *at == 0 || text[..*at].ends_with('\n'))
+        .map(|(at, _)| &text[at..]);
+    std::iter::once(text).chain(from_header).find_map(|text| {
+        let (document, _) = DeTable::parse_recoverable(text);
+        let section = document.get_ref().get(section)?.get_ref().as_table()?;
+        let value: &DeValue<'_> = section.get(key)?.get_ref();
+        let path = value.as_str().filter(|value| !value.is_empty())?;
+        Some(file.parent().unwrap_or(Path::new(".")).join(path))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn takes_first_existing_default_path_or_lists_all() {
+        let directory = tempfile::tempdir().unwrap();
+        let [local, system] =
+            ["local", "system"].map(|name| format!("{}/{name}", directory.path().display()));
+        let find = || first_existing(&[&local, &system]);
+        let message = find().unwrap_err().message;
+        for place in ["--config", VARIABLE, &local, &system] {
+            assert!(message.contains(place), "{message}");
+        }
+        std::fs::write(&system, "").unwrap();
+        assert_eq!(find().unwrap(), Path::new(&system));
+        std::os::unix::fs::symlink("missing", &local).unwrap();
+        assert_eq!(find().unwrap(), Path::new(&local));
+    }
+
+    /// Story: a halt was needed while the file was being edited, and the command demanded a correct file.
+    #[test]
+    fn finds_socket_in_broken_file() {
+        let good = "[data]\ndirectory = \"data\"\n[network]\nlisten = \"127.0.0.1:0\"\n";
+        let at = |text: &str| admin_socket_in(text, Path::new("/etc/venue/venue.toml"));
+        let usual = Some(PathBuf::from("/etc/venue/data/admin.sock"));
+        assert_eq!(at(good), usual);
+        for broken in [
+            "speed = 1\n",
+            "[[session]]\nid = \n",
+            "[[session]\nid = 1\n",
+            "[bounds]\nfirms_max = 1__0\nsessions_max = \"\n",
+            "<<<<<<< HEAD\n",
+        ] {
+            assert_eq!(at(&format!("{good}{broken}")), usual, "after: {broken}");
+            assert_eq!(at(&format!("{broken}{good}")), usual, "before: {broken}");
+        }
+        let elsewhere = at("[admin]\nsocket = \"/run/venue.sock\"\n[data\n");
+        assert_eq!(elsewhere, Some("/run/venue.sock".into()));
+        assert_eq!(at("[data]\ndirectory = 5\n"), None);
+        assert_eq!(at(""), None);
+    }
+
+    /// Story: each command parsed the 20,000 instruments of the file first, only to find the socket.
+    #[test]
+    fn definitions_are_not_parsed() {
+        let instrument = "[[instrument]]\nid = 1\n[instrument.schedule]\ntrading = \"09:30\"\n";
+        let text = format!("[data]\na = 1\n{instrument}[admin]\nb = 2\n[[session]]\nid = 1\n");
+        assert_eq!(
+            without_definitions(&text),
+            "[data]\na = 1\n[admin]\nb = 2\n"
+        );
+    }
+}

@@ -1,0 +1,73 @@
+//! The arguments that locate a journal. All journal commands share them.
+
+use super::folder::{self, ArchiveArguments, Opened};
+use super::output::Failure;
+use crate::config_file::ConfigFile;
+use crate::output::announce_target;
+use clap::Args;
+use lockstep_api::config::{JOURNAL_FOLDER, journal_folder};
+use lockstep_runtime::fatal::Fatal;
+use std::path::PathBuf;
+
+#[derive(Args)]
+#[group(skip)]
+pub struct Directory {
+    /// Data directory, or the journal directory in it [default: from the configuration]
+    #[arg(value_name = "DIR")]
+    directory: Option<PathBuf>,
+    #[command(flatten)]
+    config: ConfigFile,
+}
+
+impl Directory {
+    /// The directory for a command that only reads or adds files.
+    pub fn path(&self) -> Result<PathBuf, Fatal> {
+        if let Some(directory) = &self.directory {
+            return Ok(directory.clone());
+        }
+        let data = self.config.data_directory().map_err(suggest_directory)?;
+        Ok(data.join(JOURNAL_FOLDER))
+    }
+
+    /// The directory for a destructive command, which is also printed. It never comes from an invalid configuration.
+    pub fn path_to_modify(&self) -> Result<PathBuf, Fatal> {
+        let directory = match &self.directory {
+            Some(directory) => directory.clone(),
+            None => journal_folder(&self.config.load().map_err(suggest_directory)?),
+        };
+        announce_target(&directory);
+        Ok(directory)
+    }
+
+    /// The configured admin socket, unless the directory is explicit and so may belong to another node.
+    pub fn admin_socket(&self) -> Option<PathBuf> {
+        let configured = self.directory.is_none().then(|| self.config.admin_socket());
+        configured?.ok()
+    }
+}
+
+fn suggest_directory(mut why: Fatal) -> Fatal {
+    why.message = format!("{}; or give the data directory", why.message.trim_end());
+    why
+}
+
+#[derive(Args)]
+pub struct JournalArguments {
+    #[command(flatten)]
+    pub directory: Directory,
+    /// Log buffer file, if it was moved [default: the path recorded in the journal]
+    #[arg(long, value_name = "FILE")]
+    pub log_buffer: Option<PathBuf>,
+}
+
+impl JournalArguments {
+    /// Opens the journal without its archive.
+    pub(super) fn open(&self) -> Result<Opened, Failure> {
+        folder::open(&self.directory.path()?, self.log_buffer.as_deref())
+    }
+
+    /// Opens the journal together with the archived part of its log.
+    pub(super) fn open_whole(&self, archive: &ArchiveArguments) -> Result<Opened, Failure> {
+        folder::open_whole(&self.directory.path()?, self.log_buffer.as_deref(), archive)
+    }
+}

@@ -1,0 +1,100 @@
+//! Generates the command reference, docs/cli.md, from the clap command tree.
+
+use clap::builder::StyledStr;
+use clap::{Arg, Command};
+
+const INTRODUCTION: &str = "\
+# Command reference
+
+<!-- Generated; do not edit. Regenerate with `cargo run -- reference > docs/cli.md`. -->
+
+These conventions hold for every command ([decision 0068](decisions/0068-one-command-line-convention.md)):
+
+- The configuration is the file that `--config` names, else `LOCKSTEP_CONFIG`, else `./venue.toml`, else
+  `/etc/lockstep/venue.toml`. An explicit `DIR` or `--socket` takes precedence over it.
+- A `DURATION` has a unit (`500ms`, `60s`, `5m`), a `PRICE` is a decimal (`101.25`), and a `SIZE` has a unit (`64MiB`).
+- A session is named by its user or its id, a firm by its code or its id. A name of only digits is an id.
+- The options of a command group also apply to its commands. Exit codes are in [operations](operations.md#exit-codes).
+";
+
+/// The whole page. It includes the commands that `--help` hides.
+pub fn markdown(mut root: Command) -> String {
+    root.build();
+    let mut page = INTRODUCTION.to_owned();
+    describe(&root, None, root.get_name(), &mut page);
+    page
+}
+
+fn describe(command: &Command, parent: Option<&Command>, path: &str, page: &mut String) {
+    let level = if path.matches(' ').count() > 1 {
+        "###"
+    } else {
+        "##"
+    };
+    let about = sentence(command.get_long_about().or(command.get_about()));
+    let usage = command.clone().render_usage().to_string();
+    let usage = usage.trim_start_matches("Usage: ");
+    *page += &format!("\n{level} {path}\n\n{about}");
+    if command.is_hide_set() {
+        *page += " For developers; not listed by `--help`.";
+    }
+    *page += &format!("\n\n`{usage}`\n");
+
+    let is_inherited = |arg: &Arg| {
+        let mut above = parent.into_iter().flat_map(Command::get_arguments);
+        arg.is_global_set() && above.any(|other| other.get_id() == arg.get_id())
+    };
+    let is_listed = |arg: &&Arg| {
+        !is_inherited(arg)
+            && !arg.is_hide_set()
+            && !matches!(arg.get_long(), Some("help" | "version"))
+    };
+    let mut items: String = command
+        .get_arguments()
+        .filter(is_listed)
+        .map(item)
+        .collect();
+    let subcommands = || command.get_subcommands().filter(|c| c.get_name() != "help");
+    for name in subcommands().map(Command::get_name) {
+        items += &format!("- [`{name}`](#{}-{name})\n", path.replace(' ', "-"));
+    }
+    if !items.is_empty() {
+        *page += &format!("\n{items}");
+    }
+    for subcommand in subcommands() {
+        let path = format!("{path} {}", subcommand.get_name());
+        describe(subcommand, Some(command), &path, page);
+    }
+}
+
+/// The list item of one argument, with its default and its possible values.
+fn item(arg: &Arg) -> String {
+    let help = sentence(arg.get_long_help().or(arg.get_help()));
+    let mut text = format!("- `{arg}`: {help}");
+    if !arg.get_action().takes_values() {
+        return text + "\n";
+    }
+    let defaults = arg.get_default_values().iter();
+    let defaults: Vec<_> = defaults.map(|value| value.to_string_lossy()).collect();
+    if !defaults.is_empty() {
+        text += &format!(" Default: `{}`.", defaults.join(" "));
+    }
+    for value in arg
+        .get_possible_values()
+        .iter()
+        .filter(|v| !v.is_hide_set())
+    {
+        text += &format!("\n  - `{}`", value.get_name());
+        if value.get_help().is_some() {
+            text += &format!(": {}", sentence(value.get_help()));
+        }
+    }
+    text + "\n"
+}
+
+/// Help text on one line, with the final full stop that clap removes.
+fn sentence(help: Option<&StyledStr>) -> String {
+    let help = help.map(StyledStr::to_string).unwrap_or_default();
+    let line = help.split_whitespace().collect::<Vec<_>>().join(" ");
+    format!("{}.", line.trim_end_matches('.'))
+}

@@ -175,7 +175,7 @@ fn report(before: &[CounterValue], after: &[CounterValue], depths: Depths) -> Se
         .filter(|counter| !is_level(counter.id))
         .map(|counter| {
             (
-                counter.label.clone(),
+                counter.name.clone(),
                 counter.value.saturating_sub(was(counter.id)),
             )
         })
@@ -237,8 +237,8 @@ mod tests {
         }
         let report = watch.finish();
         assert_eq!(report.records_per_batch_per_mille, 2_500);
-        assert_eq!(report.rose["sequencer: batches sealed"], 4);
-        assert!(!report.rose.contains_key("engine: open orders"), "{report}");
+        assert_eq!(report.rose["batches_sealed_total"], 4);
+        assert!(!report.rose.contains_key("open_orders"), "{report}");
         assert_eq!(report.looks, 2, "{report}");
         assert_eq!((report.ingress_depth.max, report.engine_depth.max), (3, 2));
     }

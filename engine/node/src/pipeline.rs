@@ -25,7 +25,7 @@ use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::segments::SegmentHelper;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::NodeId;
-use lockstep_runtime::agent::{Agent, Stop};
+use lockstep_runtime::agent::Stop;
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::Fatal;

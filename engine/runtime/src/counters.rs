@@ -20,72 +20,81 @@ const LABEL_MAX: usize = LINE - 16;
 const MAGIC: &[u8; 8] = b"LKSCOUNT";
 
 macro_rules! counter_ids {
-    ($($(#[$doc:meta])* $name:ident = $id:literal, $label:literal;)*) => {
+    ($($variant:ident = $id:literal, $name:literal, $help:literal;)*) => {
         /// Every counter of the node. The discriminant is its id, which never changes.
         #[derive(Clone, Copy, PartialEq, Eq, Debug)]
         #[repr(u32)]
-        pub enum CounterId { $($(#[$doc])* $name = $id,)* }
+        pub enum CounterId { $(#[doc = $help] $variant = $id,)* }
 
-        /// Id and label of every counter, in file order.
-        pub const COUNTERS: &[(CounterId, &str)] = &[$((CounterId::$name, $label),)*];
+        /// Id and name of every counter, in file order.
+        pub const COUNTERS: &[(CounterId, &str)] = &[$((CounterId::$variant, $name),)*];
+
+        /// The description of a counter. `None` if only another release has that name.
+        pub fn help(name: &str) -> Option<&'static str> {
+            match name {
+                $($name => Some($help),)*
+                _ => None,
+            }
+        }
     };
 }
 
+// Names follow Prometheus: the unit comes last, and `_total` marks a count that only grows.
 counter_ids! {
-    ConnectionsAccepted = 1, "gateway: connections accepted";
-    ConnectionsOpen = 2, "gateway: connections open now";
-    LoginsAccepted = 3, "gateway: logins accepted";
-    LoginsRejected = 4, "gateway: logins rejected";
-    Violations = 5, "gateway: connections closed for a protocol violation";
-    MessagesIn = 6, "gateway: order-entry messages taken";
-    MessagesOut = 7, "gateway: sequenced messages sent live";
-    MessagesReplayed = 8, "gateway: bytes replayed from stream files";
-    IngressFull = 9, "gateway: times the ingress ring was full";
-    SessionsBehind = 10, "gateway: sessions reading from stream files now";
-    HeartbeatsOut = 11, "gateway: heartbeats sent";
-    PeersTimedOut = 12, "gateway: connections timed out";
-    LoginsLimited = 13, "gateway: logins refused because there were too many before";
-    EarlierDayReaders = 14, "gateway: connections reading earlier days now";
-    PasswordsHashed = 15, "gateway: passwords hashed; other logins had a proof or were refused unseen";
-    ConnectionsMadeWay = 16, "gateway: connections closed before their login, to make room for others";
-    ConnectionsRefused = 17, "gateway: connections refused because all places were taken";
-    BypassRefused = 18, "gateway: 1 if kernel bypass is configured, but this host does not allow it";
-    ConnectionsSlowed = 19, "gateway: times a connection had sent more than requests_per_second_max";
-    BypassFallbacksFailed = 29, "gateway: failed attempts of bypassed connections to fall back to the kernel";
-    Batches = 20, "sequencer: batches sealed";
-    Records = 21, "sequencer: records sequenced";
-    LogBufferFull = 22, "sequencer: times the log buffer was full";
-    RecordsMalformed = 23, "sequencer: malformed records refused";
-    RecordsOutdated = 26, "sequencer: records of another term dropped";
-    ClockLeaps = 24, "sequencer: clock leaps seen";
-    ClockStepsBack = 25, "sequencer: times the wall clock was set back";
-    CommitIndex = 30, "consensus: commit index";
-    MembersConnected = 31, "cluster: other members connected now";
-    MembersRefused = 32, "cluster: greetings and messages of nodes refused";
-    StandbysReady = 33, "cluster: standbys that could take over now";
-    StandbyLacksRecords = 34, "cluster: records that a switch to the best standby without this site would lose now";
-    StandbyLacksMs = 35, "cluster: the same in ms, from the first of these records";
-    DurablePosition = 40, "journal: durable position, bytes";
-    JournalWrites = 41, "journal: writes completed";
-    JournalStalls = 42, "journal: duty cycles that waited for a segment";
-    SegmentChanges = 43, "journal: changes to the next segment";
-    AppliedIndex = 50, "engine: applied index";
-    AppliedSequence = 51, "engine: applied sequence";
-    Events = 52, "engine: events emitted";
-    EgressFull = 53, "engine: times the egress ring was full";
-    OpenOrders = 54, "engine: open orders";
-    SnapshotIndex = 56, "snapshot: batch index of the newest one";
-    SnapshotFailures = 57, "snapshot: failures";
-    ScrubPasses = 58, "scrub: passes in which the memory of the engine was as the log says";
-    CopiedSequence = 59, "archive: last record in the live copy";
-    StreamBytes = 60, "streams: bytes written";
-    Allocations = 70, "process: heap allocations since start";
-    ResidentBytes = 71, "process: resident set, bytes, mapped pages included";
-    MinorFaults = 72, "process: minor page faults";
-    UptimeMs = 73, "process: milliseconds since start";
-    DiskFreeBytes = 80, "disk: bytes free, where journal or streams have less";
-    DiskDaysLeft = 81, "disk: days left at the pace of the last 24 hours";
-    LogLinesLost = 82, "log: lines that could not be written";
+    ConnectionsAccepted = 1, "connections_accepted_total", "Client connections accepted";
+    ConnectionsOpen = 2, "connections_open", "Client connections currently open";
+    LoginsAccepted = 3, "logins_accepted_total", "Logins accepted";
+    LoginsRejected = 4, "logins_rejected_total", "Logins rejected";
+    Violations = 5, "protocol_violations_total", "Connections closed for a protocol violation";
+    MessagesIn = 6, "messages_received_total", "Order-entry messages received";
+    MessagesOut = 7, "messages_sent_total", "Sequenced messages sent live";
+    MessagesReplayed = 8, "replayed_bytes_total", "Bytes replayed to clients from stream files";
+    IngressFull = 9, "ingress_ring_full_total", "Times the ingress ring was full";
+    SessionsBehind = 10, "sessions_replaying", "Sessions currently reading from stream files";
+    HeartbeatsOut = 11, "heartbeats_sent_total", "Heartbeats sent to clients";
+    PeersTimedOut = 12, "connection_timeouts_total", "Client connections that timed out";
+    LoginsLimited = 13, "logins_rate_limited_total", "Logins rejected by a rate limit";
+    EarlierDayReaders = 14, "previous_day_readers", "Connections currently reading an earlier trading day";
+    PasswordsHashed = 15, "password_hashes_total", "Passwords hashed; other logins hit the login cache or were rejected without hashing";
+    ConnectionsMadeWay = 16, "connections_evicted_total", "Unauthenticated connections closed to free a slot";
+    ConnectionsRefused = 17, "connections_refused_total", "Connections refused because all slots were in use";
+    BypassRefused = 18, "bypass_unavailable", "1 if kernel bypass is configured but this host does not allow it";
+    ConnectionsSlowed = 19, "connections_throttled_total", "Times a connection exceeded requests_per_second_max";
+    BypassFallbacksFailed = 29, "bypass_fallback_failures_total", "Failed attempts of bypassed connections to fall back to the kernel";
+    Batches = 20, "batches_sealed_total", "Batches sealed by the sequencer";
+    Records = 21, "records_sequenced_total", "Records sequenced";
+    LogBufferFull = 22, "log_buffer_full_total", "Times the log buffer was full";
+    RecordsMalformed = 23, "records_malformed_total", "Malformed records rejected by the sequencer";
+    RecordsOutdated = 26, "records_stale_term_total", "Records dropped because they belong to another term";
+    ClockLeaps = 24, "clock_steps_total", "Clock steps detected by the sequencer";
+    ClockStepsBack = 25, "clock_steps_backward_total", "Times the wall clock was set back";
+    CommitIndex = 30, "commit_index", "Highest committed batch index";
+    MembersConnected = 31, "peers_connected", "Cluster peers currently connected";
+    MembersRefused = 32, "peer_rejections_total", "Peer handshakes and messages rejected";
+    StandbysReady = 33, "standbys_ready", "Standbys that could take over now";
+    StandbyLacksRecords = 34, "standby_lag_records", "Records lost if the best standby were promoted now (RPO)";
+    StandbyLacksMs = 35, "standby_lag_ms", "The same lag as time, from the oldest of those records (RPO)";
+    DurablePosition = 40, "journal_durable_position_bytes", "Log position up to which the journal is durable";
+    JournalWrites = 41, "journal_writes_total", "Journal writes completed";
+    JournalStalls = 42, "journal_stalls_total", "Duty cycles in which the journal waited for a segment";
+    SegmentChanges = 43, "segment_rollovers_total", "Rollovers to the next journal segment";
+    AppliedIndex = 50, "applied_index", "Index of the last batch applied by the engine";
+    AppliedSequence = 51, "applied_sequence", "Sequence number of the last record applied by the engine";
+    Events = 52, "events_total", "Events emitted by the engine";
+    EgressFull = 53, "egress_ring_full_total", "Times the egress ring was full";
+    OpenOrders = 54, "open_orders", "Open orders";
+    SnapshotIndex = 56, "snapshot_index", "Batch index of the newest snapshot";
+    SnapshotFailures = 57, "snapshot_failures_total", "Failed snapshots";
+    ScrubPasses = 58, "scrub_passes_total", "Scrub passes in which the engine's memory matched the log";
+    CopiedSequence = 59, "backup_sequence", "Sequence number of the last record in the continuous backup";
+    StreamBytes = 60, "stream_written_bytes_total", "Bytes written to stream files";
+    Allocations = 70, "heap_allocations_total", "Heap allocations of the process";
+    ResidentBytes = 71, "resident_memory_bytes", "Resident set size, including mapped pages";
+    MinorFaults = 72, "minor_page_faults_total", "Minor page faults of the process";
+    UptimeMs = 73, "uptime_ms", "Time since the process started";
+    DiskFreeBytes = 80, "disk_free_bytes", "Free space on the fuller of the journal and stream file systems";
+    DiskDaysLeft = 81, "disk_remaining_days", "Time until the disk is full at the rate of the last 24 hours";
+    LogLinesLost = 82, "log_lines_dropped_total", "Event log lines that could not be written";
 }
 
 /// The counters file as the node writes it.
@@ -176,7 +185,7 @@ impl Counter {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct CounterValue {
     pub id: u32,
-    pub label: String,
+    pub name: String,
     pub value: u64,
 }
 
@@ -246,7 +255,7 @@ impl CountersView {
                 let label = std::str::from_utf8(&self.map[line + 16..line + 16 + length]).ok()?;
                 Some(CounterValue {
                     id: self.word(line + 8),
-                    label: label.to_owned(),
+                    name: label.to_owned(),
                     value: self.value_at(line),
                 })
             })
@@ -272,8 +281,15 @@ mod tests {
 
     #[test]
     fn ids_are_unique_and_values_are_read_from_outside() {
-        for (i, (a, _)) in COUNTERS.iter().enumerate() {
-            assert!(COUNTERS[..i].iter().all(|(b, _)| a != b), "{a:?} twice");
+        for (i, (a, name)) in COUNTERS.iter().enumerate() {
+            let is_unique = COUNTERS[..i]
+                .iter()
+                .all(|(b, other)| a != b && name != other);
+            assert!(is_unique, "{a:?} twice");
+            assert!(
+                name.bytes().all(|b| matches!(b, b'a'..=b'z' | b'_')),
+                "{name}"
+            );
         }
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("counters");

@@ -29,7 +29,7 @@ pub fn counters(arguments: &CountersArguments) -> Result<(), Fatal> {
     };
     let counters = read_counters(&file)
         .map_err(|e| Fatal::new(ExitCode::Io, format!("counters {}: {e}", file.display())))?;
-    let values = counters.iter().map(|c| (c.label.as_str(), c.value));
+    let values = counters.iter().map(|c| (c.name.as_str(), c.value));
     if arguments.json {
         print(&format!("{}\n", values.collect::<serde_json::Value>()))
     } else {
@@ -41,7 +41,7 @@ pub fn counters(arguments: &CountersArguments) -> Result<(), Fatal> {
 pub fn table<'a>(values: impl Iterator<Item = (&'a str, u64)>) -> String {
     let mut table = Table::default().align_numbers();
     for (name, value) in values {
-        table.row([name, &value.to_string()]);
+        table.row([name, &value.to_string(), help(name).unwrap_or_default()]);
     }
     table.to_string()
 }

@@ -232,14 +232,14 @@ fn counters_are_readable_while_running_and_after_the_end() {
     let (fixture, venue) = Fixture::serving(plan());
     let file = fixture.folder.counters();
     let file = file.to_str().expect("UTF-8");
-    let has_names = |text: &[u8]| String::from_utf8_lossy(text).contains("engine: applied sequence");
+    let has_names = |text: &[u8]| String::from_utf8_lossy(text).contains("applied_sequence");
     let running = run(&["counters", file]);
     assert!(running.status.success() && has_names(&running.stdout));
     let ended = stop_in_order(venue);
     let after = run(&["counters", "--json", file]);
     let object: serde_json::Value = serde_json::from_slice(&after.stdout).expect("JSON");
     let (_, sequence) = ended.state().expect("a state");
-    assert_eq!(object["engine: applied sequence"].as_u64(), Some(sequence));
+    assert_eq!(object["applied_sequence"].as_u64(), Some(sequence));
     assert_eq!(run(&["counters", "/nonexistent"]).status.code(), Some(15));
 }
 

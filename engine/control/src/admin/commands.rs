@@ -290,7 +290,7 @@ impl CommandContext {
             .map_err(|e| views::not_found(format!("{}: {e}", path.display())))?;
         let view = |c: counters::CounterValue| CounterView {
             id: c.id,
-            label: c.label,
+            name: c.name,
             value: c.value,
         };
         Ok(values.into_iter().map(view).collect())

@@ -8,10 +8,9 @@ use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::NetError;
 use lockstep_order_entry::Network;
-use lockstep_runtime::agent::Agent;
+
 use lockstep_runtime::clock::compare_with_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::Helper;
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::keeper::KeeperParts;
 use lockstep_storage::recovery::{Outside, Recovered, host_of, recover_in};

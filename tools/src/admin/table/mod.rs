@@ -201,8 +201,7 @@ fn bounds(b: &BoundsView) -> String {
 }
 
 fn counters(values: &[CounterView]) -> String {
-    let line = |c: &CounterView| format!("{:>20}  {}\n", c.value, c.label);
-    values.iter().map(line).collect()
+    super::counters::table(values.iter().map(|c| (c.name.as_str(), c.value)))
 }
 
 fn firms(firms: &[FirmView]) -> String {

@@ -96,7 +96,7 @@ pub struct BoundsView {
 #[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
 pub struct CounterView {
     pub id: u32,
-    pub label: String,
+    pub name: String,
     pub value: u64,
 }
 

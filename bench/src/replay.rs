@@ -233,7 +233,7 @@ fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport, ReplayB
         verify: pass(&verify),
         apply: pass(&apply),
         replay: pass(&replay),
-        state_hash: hex(&made.state_hash()),
+        state_hash: hex::encode(made.state_hash()),
         digest: format!("{:016x}", made.digest()),
         setting: Setting::new("none", "none", "one thread, mapped segments"),
     })
@@ -318,15 +318,11 @@ impl Passes {
         (seen.records, seen.batches) = (replayer.records, replayer.batches);
         let (replayed, made) = (replayer.machine.state_hash(), made.state_hash());
         if replayed != made {
-            let (replayed, made) = (hex(&replayed), hex(&made));
+            let (replayed, made) = (hex::encode(replayed), hex::encode(made));
             return Err(ReplayBenchError::OtherState { replayed, made });
         }
         Ok(seen)
     }
-}
-
-fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 impl fmt::Display for ReplayReport {

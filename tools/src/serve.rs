@@ -7,7 +7,6 @@ use lockstep_api::config::Config;
 use lockstep_journal::storage::DirectStorage;
 use lockstep_node::{Node, NodeOptions};
 use lockstep_pipeline::poison::{Poison, mark, write_poison};
-use lockstep_pipeline::status::hash_text;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::ThisMachine;
@@ -182,7 +181,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     if let Some(state) = node.stop()? {
         event_log::say(&format!(
             "state hash {} sequence {}",
-            hash_text(&state.hash),
+            hex::encode(state.hash),
             state.sequence.0
         ));
     }

@@ -91,12 +91,7 @@ fn replayed_hash(journal: &Path) -> String {
     }
     assert!(replayer.records > 1000, "{} records", replayer.records);
     assert!(replayer.digests_compared > 0);
-    replayer
-        .machine
-        .state_hash()
-        .iter()
-        .map(|b| format!("{b:02x}"))
-        .collect()
+    hex::encode(replayer.machine.state_hash())
 }
 
 fn replay_through_the_wire(name: &str, symbol: &str, rows_min: &str) {

@@ -521,10 +521,7 @@ mod tests {
         records
             .iter()
             .for_each(|record| sha.update(record.to_bytes()));
-        sha.finalize()
-            .iter()
-            .map(|byte| format!("{byte:02x}"))
-            .collect()
+        hex::encode(sha.finalize())
     }
 
     /// Output of the C++ generator: operations, seed, sha256, trades, quantity, hash, live orders, live quantity, bid,

@@ -554,7 +554,7 @@ fn an_opening_shows_the_session_name_that_clients_get() {
         };
         let name = name(&log_in(&mut group, 0, "ALICE", (BLANK, 1)));
         assert_ne!(SessionName::parse(&name).unwrap().timeline, 0);
-        let hex = name.map(|byte| format!("{byte:02x}")).concat();
+        let hex = hex::encode(name);
         assert!(
             answer["records"][1]["record"]
                 .as_str()

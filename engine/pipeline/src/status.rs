@@ -28,11 +28,6 @@ pub struct FinalState {
     pub sequence: Sequence,
 }
 
-/// A state hash as text: 64 hexadecimal digits.
-pub fn hash_text(hash: &[u8; 32]) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
-}
-
 /// Shared values. The engine writes the applied batch and the deadline, consensus the commit index, the sequencer the
 /// clock and the leadership.
 #[derive(Debug)]

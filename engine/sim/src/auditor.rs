@@ -17,7 +17,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BatchView, LogTail};
 use lockstep_pipeline::poison::{LeftOut, Skip, mark, read_skips};
-use lockstep_pipeline::status::{AppliedDigest, hash_text};
+use lockstep_pipeline::status::AppliedDigest;
 use lockstep_record::Record;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
 use lockstep_runtime::fatal::ExitCode;
@@ -458,7 +458,7 @@ impl Auditor {
     pub fn compare_hash(&mut self, hash: &[u8; 32]) -> Result<(), Broken> {
         let replay = self.machine().state_hash();
         if replay != *hash {
-            let (node, replay, index) = (hash_text(hash), hash_text(&replay), self.tail.index);
+            let (node, replay, index) = (hex::encode(hash), hex::encode(replay), self.tail.index);
             let what = format!(
                 "after batch {index} the node's state is {node}, but a replay gives {replay}"
             );

@@ -312,7 +312,7 @@ impl World {
         let lies = self.machines[at].lies();
         match self.machines[at].start() {
             Ok(recovery) => {
-                let hash = lockstep_pipeline::status::hash_text(&recovery.state_hash);
+                let hash = hex::encode(recovery.state_hash);
                 self.diary.note(format_args!(
                     "node {at} starts after batch {}, state {hash}",
                     recovery.index

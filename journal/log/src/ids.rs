@@ -15,7 +15,7 @@ macro_rules! ids {
 
         impl std::fmt::Display for $name {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                self.0.iter().try_for_each(|byte| write!(f, "{byte:02x}"))
+                f.write_str(&hex::encode(self.0))
             }
         }
 
@@ -76,15 +76,9 @@ impl BootId {
     }
 
     fn parse(text: &str) -> Option<Self> {
-        let digits: Vec<u8> = text.trim().bytes().filter(|byte| *byte != b'-').collect();
-        let mut id = [0; 16];
-        if digits.len() != 32 {
-            return None;
-        }
-        for (byte, pair) in id.iter_mut().zip(digits.chunks_exact(2)) {
-            *byte = u8::from_str_radix(std::str::from_utf8(pair).ok()?, 16).ok()?;
-        }
-        Some(Self(id))
+        hex::FromHex::from_hex(text.trim().replace('-', ""))
+            .ok()
+            .map(Self)
     }
 }
 

@@ -1,7 +1,6 @@
 //! `admin capture`: writes the packets of connections with kernel bypass to a file, because tcpdump cannot see them.
 
 use super::connection::NodeConnection;
-use super::unhex;
 use crate::output::{complain, printed, write_code};
 use clap::Args;
 use lockstep_api::admin::protocol::{Command, PacketsView};
@@ -55,7 +54,7 @@ impl CaptureArguments {
         check(out.write_all(&lockstep_net::pcap_header()))?;
         let mut is_last = false;
         loop {
-            let packets = unhex(&view.packets).ok_or_else(|| {
+            let packets = hex::decode(&view.packets).map_err(|_| {
                 let what = "the node's answer cannot be read: `packets` is not hexadecimal";
                 Fatal::new(ExitCode::CheckFailed, what)
             })?;

@@ -350,13 +350,3 @@ fn print(
     };
     crate::output::print(&text)
 }
-
-/// The bytes of a hexadecimal text; `None` if it is none.
-fn unhex(text: &str) -> Option<Vec<u8>> {
-    let digit = |byte: u8| char::from(byte).to_digit(16).map(|digit| digit as u8);
-    let (pairs, rest) = text.as_bytes().as_chunks::<2>();
-    let all = pairs
-        .iter()
-        .map(|&[high, low]| Some(digit(high)? << 4 | digit(low)?));
-    rest.is_empty().then(|| all.collect())?
-}

@@ -5,9 +5,7 @@ use super::folder::Opened;
 use super::output::Failure;
 use clap::Args;
 use lockstep_core::Capacity;
-use lockstep_journal::seal::{
-    Hash, Seal, SealError, SealKey, SealKind, SealReport, hash_text, verify_seals,
-};
+use lockstep_journal::seal::{Hash, Seal, SealError, SealKey, SealKind, SealReport, verify_seals};
 use lockstep_journal::snapshot::SnapshotFile;
 use lockstep_pipeline::journal::storage_code;
 use lockstep_runtime::fatal::ExitCode;
@@ -127,7 +125,7 @@ impl Proofs {
                 "count": report.seal_count,
                 "contents": report.content_count,
                 "last": report.last.as_ref().map(Seal::to_string),
-                "chain": report.last.as_ref().map(|last| hash_text(&last.chain)),
+                "chain": report.last.as_ref().map(|last| hex::encode(last.chain)),
             })
         });
         json!(seals.collect::<Vec<_>>())

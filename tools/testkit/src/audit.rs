@@ -11,7 +11,6 @@ use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_pipeline::poison::LeftOut;
-use lockstep_pipeline::status::hash_text;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Price, SessionId, Side};
 use lockstep_storage::replay::Replayer;
@@ -58,7 +57,7 @@ pub struct Replayed {
 
 impl Replayed {
     pub fn hash(&self) -> String {
-        hash_text(&self.machine.state_hash())
+        hex::encode(self.machine.state_hash())
     }
 
     pub fn sequence(&self) -> u64 {

@@ -258,7 +258,3 @@ pub fn fingerprint(folder: &Path) -> Vec<(String, Vec<u8>, std::time::SystemTime
     files.sort();
     files
 }
-
-pub fn hex(bytes: &[u8]) -> String {
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
-}

@@ -1,8 +1,6 @@
 //! `journal repair`: cuts the log on request. Tests what it keeps and what it refuses.
 
-use crate::fixture::{
-    Lies, Made, begin, fingerprint, hex, killed, patch, run_on, run_tool, stopped,
-};
+use crate::fixture::{Lies, Made, begin, fingerprint, killed, patch, run_on, run_tool, stopped};
 use lockstep_record::event::NullSink;
 use std::fs;
 use std::path::Path;
@@ -115,7 +113,7 @@ fn a_running_node_s_journal_is_left_alone() {
     let mut making = begin(&mut NullSink);
     making.batches(10, &mut NullSink);
     making.builder.drain().unwrap();
-    let before = hex(&making.builder.machine.state_hash());
+    let before = hex::encode(making.builder.machine.state_hash());
     let ran = run_on(
         making.directory.path(),
         &["repair", "{dir}", "--cut-at", "20"],
@@ -129,7 +127,7 @@ fn a_running_node_s_journal_is_left_alone() {
     // The node can continue to write as usual.
     making.batches(10, &mut NullSink);
     let made = making.stop();
-    assert_ne!(hex(&made.machine.state_hash()), before);
+    assert_ne!(hex::encode(made.machine.state_hash()), before);
     assert_eq!(made.run(&["verify", "{dir}", "--replay"]).code, 0);
 }
 

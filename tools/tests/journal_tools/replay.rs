@@ -1,6 +1,6 @@
 //! `journal replay`: to the end and to a sequence, with and without the log buffer.
 
-use crate::fixture::{Made, begin, forge, hex, run_on, stopped};
+use crate::fixture::{Made, begin, forge, run_on, stopped};
 use lockstep_bench::replay::builder::Records;
 use lockstep_journal::folder::{HardState, HardStateFile};
 use lockstep_journal::storage::DirectStorage;
@@ -27,7 +27,7 @@ fn a_replay_leads_to_the_state_that_was() {
     let (code, seen) = made.json(&arguments);
     let machine = &made.machine;
     assert_eq!(code, 0);
-    assert_eq!(seen["state_hash"], hex(&machine.state_hash()));
+    assert_eq!(seen["state_hash"], hex::encode(machine.state_hash()));
     assert_eq!(seen["digest"], format!("{:016x}", machine.digest()));
     assert_eq!(seen["sequence"], machine.last_sequence().0);
     assert_eq!(seen["day"]["date"], 20_260_102);
@@ -64,7 +64,7 @@ fn a_replay_leads_to_the_state_that_was() {
         "--show=sessions",
     ]);
     assert_eq!(text.code, 0);
-    assert!(text.out.contains(&hex(&machine.state_hash())) && text.out.contains("LKSA"));
+    assert!(text.out.contains(&hex::encode(machine.state_hash())) && text.out.contains("LKSA"));
 }
 
 /// Two logs differ in one batch: the second has only the first records of it. A replay of the first log which stops in
@@ -117,7 +117,11 @@ fn a_replay_stops_in_the_middle_of_a_batch() {
         assert_eq!(seen["sequence"].to_string(), until);
         if count > 0 {
             let expected = history(count).machine;
-            assert_eq!(seen["state_hash"], hex(&expected.state_hash()), "{count}");
+            assert_eq!(
+                seen["state_hash"],
+                hex::encode(expected.state_hash()),
+                "{count}"
+            );
         }
         let cut = (1..9).contains(&count);
         assert_eq!(
@@ -153,7 +157,7 @@ fn a_replay_stops_at_a_time() {
     assert_eq!((code, &seen["index"]), (0, &(at.index - 1).into()));
     let (code, seen) = made.json(&["replay", "{dir}", "--json", "--until-time", "2030-01-01"]);
     assert_eq!((code, &seen["outcome"]), (0, &"clean_stop".into()));
-    assert_eq!(seen["state_hash"], hex(&made.machine.state_hash()));
+    assert_eq!(seen["state_hash"], hex::encode(made.machine.state_hash()));
 }
 
 #[test]
@@ -162,14 +166,14 @@ fn batches_that_are_only_in_the_log_buffer_are_included_and_reported() {
     making.batches(20, &mut NullSink);
     making.builder.drain().unwrap();
     let on_disk = making.builder.machine.last_sequence().0;
-    let disk_hash = hex(&making.builder.machine.state_hash());
+    let disk_hash = hex::encode(making.builder.machine.state_hash());
     making.batches(7, &mut NullSink);
     let made = making.kill();
     let all = ["replay", "{dir}", "--json", "--log-buffer", "{log}"];
     let (code, seen) = made.json(&all);
     assert_eq!(code, 0, "{seen}");
     assert_eq!(seen["log_buffer_batches"], 7);
-    assert_eq!(seen["state_hash"], hex(&made.machine.state_hash()));
+    assert_eq!(seen["state_hash"], hex::encode(made.machine.state_hash()));
     let text = made.run(&["replay", "{dir}", "--log-buffer", "{log}"]);
     assert!(text.out.contains("from log buffer") && text.out.contains("7 batches"));
     let mut only = all.to_vec();
@@ -204,7 +208,7 @@ fn batches_that_are_only_in_the_log_buffer_are_included_and_reported() {
         foreign.to_str().unwrap(),
     ]);
     assert_eq!(code, 0);
-    assert_eq!(seen["state_hash"], hex(&other.machine.state_hash()));
+    assert_eq!(seen["state_hash"], hex::encode(other.machine.state_hash()));
 }
 
 #[test]
@@ -220,7 +224,7 @@ fn a_live_journal_replays_to_what_is_published() {
     assert_eq!(seen["outcome"], "live");
     assert_eq!(
         seen["state_hash"],
-        hex(&making.builder.machine.state_hash())
+        hex::encode(making.builder.machine.state_hash())
     );
 }
 
@@ -254,7 +258,7 @@ fn streams_are_regenerated_byte_for_byte() {
         assert_eq!(row["session"], *session);
         assert_eq!(row["bytes"], bytes.len());
         assert!(row["last_number"].as_u64().unwrap() > 20);
-        assert_eq!(row["sha256"], hex(&Sha256::digest(bytes)));
+        assert_eq!(row["sha256"], hex::encode(Sha256::digest(bytes)));
     }
 }
 

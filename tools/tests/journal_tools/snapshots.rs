@@ -2,7 +2,7 @@
 //! removed.
 
 use crate::busy::{Busy, SECOND_DAY};
-use crate::fixture::{Lies, Made, begin, fingerprint, hex, run_tool};
+use crate::fixture::{Lies, Made, begin, fingerprint, run_tool};
 use lockstep_record::event::NullSink;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -40,7 +40,10 @@ fn two_snapshots() -> Made {
     let (code, seen) = tool(making.directory.path(), &arguments);
     assert_eq!(code, 0);
     let machine = &making.builder.machine;
-    assert_eq!(seen["taken"]["state_hash"], hex(&machine.state_hash()));
+    assert_eq!(
+        seen["taken"]["state_hash"],
+        hex::encode(machine.state_hash())
+    );
     assert_eq!(seen["taken"]["sequence"], machine.last_sequence().0);
     busy.next_day(&mut making, &mut NullSink);
     busy.batches(&mut making, 120, &mut NullSink);
@@ -50,7 +53,10 @@ fn two_snapshots() -> Made {
         &["snapshot", "take", "{dir}", "--json"],
     );
     assert_eq!(code, 0);
-    assert_eq!(seen["taken"]["state_hash"], hex(&made.machine.state_hash()));
+    assert_eq!(
+        seen["taken"]["state_hash"],
+        hex::encode(made.machine.state_hash())
+    );
     // There is no newer state to take a snapshot of.
     let (code, seen) = tool(
         made.directory.path(),
@@ -137,7 +143,7 @@ fn a_trimmed_log_gives_the_same_answers_and_is_restored_completely() {
     let made = two_snapshots();
     let before = segments(&made);
     let (hash, feed) = (
-        hex(&made.machine.state_hash()),
+        hex::encode(made.machine.state_hash()),
         itch_of_the_second_day(&made),
     );
     let archive = TempDir::new().unwrap();
@@ -296,7 +302,7 @@ fn a_damaged_segment_is_replaced_from_the_archive() {
     let (code, seen) = made.json(&["replay", "{dir}", "--json", "--from-snapshot", &newest]);
     assert_eq!(
         (code, &seen["state_hash"]),
-        (0, &hex(&made.machine.state_hash()).into())
+        (0, &hex::encode(made.machine.state_hash()).into())
     );
     assert_eq!(made.run(&copy).code, 1, "damage must not be archived");
     let number = bad.segment.to_string();
@@ -345,7 +351,7 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     // The new hard state does not know that the last run stopped cleanly.
     assert_eq!((code, &seen["outcome"]), (0, &"open".into()), "{seen}");
     let (code, seen) = made.json(&["replay", "{dir}", "--json"]);
-    let hash = hex(&made.machine.state_hash());
+    let hash = hex::encode(made.machine.state_hash());
     assert_eq!((code, &seen["state_hash"]), (0, &hash.into()));
     // Damaged files are kept under another name; valid files are not changed.
     for file in [&meta, &hard_state] {

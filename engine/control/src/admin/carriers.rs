@@ -4,7 +4,6 @@
 //! without blocking its thread.
 
 use super::commands::{Reply, json};
-use super::reload::hex;
 use super::server::CommandContext;
 use super::views;
 use lockstep_api::admin::protocol::{
@@ -103,7 +102,7 @@ impl CommandContext {
             tracing::info!(identity, "packets with kernel bypass are copied");
         }
         json(&PacketsView {
-            packets: hex(&answer.packets),
+            packets: hex::encode(&answer.packets),
             missed: answer.packets_missed,
         })
     }

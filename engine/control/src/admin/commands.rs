@@ -3,7 +3,7 @@
 use super::asked::AskedState;
 use super::server::CommandContext;
 use super::views::Page;
-use super::{feature, reload, translate, views};
+use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
     Applied, Command, Commanded, CounterView, Outcome, Problem, ProblemCode, RecordOutcome,
     SnapshotState, SnapshotView, StatusView,
@@ -328,7 +328,7 @@ fn applied(
         reason,
         changes: Vec::new(),
         symbol: None,
-        record: reload::hex(record),
+        record: hex::encode(record),
     }
 }
 

@@ -96,7 +96,7 @@ fn member_view(member: &Member) -> FeatureMember {
     FeatureMember {
         node: report.node,
         release: has_said.then(|| BuildVersion(report.release).to_string()),
-        program: has_said.then(|| crate::admin::reload::hex(&report.program)),
+        program: has_said.then(|| hex::encode(report.program)),
         image_version: report.image_version,
         since,
         lacks: names(&|feature| !member.has(feature)),

@@ -303,21 +303,8 @@ fn proposed(proposal: Proposal) -> Applied {
         reason: None,
         changes: proposal.changes,
         symbol: None,
-        record: hex(&proposal.record),
+        record: hex::encode(&proposal.record),
     }
-}
-
-pub(super) fn hex(bytes: &[u8]) -> String {
-    const DIGITS: [char; 16] = [
-        '0', '1', '2', '3', '4', '5', '6', '7', '8', '9', 'a', 'b', 'c', 'd', 'e', 'f',
-    ];
-    let both = |byte: &u8| {
-        [
-            DIGITS[usize::from(byte >> 4)],
-            DIGITS[usize::from(byte & 15)],
-        ]
-    };
-    bytes.iter().flat_map(both).collect()
 }
 
 #[cfg(test)]

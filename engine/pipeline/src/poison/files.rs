@@ -1,6 +1,7 @@
 //! The two files about poison records in the journal folder, both as text (`docs/journal-format.md`, "Poison records").
 
 use crate::journal::storage_fatal;
+use hex::FromHex;
 use lockstep_journal::folder::SKIPPED_NAME;
 use lockstep_journal::storage::{Storage, StorageError, remove_file, replace_file};
 use lockstep_journal::{BootId, Checksum};
@@ -31,17 +32,9 @@ pub struct Skip {
     pub by: String,
 }
 
-fn hex(bytes: &[u8; 16]) -> String {
-    format!("{:032x}", u128::from_be_bytes(*bytes))
-}
-
-fn parse_hex(text: &str) -> Option<[u8; 16]> {
-    Some(u128::from_str_radix(text, 16).ok()?.to_be_bytes())
-}
-
 impl Poison {
     fn encode(&self) -> String {
-        let (program, boot) = (hex(&self.program), hex(&self.boot.0));
+        let (program, boot) = (hex::encode(self.program), hex::encode(self.boot.0));
         let (sequence, why) = (self.sequence, self.why.trim_end());
         format!("record {sequence} program {program} boot {boot}\n{why}\n")
     }
@@ -54,8 +47,8 @@ impl Poison {
         };
         Some(Self {
             sequence: sequence.parse().ok().filter(|sequence| *sequence != 0)?,
-            program: parse_hex(program)?,
-            boot: BootId(parse_hex(boot)?),
+            program: FromHex::from_hex(program).ok()?,
+            boot: BootId(FromHex::from_hex(boot).ok()?),
             why: why.trim_end().to_owned(),
         })
     }

@@ -1,6 +1,6 @@
 //! The lines of the archive's manifest.
 
-use crate::seal::{Hash, hash_text, parse_hash};
+use crate::seal::{Hash, parse_hash};
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
 use std::fmt;
@@ -102,9 +102,9 @@ impl fmt::Display for ArchiveEntry {
             self.kind.word(),
             self.number,
             self.length,
-            hash_text(&self.hash),
+            hex::encode(self.hash),
             self.stored_length,
-            hash_text(&self.stored_hash)
+            hex::encode(self.stored_hash)
         );
         write!(
             f,

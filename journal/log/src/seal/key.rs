@@ -66,12 +66,11 @@ fn hmac(block: &[u8; BLOCK], message: &[u8]) -> Hash {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::seal::hash_text;
 
     #[test]
     fn is_hmac_sha_256() {
         // RFC 4231, cases 1, 2 and 6.
-        let mac = |key: &[u8], message: &[u8]| hash_text(&hmac(&padded(key), message));
+        let mac = |key: &[u8], message: &[u8]| hex::encode(hmac(&padded(key), message));
         assert_eq!(
             mac(&[0x0b; 20], b"Hi There"),
             "b0344c61d8db38535ca8afceaf0bf12b881dc200c9833da726e9376c2e32cff7"

@@ -179,25 +179,13 @@ impl Seal {
 impl fmt::Display for Seal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} {} {} ", self.kind.name(), self.ordinal, self.number)?;
-        write!(f, "{} {}", hash_text(&self.chain), hash_text(&self.mac))
+        write!(f, "{} {}", hex::encode(self.chain), hex::encode(self.mac))
     }
-}
-
-/// Lower-case hexadecimal.
-pub fn hash_text(hash: &Hash) -> String {
-    hash.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
 /// Parses 64 hexadecimal digits.
 pub fn parse_hash(text: &str) -> Option<Hash> {
-    let mut hash = [0; 32];
-    if text.len() != 64 || !text.is_ascii() {
-        return None;
-    }
-    for (at, byte) in hash.iter_mut().enumerate() {
-        *byte = u8::from_str_radix(&text[2 * at..2 * at + 2], 16).ok()?;
-    }
-    Some(hash)
+    hex::FromHex::from_hex(text).ok()
 }
 
 #[cfg(test)]

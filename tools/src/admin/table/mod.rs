@@ -335,7 +335,7 @@ pub fn orders(orders: &[OrderView]) -> String {
 const STATES: &[(u8, &str)] = &[(b'T', "trading"), (b'H', "halted"), (b'C', "closed")];
 
 fn record_fields(applied: &Applied) -> String {
-    let Some(bytes) = super::unhex(&applied.record) else {
+    let Ok(bytes) = hex::decode(&applied.record) else {
         return String::new();
     };
     // The parser needs memory aligned to 8 bytes.

@@ -1,24 +1,26 @@
 //! `bench activation`: measures whether clients notice that an operator activates a feature.
 //!
-//! The agents of a node run on one thread, without sockets, and get records at a fixed rate (`bed/load.rs`). Time is divided
+//! The agents of a node run on one thread, without sockets, and get records at a fixed rate (`harness/load.rs`). Time is divided
 //! into windows of 10 ms with pauses between them. In one half of the windows a feature is activated at the beginning, in
 //! the other half nothing happens. Both kinds take turns, so they meet the same host. After its window each feature is
 //! reverted, so every activation finds a dormant one.
 
-use crate::bed::load::Load;
-use crate::bed::{self, Bed, BedError};
 use crate::engine::stream::Stream;
-use crate::measure::latency::{Latency, SUMMARY_HEADING, Summary};
+use crate::harness::load::Load;
+use crate::harness::{self, Harness};
+use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
+use crate::measure::thread::in_own_thread;
 use crate::measure::thread::place;
+use crate::runner::options::DirArgs;
+use crate::runner::table::{Table, decimal, list};
+use crate::runner::{Report, Target, progress};
+use anyhow::{Result, bail};
 use clap::Args;
-use lockstep_core::{ApplyError, Feature, REGISTRY};
-use lockstep_runtime::fatal::Fatal;
+use lockstep_core::{Feature, REGISTRY};
 use serde::Serialize;
 use std::fmt;
-use std::io;
-use std::path::{Path, PathBuf};
-use thiserror::Error;
+use std::path::Path;
 
 /// Length of a window, and of the pause after it, in ns.
 const WINDOW_NS: u64 = 10_000_000;
@@ -27,52 +29,34 @@ const RATIO_MAX: f64 = 1.2;
 /// The activations are also compared in this number of parts, which shows how much the host differs.
 const PARTS: u32 = 5;
 /// A window may end this much later.
-const PATIENCE_NS: u64 = 1_000_000_000;
+const TIMEOUT_NS: u64 = 1_000_000_000;
 
 #[derive(Clone, Debug, Args)]
 pub struct ActivationArgs {
-    /// An existing folder on the file system for journals; files created in it are removed.
-    #[arg(long, value_name = "FOLDER")]
-    pub folder: PathBuf,
+    #[command(flatten)]
+    pub dir: DirArgs,
     /// Number of activations. There are as many windows without one.
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(i64::from(PARTS)..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(i64::from(PARTS)..=1_000))]
     pub activations: u32,
     /// Requests a second.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     pub rate: u32,
     /// Approximate number of orders that rest in the books.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
     pub live_orders: u32,
+    /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Core of the agents.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Core of the thread that prepares segments.
-    #[arg(long)]
-    pub helper_core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Error)]
-pub enum ActivationBenchError {
-    #[error(transparent)]
-    Stream(#[from] ApplyError),
-    #[error("{0}")]
-    Node(#[from] Fatal),
-    #[error(transparent)]
-    Bed(#[from] BedError),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("{feature} was not activated within a second")]
-    NotActive { feature: &'static str },
+    /// Core of the worker thread that preallocates segments
+    #[arg(long, value_name = "CORE")]
+    pub worker_core: Option<usize>,
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct ActivationReport {
-    pub bench: &'static str,
     pub setting: Setting,
     pub activations: u32,
     pub rate: u32,
@@ -85,18 +69,17 @@ pub struct ActivationReport {
     pub ratio: f64,
     /// The same for each fifth of the run.
     pub parts: Vec<f64>,
-    /// Whether `ratio` is at most 1.2.
-    pub is_good: bool,
 }
 
-pub fn run(arguments: &ActivationArgs) -> Result<ActivationReport, ActivationBenchError> {
+pub fn run(arguments: &ActivationArgs) -> Result<ActivationReport> {
+    progress::status(format!("measuring {} activations", arguments.activations));
     // As many as are due in all windows and pauses, and some more for the time until the last answer.
     let windows = u64::from(arguments.activations) * 4 + 10;
     let count = windows * WINDOW_NS * u64::from(arguments.rate) / 1_000_000_000;
-    let stream = bed::commands(count as u32, arguments.live_orders, arguments.seed)?;
-    bed::in_new_folder(&arguments.folder, "bench.activation", |directory| {
-        measure(arguments, &stream, directory)
-    })
+    let stream = harness::commands(count as u32, arguments.live_orders, arguments.seed)?;
+    arguments
+        .dir
+        .with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
 }
 
 /// A value that differs from the default and changes nothing for the orders of the stream.
@@ -118,9 +101,9 @@ fn measure(
     arguments: &ActivationArgs,
     stream: &Stream,
     directory: &Path,
-) -> Result<ActivationReport, ActivationBenchError> {
-    let bed = Bed::pinned(directory, arguments.core, arguments.helper_core)?;
-    let mut load = Load::new(bed, stream)?;
+) -> Result<ActivationReport> {
+    let harness = Harness::pinned(directory, arguments.core, arguments.worker_core)?;
+    let mut load = Load::new(harness, stream)?;
     // A feature with a migration begins later, see `bench migration`.
     let features = REGISTRY.iter().filter(|f| f.needs == 0 && !f.migrates);
     let mut features = features.cycle();
@@ -157,9 +140,8 @@ fn measure(
             while load.machine().feature_state(feature).active.is_none() {
                 load.cycle(&mut note)?;
                 // The host may have kept the bench from its work.
-                if load.now_ns() > from_ns + PATIENCE_NS {
-                    let feature = feature.name;
-                    return Err(ActivationBenchError::NotActive { feature });
+                if load.now_ns() > from_ns + TIMEOUT_NS {
+                    bail!("{} was not activated within a second", feature.name);
                 }
             }
             load.revert(feature);
@@ -187,7 +169,6 @@ fn report(arguments: &ActivationArgs, parts: &[[Latency; 2]]) -> ActivationRepor
     }
     let layout = format!("agents fused on {}", place(arguments.core));
     ActivationReport {
-        bench: "activation",
         setting: Setting::new("none", "local", &layout),
         activations: arguments.activations,
         rate: arguments.rate,
@@ -196,33 +177,37 @@ fn report(arguments: &ActivationArgs, parts: &[[Latency; 2]]) -> ActivationRepor
         without: all[0].summary(),
         ratio: ratio(&all),
         parts: parts.iter().map(ratio).collect(),
-        is_good: ratio(&all) <= RATIO_MAX,
+    }
+}
+
+impl Report for ActivationReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn targets(&self) -> Vec<Target> {
+        vec![Target::at_most(
+            "p99.9, activation / baseline",
+            self.ratio,
+            RATIO_MAX,
+        )]
     }
 }
 
 impl fmt::Display for ActivationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         writeln!(
             f,
-            "{} activations under {} requests/s, about {} live orders; from ring to ring, within 10 ms",
+            "{} activations under {} requests/s, about {} live orders; ring-to-ring latency within 10 ms",
             self.activations, self.rate, self.live_orders
         )?;
-        writeln!(f, "{SUMMARY_HEADING}")?;
-        writeln!(f, "{}", self.with.row("activation"))?;
-        writeln!(f, "{}", self.without.row("nothing"))?;
-        let parts: Vec<String> = self
-            .parts
-            .iter()
-            .map(|ratio| format!("{ratio:.2}"))
-            .collect();
         write!(
             f,
-            "p99.9 with activations : without = {:.2} ({}); should be at most {RATIO_MAX}: {}",
-            self.ratio,
-            parts.join(" "),
-            if self.is_good { "good" } else { "too high" }
-        )
+            "{}",
+            Table::latencies([("activation", &self.with), ("baseline", &self.without)])
+        )?;
+        let parts = list(self.parts.iter().copied().map(decimal));
+        writeln!(f, "p99.9 ratio in each fifth of the run: {parts}")
     }
 }
 
@@ -236,14 +221,13 @@ mod tests {
     fn a_tiny_run_activates_features_and_leaves_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = ActivationArgs {
-            folder: folder.path().to_owned(),
+            dir: DirArgs::below(folder.path()),
             activations: 10,
             rate: 1_000,
             live_orders: 1_000,
             seed: 3,
             core: None,
-            helper_core: None,
-            json: false,
+            worker_core: None,
         };
         let report = run(&arguments).unwrap();
         let counts = [report.with.count, report.without.count];

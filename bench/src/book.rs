@@ -9,18 +9,19 @@ pub mod report;
 pub mod shapes;
 
 use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, PinError, describe, pin};
+use crate::measure::thread::{Idle, describe, pin};
 use crate::measure::ticks::{TickHistogram, Ticks};
+use crate::runner::progress;
 use crate::workload::generate::{OPERATIONS_DEFAULT, SEED_DEFAULT, generate};
-use crate::workload::record::{TradeHash, WorkRecord, WorkloadError, read_file};
+use crate::workload::record::{TradeHash, WorkRecord, read_file};
+use anyhow::{Result, ensure};
 use clap::Args;
-use drive::{Driven, Many, One, StreamError, Trades, check};
+use drive::{Driven, Many, One, Trades, check};
 use lockstep_core::book::{Ahead, BookBounds, OrderBook, Side};
 use report::{BookReport, FinalBook, Run, ShapeReport, Stream};
 use shapes::{Shape, Sizes, shapes};
 use std::hint::black_box;
 use std::path::PathBuf;
-use thiserror::Error;
 
 pub const ROUNDS_MAX: u16 = 1_000;
 /// Highest number of records in a generated stream.
@@ -39,49 +40,26 @@ pub struct BookArgs {
     #[arg(long, default_value_t = SEED_DEFAULT, value_parser = clap::value_parser!(u64).range(1..))]
     pub seed: u64,
     /// Number of records in the generated stream.
-    #[arg(long, default_value_t = OPERATIONS_DEFAULT as u64, value_parser = clap::value_parser!(u64).range(1..=STREAM_MAX))]
+    #[arg(long, value_name = "N", default_value_t = OPERATIONS_DEFAULT as u64, value_parser = clap::value_parser!(u64).range(1..=STREAM_MAX))]
     pub operations: u64,
     /// Number of rounds of all passes. The report has their medians.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=ROUNDS_MAX as i64))]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=ROUNDS_MAX as i64))]
     pub rounds: u16,
     /// Leave out the streams that are difficult for some books, and the passes with announced operations.
     #[arg(long)]
     pub no_shapes: bool,
     /// Pin to this core.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Error)]
-pub enum BookBenchError {
-    #[error(transparent)]
-    File(#[from] WorkloadError),
-    #[error(transparent)]
-    Stream(#[from] StreamError),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error("the stream is empty")]
-    Empty,
-    #[error("{what}: {got:?}, expected {wanted:?}")]
-    OtherTrades {
-        what: &'static str,
-        got: TradeHash,
-        wanted: TradeHash,
-    },
 }
 
 /// Runs all passes.
-pub fn run(arguments: &BookArgs) -> Result<BookReport, BookBenchError> {
+pub fn run(arguments: &BookArgs) -> Result<BookReport> {
     if let Some(core) = arguments.core {
         pin(core)?;
     }
     let (records, expected) = load(arguments)?;
-    if records.is_empty() {
-        return Err(BookBenchError::Empty);
-    }
+    ensure!(!records.is_empty(), "the workload is empty");
     let stream = look_at(&records, expected)?;
     let ticks = Ticks::calibrate();
     let mut measured = measure(&records, &stream, arguments.rounds, &ticks)?;
@@ -89,6 +67,7 @@ pub fn run(arguments: &BookArgs) -> Result<BookReport, BookBenchError> {
     if !arguments.no_shapes {
         measured.announced = measure_announced(&records, &stream, arguments.rounds)?;
         for shape in shapes(&Sizes::default(), arguments.seed) {
+            progress::status(format!("scenario: {}", shape.name));
             shape_reports.push(run_shape(&shape, arguments.rounds)?);
         }
     }
@@ -104,7 +83,7 @@ pub fn run(arguments: &BookArgs) -> Result<BookReport, BookBenchError> {
 }
 
 /// Runs the first pass, which checks the stream.
-fn look_at(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream, BookBenchError> {
+fn look_at(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream> {
     let roomy = BookBounds {
         orders_max: CHECK_ORDERS_MAX.min(records.len() as u32),
         levels_max: CHECK_LEVELS_MAX,
@@ -127,7 +106,7 @@ fn look_at(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream
 }
 
 /// The stream, and its trades if the generator knows them.
-fn load(arguments: &BookArgs) -> Result<(Vec<WorkRecord>, Option<TradeHash>), BookBenchError> {
+fn load(arguments: &BookArgs) -> Result<(Vec<WorkRecord>, Option<TradeHash>)> {
     if let Some(path) = &arguments.workload {
         return Ok((read_file(path)?, None));
     }
@@ -135,11 +114,9 @@ fn load(arguments: &BookArgs) -> Result<(Vec<WorkRecord>, Option<TradeHash>), Bo
     Ok((made.records, Some(made.trades)))
 }
 
-fn same(what: &'static str, got: TradeHash, wanted: TradeHash) -> Result<(), BookBenchError> {
-    if got == wanted {
-        return Ok(());
-    }
-    Err(BookBenchError::OtherTrades { what, got, wanted })
+fn same(what: &'static str, got: TradeHash, wanted: TradeHash) -> Result<()> {
+    ensure!(got == wanted, "{what}: {got:?}, expected {wanted:?}");
+    Ok(())
 }
 
 /// A bound for something that reaches at most `most`.
@@ -178,10 +155,10 @@ fn measure(
     stream: &Stream,
     rounds: u16,
     ticks: &Ticks,
-) -> Result<Measured, BookBenchError> {
+) -> Result<Measured> {
     let (bounds, expected) = (stream.bounds, stream.checked.trades);
     let mut measured = Measured::default();
-    for _ in 0..rounds {
+    for _ in progress::track("rounds", 0..rounds) {
         measured.empty.push(Run::of(|| empty(records)));
         let (run, trades) = throughput::<One>(records, 0, bounds, 1, Pass::Alone);
         same("a timed pass", trades, expected)?;
@@ -194,11 +171,7 @@ fn measure(
 }
 
 /// Runs the default stream with each operation announced.
-fn measure_announced(
-    records: &[WorkRecord],
-    stream: &Stream,
-    rounds: u16,
-) -> Result<Vec<Run>, BookBenchError> {
+fn measure_announced(records: &[WorkRecord], stream: &Stream, rounds: u16) -> Result<Vec<Run>> {
     let (bounds, expected) = (stream.bounds, stream.checked.trades);
     let round = |_| {
         let (run, trades) = throughput::<One>(records, 0, bounds, 1, Pass::Announced);
@@ -284,8 +257,8 @@ fn latency(
     (histogram, trades.0)
 }
 
-fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport, BookBenchError> {
-    let play = |pass| -> Result<Run, BookBenchError> {
+fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport> {
+    let play = |pass| -> Result<Run> {
         let (records, filling, bounds) = (&shape.records, shape.filling, shape.bounds);
         let (run, trades) = if shape.books == 1 {
             throughput::<One>(records, filling, bounds, 1, pass)
@@ -313,7 +286,7 @@ fn run_shape(shape: &Shape, rounds: u16) -> Result<ShapeReport, BookBenchError> 
 }
 
 /// Runs a shape once and compares its trades. For tests with small sizes.
-pub fn check_shape(shape: &Shape) -> Result<(), BookBenchError> {
+pub fn check_shape(shape: &Shape) -> Result<()> {
     if shape.books == 1 {
         let checked = check::<One>(&shape.records, shape.bounds, 1)?.1;
         same(shape.name, checked.trades, shape.trades)?;

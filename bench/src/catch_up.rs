@@ -5,28 +5,32 @@
 //! while the standby catches up. An echo server under the same load shows whether the host was quiet in this round.
 
 use crate::echo::EchoOptions;
-use crate::load::floor::{FloorError, run_floor};
-use crate::load::run::{LoadError, LoadOptions, Pace, run as run_load};
+use crate::load::baseline::run_baseline;
+use crate::load::run::{LoadOptions, Pace, run as run_load};
 use crate::load::schedule::Profile;
 use crate::load::stream::{Market, Mix};
-use crate::measure::median;
 use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, PinError, pin};
+use crate::measure::stats::median;
+use crate::measure::thread::{Idle, pin};
+use crate::measure::thread::{in_own_thread, join};
+use crate::runner::options::{DirArgs, duration_in};
+use crate::runner::table::{Table, cells, decimal};
+use crate::runner::{Report, Target, file_error, progress};
+use anyhow::{Result, bail};
 use clap::Args;
 use lockstep_journal::storage::Volatility;
 use lockstep_net::{DriverKind, Limits};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::cluster::{Cluster, LAYOUT};
-use lockstep_testkit::standby::{self, StandbyError};
-use lockstep_testkit::venue::{VenueError, VenueOptions, VenueProcess};
-use lockstep_wire::soup::{CredentialError, Login};
+use lockstep_testkit::standby::{self};
+use lockstep_testkit::venue::{VenueOptions, VenueProcess};
+use lockstep_wire::soup::Login;
 use serde::Serialize;
 use std::fmt;
 use std::fs;
 use std::net::SocketAddr;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
-use thiserror::Error;
 
 /// Places in the group.
 const LEADER: usize = 0;
@@ -36,11 +40,9 @@ const SESSIONS: u32 = 4;
 const WINDOW: usize = 256;
 const FILL_STEP: Duration = Duration::from_secs(1);
 const WARM_UP: Duration = Duration::from_millis(100);
-/// Between two looks how far the standby is.
-const LOOK_PAUSE: Duration = Duration::from_micros(500);
-const PATIENCE: Duration = Duration::from_secs(600);
+const POLL_INTERVAL: Duration = Duration::from_micros(500);
+const TIMEOUT: Duration = Duration::from_secs(600);
 
-/// The bars of issue 19.
 const RECORDS_PER_S_MIN: u64 = 3_000_000;
 const LEADER_PERCENT_MAX: f64 = 5.0;
 const P99_RATIO_MAX: f64 = 1.5;
@@ -48,61 +50,24 @@ const P99_RATIO_MAX: f64 = 1.5;
 const QUIET_RATIO_MAX: f64 = 1.5;
 
 #[derive(Clone, Debug, Args)]
-pub struct CatchUpArguments {
+pub struct CatchUpArgs {
     /// Records that the standby lacks in each round; a round needs about 300 bytes of disk for each
-    #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
     records: u64,
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     rounds: u16,
     /// Requests a second while it catches up
-    #[arg(long, default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(10..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 2_000, value_parser = clap::value_parser!(u64).range(10..=1_000_000))]
     rate: u64,
-    /// How long clients send them, in ms; the standby should need longer
-    #[arg(long, default_value_t = 1_500, value_parser = clap::value_parser!(u64).range(100..=60_000))]
-    load_ms: u64,
+    /// How long clients send them; the catch-up should take longer
+    #[arg(long, value_name = "DURATION", default_value = "1500ms", value_parser = duration_in(Duration::from_millis(100)..=Duration::from_secs(60)))]
+    duration: Duration,
     /// One core for the leader and its clients, and one for the standby [default: the kernel chooses]
-    #[arg(long, num_args = 2, value_names = ["LEADER", "STANDBY"])]
+    #[arg(long, num_args = 2, value_names = ["CORE", "CORE"])]
     cores: Vec<u32>,
-    /// A folder for the nodes; it must not exist [default: bench-TIME in the build's target folder, or here]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// Keep the folder
-    #[arg(long)]
-    keep: bool,
-    /// Print one JSON object instead of the table
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Error)]
-pub enum CatchUpError {
-    #[error(transparent)]
-    Venue(#[from] VenueError),
-    #[error(transparent)]
-    Site(#[from] StandbyError),
-    #[error(transparent)]
-    Load(#[from] LoadError),
-    #[error(transparent)]
-    Echo(#[from] FloorError),
-    #[error(transparent)]
-    Login(#[from] CredentialError),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error("{}: {error}", path.display())]
-    File {
-        path: PathBuf,
-        error: std::io::Error,
-    },
-    #[error("the standby did not catch up within {} s: it has record {has} of {goal}", PATIENCE.as_secs())]
-    Behind { has: u64, goal: u64 },
-}
-
-fn of_file(path: &Path) -> impl Fn(std::io::Error) -> CatchUpError + use<> {
-    let path = path.to_owned();
-    move |error| CatchUpError::File {
-        path: path.clone(),
-        error,
-    }
+    #[command(flatten)]
+    dir: DirArgs,
 }
 
 #[derive(Clone, Debug, Serialize)]
@@ -114,16 +79,15 @@ struct Round {
     records_per_s: u64,
     /// Additional time of the leader's agents on a processor, in percent of one core.
     leader_percent: f64,
-    alone_p99_ns: u64,
-    meanwhile_p99_ns: u64,
+    before_p99_ns: u64,
+    during_p99_ns: u64,
     echo_p99_ns: u64,
     /// Whether the standby needed longer than the load. Otherwise the other figures of this round say too little.
-    is_whole: bool,
+    covers_load: bool,
 }
 
 #[derive(Debug, Serialize)]
-pub struct Report {
-    bench: &'static str,
+pub struct CatchUpReport {
     setting: Setting,
     rate: u64,
     rounds: Vec<Round>,
@@ -131,19 +95,20 @@ pub struct Report {
     records_per_s: u64,
     leader_percent: f64,
     p99_ratio: Option<f64>,
-    pub is_good: bool,
 }
 
-pub fn run(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
-    let binary = std::env::current_exe().map_err(of_file(Path::new("this program")))?;
-    let path = lockstep_testkit::venue::create_run_dir(arguments.dir.as_deref(), "bench")?;
-    eprintln!("everything is in {}", path.display());
+pub fn run(arguments: &CatchUpArgs) -> Result<CatchUpReport> {
+    arguments.dir.with(|dir| measure(arguments, dir))
+}
+
+fn measure(arguments: &CatchUpArgs, path: &Path) -> Result<CatchUpReport> {
+    let binary = std::env::current_exe()?;
     let plan = VenueOptions {
         policy: "replicated",
         sessions: SESSIONS,
         symbols: vec!["DEMO".to_owned()],
         more: LAYOUT.to_owned(),
-        allow_volatile: Volatility::of(&path).map_err(of_file(&path))? != Volatility::Durable,
+        allow_volatile: Volatility::of(path).map_err(file_error(path))? != Volatility::Durable,
         open_orders_max: 100_000,
         price_levels_max: 10_000,
         segment_bytes: 64 << 20,
@@ -153,7 +118,7 @@ pub fn run(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
     };
     let mut run = Run {
         binary: &binary,
-        group: Cluster::create(&binary, &path, 1, &plan, "")?,
+        group: Cluster::create(&binary, path, 1, &plan, "")?,
         arguments,
     };
     run.pin(LEADER)?;
@@ -167,22 +132,18 @@ pub fn run(arguments: &CatchUpArguments) -> Result<Report, CatchUpError> {
         pin(*core as usize)?;
     }
     let mut rounds = Vec::new();
-    for number in 1..=arguments.rounds {
+    for _ in progress::track("rounds", 0..arguments.rounds) {
         rounds.push(run.round()?);
-        eprintln!("round {number} of {}", arguments.rounds);
     }
     run.group.stop(STANDBY)?;
     run.group.stop(LEADER)?;
-    if !arguments.keep {
-        fs::remove_dir_all(&path).map_err(of_file(&path))?;
-    }
-    Ok(Report::new(arguments, rounds))
+    Ok(CatchUpReport::new(arguments, rounds))
 }
 
 struct Run<'a> {
     binary: &'a Path,
     group: Cluster,
-    arguments: &'a CatchUpArguments,
+    arguments: &'a CatchUpArgs,
 }
 
 /// What a light load has shown.
@@ -194,7 +155,7 @@ struct Light {
 
 impl Run<'_> {
     /// Puts a node on its core, before it starts. A core can have only one thread of agents.
-    fn pin(&mut self, at: usize) -> Result<(), CatchUpError> {
+    fn pin(&mut self, at: usize) -> Result<()> {
         let folder = &mut self.group.nodes[at].folder;
         if let Some(core) = self.arguments.cores.get(at) {
             let one_thread = format!("{}\ncore = {core}", lockstep_testkit::venue::ONE_THREAD);
@@ -208,7 +169,7 @@ impl Run<'_> {
         self.group.nodes[at].counter(CounterId::AppliedSequence)
     }
 
-    fn round(&mut self) -> Result<Round, CatchUpError> {
+    fn round(&mut self) -> Result<Round> {
         self.group.stop(STANDBY)?;
         let had = self.applied(STANDBY);
         self.fill(had + self.arguments.records)?;
@@ -224,47 +185,47 @@ impl Run<'_> {
         let (caught_up, meanwhile) = std::thread::scope(|scope| {
             let light = scope.spawn(|| {
                 let light = run.light()?;
-                Ok::<_, CatchUpError>((light, run.applied(STANDBY) < goal))
+                anyhow::Ok((light, run.applied(STANDBY) < goal))
             });
             let caught_up = run.await_applied(goal);
-            match light.join() {
-                Ok(meanwhile) => Ok::<_, CatchUpError>((caught_up?, meanwhile?)),
-                Err(panic) => std::panic::resume_unwind(panic),
-            }
+            let meanwhile = join(light);
+            anyhow::Ok((caught_up?, meanwhile?))
         })?;
-        let (meanwhile, is_whole) = meanwhile;
+        let (meanwhile, covers_load) = meanwhile;
         let (last, ended) = caught_up;
-        let took = (ended - begun).max(LOOK_PAUSE);
+        let took = (ended - begun).max(POLL_INTERVAL);
         let round = |share: f64| (share * 10_000.0).round() / 100.0;
         Ok(Round {
             records: goal - had,
             catch_up_ms: took.as_millis() as u64,
             records_per_s: ((last - first) as f64 / took.as_secs_f64()) as u64,
             leader_percent: round(meanwhile.leader_share - alone.leader_share),
-            alone_p99_ns: alone.p99_ns,
-            meanwhile_p99_ns: meanwhile.p99_ns,
+            before_p99_ns: alone.p99_ns,
+            during_p99_ns: meanwhile.p99_ns,
             echo_p99_ns,
-            is_whole,
+            covers_load,
         })
     }
 
     /// Waits until the standby has applied this record. Returns its last record, and when that was.
-    fn await_applied(&self, goal: u64) -> Result<(u64, Instant), CatchUpError> {
-        let until = Instant::now() + PATIENCE;
+    fn await_applied(&self, goal: u64) -> Result<(u64, Instant)> {
+        let until = Instant::now() + TIMEOUT;
         loop {
             let has = self.applied(STANDBY);
             if has >= goal {
                 return Ok((has, Instant::now()));
             }
             if Instant::now() > until {
-                return Err(CatchUpError::Behind { has, goal });
+                bail!(
+                    "the standby did not catch up within {TIMEOUT:?}: it has applied record {has} of {goal}"
+                );
             }
-            std::thread::sleep(LOOK_PAUSE);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 
     /// Sends as fast as the leader answers, until it has this record.
-    fn fill(&self, until: u64) -> Result<(), CatchUpError> {
+    fn fill(&self, until: u64) -> Result<()> {
         let missing = |run: &Self| until.saturating_sub(run.applied(LEADER));
         while missing(self) > 0 {
             // A few records need no whole second.
@@ -279,7 +240,7 @@ impl Run<'_> {
     }
 
     /// The light load, and what it costs the leader.
-    fn light(&self) -> Result<Light, CatchUpError> {
+    fn light(&self) -> Result<Light> {
         let process = self.group.nodes[LEADER].process.as_ref();
         let process = process.map_or(0, |process| process.id());
         let (before_ns, begun) = (agents_ns(process), Instant::now());
@@ -291,14 +252,14 @@ impl Run<'_> {
         })
     }
 
-    fn light_options(&self) -> Result<LoadOptions, CatchUpError> {
+    fn light_options(&self) -> Result<LoadOptions> {
         let pace = Pace::Rate {
             per_s: self.arguments.rate,
         };
-        self.options(pace, Duration::from_millis(self.arguments.load_ms))
+        self.options(pace, self.arguments.duration)
     }
 
-    fn echo(&self) -> Result<u64, CatchUpError> {
+    fn echo(&self) -> Result<u64> {
         let echo = EchoOptions {
             address: SocketAddr::from(([127, 0, 0, 1], 0)),
             driver: DriverKind::Epoll,
@@ -310,7 +271,7 @@ impl Run<'_> {
             },
         };
         let options = self.light_options()?;
-        let outcome = in_thread(|| run_floor(&options, &echo));
+        let outcome = in_own_thread(|| run_baseline(&options, &echo));
         Ok(outcome?.report.all.p99)
     }
 
@@ -318,7 +279,7 @@ impl Run<'_> {
         self.arguments.cores.first().map(|core| *core as usize)
     }
 
-    fn options(&self, pace: Pace, duration: Duration) -> Result<LoadOptions, CatchUpError> {
+    fn options(&self, pace: Pace, duration: Duration) -> Result<LoadOptions> {
         let node = &self.group.nodes[LEADER];
         let logins = (1..=SESSIONS).map(|session| node.folder.login(session, 0));
         let logins: Vec<Login> = logins.collect::<Result<_, _>>()?;
@@ -351,17 +312,9 @@ impl Run<'_> {
     }
 }
 
-/// Runs a load in a thread of its own, so that the pinning ends with it.
-fn in_thread<T: Send>(run: impl FnOnce() -> T + Send) -> T {
-    match std::thread::scope(|scope| scope.spawn(run).join()) {
-        Ok(outcome) => outcome,
-        Err(panic) => std::panic::resume_unwind(panic),
-    }
-}
-
 /// Returns the p99 of all answers, in ns.
-fn load(options: &LoadOptions) -> Result<u64, CatchUpError> {
-    let outcome = in_thread(|| run_load(options));
+fn load(options: &LoadOptions) -> Result<u64> {
+    let outcome = in_own_thread(|| run_load(options));
     Ok(outcome?.report.all.p99)
 }
 
@@ -378,17 +331,17 @@ fn agents_ns(process: u32) -> u64 {
     threads.flatten().filter_map(time).sum()
 }
 
-impl Report {
-    fn new(arguments: &CatchUpArguments, rounds: Vec<Round>) -> Self {
+impl CatchUpReport {
+    fn new(arguments: &CatchUpArgs, rounds: Vec<Round>) -> Self {
         let best_ns = rounds.iter().map(|round| round.echo_p99_ns).min();
         let quiet_ns = best_ns.unwrap_or(0) as f64 * QUIET_RATIO_MAX;
-        let whole = || rounds.iter().filter(|round| round.is_whole);
+        let whole = || rounds.iter().filter(|round| round.covers_load);
         let quiet = whole().filter(|round| round.echo_p99_ns as f64 <= quiet_ns);
-        let ratios = quiet.map(|r| r.meanwhile_p99_ns as f64 / r.alone_p99_ns.max(1) as f64);
+        let ratios = quiet.map(|r| r.during_p99_ns as f64 / r.before_p99_ns.max(1) as f64);
         let ratios: Vec<f64> = ratios.collect();
         let p99_ratio = (!ratios.is_empty()).then(|| median(ratios));
-        let records_per_s = median(rounds.iter().map(|round| round.records_per_s).collect());
-        let leader_percent = median(rounds.iter().map(|round| round.leader_percent).collect());
+        let records_per_s = median(rounds.iter().map(|round| round.records_per_s));
+        let leader_percent = median(rounds.iter().map(|round| round.leader_percent));
         let layout = match arguments.cores[..] {
             [leader, standby] => {
                 format!("leader and clients on core {leader}, standby on core {standby}, parked")
@@ -396,62 +349,76 @@ impl Report {
             _ => "two nodes and the clients on one machine, parked threads".to_owned(),
         };
         Self {
-            bench: "catch-up",
             setting: Setting::new("epoll", "replicated", &layout),
             rate: arguments.rate,
             records_per_s,
             leader_percent,
             p99_ratio,
-            is_good: records_per_s >= RECORDS_PER_S_MIN
-                && whole().count() > 0
-                && leader_percent <= LEADER_PERCENT_MAX
-                && p99_ratio.is_some_and(|ratio| ratio <= P99_RATIO_MAX),
             rounds,
         }
     }
 }
 
-impl fmt::Display for Report {
+impl Report for CatchUpReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn targets(&self) -> Vec<Target> {
+        vec![
+            Target::at_least(
+                "records/s",
+                self.records_per_s as f64,
+                RECORDS_PER_S_MIN as f64,
+            ),
+            Target::at_most(
+                "leader's extra CPU, % of a core",
+                self.leader_percent,
+                LEADER_PERCENT_MAX,
+            ),
+            Target::at_most(
+                "p99, during / before, in quiet rounds",
+                self.p99_ratio,
+                P99_RATIO_MAX,
+            ),
+        ]
+    }
+}
+
+impl fmt::Display for CatchUpReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         writeln!(
             f,
-            "a standby catches up, while clients send {} requests a second",
+            "a standby catches up while clients send {} requests/s",
             self.rate
         )?;
-        writeln!(
-            f,
-            "{:>12}{:>9}{:>12}{:>14}{:>15}{:>15}{:>12}",
-            "records", "ms", "records/s", "leader +%", "p99 alone µs", "meanwhile µs", "echo µs"
-        )?;
-        for round in &self.rounds {
-            writeln!(
-                f,
-                "{:>12}{:>9}{:>12}{:>14.1}{:>15}{:>15}{:>12}{}",
-                round.records,
-                round.catch_up_ms,
-                round.records_per_s,
-                round.leader_percent,
-                round.alone_p99_ns / 1_000,
-                round.meanwhile_p99_ns / 1_000,
-                round.echo_p99_ns / 1_000,
-                match round.is_whole {
-                    true => "",
-                    false => "  it had caught up before the load ended: use more --records",
-                }
-            )?;
+        let mut table = Table::new([
+            "records",
+            "ms",
+            "records/s",
+            "leader CPU +%",
+            "p99 before µs",
+            "p99 during µs",
+            "p99 echo µs",
+            "",
+        ]);
+        for it in &self.rounds {
+            let note = if it.covers_load {
+                ""
+            } else {
+                "caught up before the load ended: increase --records"
+            };
+            table.row(cells![
+                it.records,
+                it.catch_up_ms,
+                it.records_per_s,
+                decimal(it.leader_percent),
+                it.before_p99_ns / 1_000,
+                it.during_p99_ns / 1_000,
+                it.echo_p99_ns / 1_000,
+                note
+            ]);
         }
-        let ratio = self.p99_ratio.map_or_else(
-            || "no quiet round".to_owned(),
-            |ratio| format!("{ratio:.2}"),
-        );
-        writeln!(
-            f,
-            "median: {} records/s (bar: at least {RECORDS_PER_S_MIN}); the leader's agents {:.1} % of a core more (at most \
-             {LEADER_PERCENT_MAX}); p99 ratio of quiet rounds {ratio} (at most {P99_RATIO_MAX}): {}",
-            self.records_per_s,
-            self.leader_percent,
-            if self.is_good { "reached" } else { "MISSED" }
-        )
+        table.fmt(f)
     }
 }

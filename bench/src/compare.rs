@@ -2,22 +2,27 @@
 //!
 //! A file holds one or more JSON reports of the same kind, one after the other (`… --json >> A.json`). The name of a
 //! figure says which way is better: percentiles and names that end in `_ns` are better low, names that end in `_per_s`
-//! or `_per_second` are better high. All runs in a report and all reports in a file are samples of one figure. Reports
+//! are better high. All runs in a report and all reports in a file are samples of one figure. Reports
 //! that are invalid, or differ in kind or settings, are not compared.
 
+use crate::measure::setting::Setting;
+use crate::measure::stats::percentile;
+use crate::runner::table::{Table, cells, per_mille};
+use crate::runner::{Report, Target, file_error};
+use anyhow::{Result, anyhow};
 use clap::Args;
+use lockstep_runtime::notation::parse_percent;
 use serde::Serialize;
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
-use thiserror::Error;
 
 /// Highest number of reports in one file.
 const REPORTS_MAX: usize = 10_000;
 /// Parts of a report that say how it was measured, and are no results.
-const NOT_FIGURES: [&str; 17] = [
+const NOT_FIGURES: [&str; 18] = [
+    "targets",
     "setting",
     "pace",
     "mix",
@@ -25,7 +30,7 @@ const NOT_FIGURES: [&str; 17] = [
     "curve",
     "slower",
     "tail",
-    "bars",
+    "buckets",
     "intervals",
     "server",
     "neighbours",
@@ -58,9 +63,8 @@ const ASKED: [&str; 7] = [
     "range",
 ];
 /// Names of latencies without a unit.
-const PERCENTILES: [&str; 13] = [
-    "min", "mean", "max", "p50", "p90", "p99", "p999", "p9999", "p99_9", "p99_99", "p95", "p75",
-    "median",
+const PERCENTILES: [&str; 11] = [
+    "min", "mean", "max", "p50", "p90", "p99", "p99_9", "p99_99", "p95", "p75", "median",
 ];
 
 #[derive(Clone, Debug, Args)]
@@ -69,24 +73,12 @@ pub struct CompareArgs {
     pub before: PathBuf,
     /// File with the reports after the change.
     pub after: PathBuf,
-    /// A smaller difference of the medians, in per cent, counts as no change.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u64).range(0..=1_000))]
-    pub tolerance_percent: u64,
+    /// A smaller difference of the medians counts as no change
+    #[arg(long, value_name = "PERCENT", default_value = "5%", value_parser = parse_percent)]
+    pub tolerance: u32,
     /// Compare even if settings or options differ.
     #[arg(long)]
     pub any_setting: bool,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
-}
-
-/// Why two files cannot be compared.
-#[derive(Debug, Error)]
-pub enum CompareError {
-    #[error("cannot read {path}: {source}")]
-    Read { path: PathBuf, source: io::Error },
-    #[error("{path} is not a file of JSON reports: {what}")]
-    Report { path: PathBuf, what: String },
 }
 
 /// Which direction of a figure is better.
@@ -129,51 +121,35 @@ pub struct Figure {
 }
 
 /// The result of a comparison.
-#[derive(Clone, PartialEq, Eq, Debug, Serialize)]
+#[derive(Clone, Debug, Serialize)]
 pub struct CompareReport {
-    /// `compare`: what kind of report this is.
-    pub bench: &'static str,
-    pub tolerance_percent: u64,
+    pub tolerance_percent: f64,
     pub figures: Vec<Figure>,
     /// Why the two cannot be compared; empty if they can.
-    pub not_comparable: Vec<String>,
+    #[serde(skip)]
+    not_comparable: Vec<String>,
 }
 
 impl CompareReport {
-    pub fn is_comparable(&self) -> bool {
-        self.not_comparable.is_empty()
-    }
-
     pub fn count(&self, change: Change) -> usize {
         let figures = self.figures.iter();
         figures.filter(|figure| figure.change == change).count()
     }
-
-    /// Returns whether the two are comparable and nothing is worse.
-    pub fn is_good(&self) -> bool {
-        self.is_comparable() && self.count(Change::Worse) == 0
-    }
 }
 
-pub fn run(arguments: &CompareArgs) -> Result<CompareReport, CompareError> {
+pub fn run(arguments: &CompareArgs) -> Result<CompareReport> {
     let (before, after) = (read(&arguments.before)?, read(&arguments.after)?);
     Ok(compare(
         &before,
         &after,
-        arguments.tolerance_percent,
+        f64::from(arguments.tolerance) / 100.0,
         arguments.any_setting,
     ))
 }
 
-fn read(path: &Path) -> Result<Vec<Value>, CompareError> {
-    let text = std::fs::read_to_string(path).map_err(|source| CompareError::Read {
-        path: path.to_owned(),
-        source,
-    })?;
-    let wrong = |what: String| CompareError::Report {
-        path: path.to_owned(),
-        what,
-    };
+fn read(path: &Path) -> Result<Vec<Value>> {
+    let text = std::fs::read_to_string(path).map_err(file_error(path))?;
+    let wrong = |what: String| anyhow!("{} is not a file of JSON reports: {what}", path.display());
     let reports: Vec<Value> = serde_json::Deserializer::from_str(&text)
         .into_iter()
         .take(REPORTS_MAX)
@@ -190,7 +166,7 @@ fn read(path: &Path) -> Result<Vec<Value>, CompareError> {
 pub fn compare(
     before: &[Value],
     after: &[Value],
-    tolerance_percent: u64,
+    tolerance_percent: f64,
     any_setting: bool,
 ) -> CompareReport {
     let (old, new) = (figures_of(before), figures_of(after));
@@ -215,7 +191,6 @@ pub fn compare(
         not_comparable.push("the reports have no figure in common".to_owned());
     }
     CompareReport {
-        bench: "compare",
         tolerance_percent,
         figures,
         not_comparable,
@@ -284,7 +259,7 @@ fn better_of(path: &[&str]) -> Option<Better> {
     if asked.contains(name) {
         return None;
     }
-    if name.ends_with("_per_s") || name.ends_with("_per_second") {
+    if name.ends_with("_per_s") {
         return Some(Better::High);
     }
     let is_latency = PERCENTILES.contains(name) || name.ends_with("_ns");
@@ -292,17 +267,17 @@ fn better_of(path: &[&str]) -> Option<Better> {
 }
 
 fn samples(values: &[u64]) -> Samples {
-    let mut sorted = values.to_vec();
-    sorted.sort_unstable();
+    let [min, median, max] =
+        [0, 50, 100].map(|percent| percentile(values.iter().copied(), percent));
     Samples {
-        count: sorted.len(),
-        min: sorted.first().copied().unwrap_or(0),
-        median: sorted.get(sorted.len() / 2).copied().unwrap_or(0),
-        max: sorted.last().copied().unwrap_or(0),
+        count: values.len(),
+        min,
+        median,
+        max,
     }
 }
 
-fn figure(name: &str, better: Better, before: &[u64], after: &[u64], tolerance: u64) -> Figure {
+fn figure(name: &str, better: Better, before: &[u64], after: &[u64], tolerance: f64) -> Figure {
     let (before, after) = (samples(before), samples(after));
     let ratio = u128::from(after.median) * 1000 / u128::from(before.median.max(1));
     let ratio_per_mille = u64::try_from(ratio).unwrap_or(u64::MAX);
@@ -310,7 +285,8 @@ fn figure(name: &str, better: Better, before: &[u64], after: &[u64], tolerance: 
     // A single sample has no spread that could overlap.
     let is_noise = overlap && before.count.max(after.count) > 1;
     let is_same = before.median == after.median;
-    let change = if is_same || is_noise || ratio_per_mille.abs_diff(1000) <= tolerance * 10 {
+    let change = if is_same || is_noise || ratio_per_mille.abs_diff(1000) as f64 <= tolerance * 10.0
+    {
         Change::None
     } else if (ratio_per_mille < 1000) == (better == Better::Low) {
         Change::Better
@@ -381,48 +357,58 @@ fn differences(before: &[Value], after: &[Value]) -> Vec<String> {
     found
 }
 
+impl Report for CompareReport {
+    fn setting(&self) -> Option<&Setting> {
+        None
+    }
+
+    fn invalid_reasons(&self) -> Vec<String> {
+        self.not_comparable.clone()
+    }
+
+    fn targets(&self) -> Vec<Target> {
+        vec![Target::at_most(
+            "figures that are worse",
+            self.count(Change::Worse) as f64,
+            0.0,
+        )]
+    }
+}
+
 impl fmt::Display for CompareReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let width = self.figures.iter().map(|figure| figure.name.len()).max();
-        let width = width.unwrap_or(0).max(6);
-        writeln!(
-            f,
-            "{:<width$} {:>14} {:>14} {:>8}  spread before, after (samples)",
-            "figure", "before", "after", "ratio"
-        )?;
-        for figure in &self.figures {
-            let Samples {
-                min, max, count, ..
-            } = figure.before;
-            let after = figure.after;
-            let ratio = figure.ratio_per_mille;
-            let word = match figure.change {
+        let mut table = Table::new([
+            "figure",
+            "before",
+            "after",
+            "ratio",
+            "range before (samples)",
+            "range after",
+            "",
+        ]);
+        let range = |it: &Samples| format!("{}..{} ({})", it.min, it.max, it.count);
+        for it in &self.figures {
+            let change = match it.change {
                 Change::Better => "better",
                 Change::None => "",
                 Change::Worse => "WORSE",
             };
-            let line = format!(
-                "{:<width$} {:>14} {:>14} {:>8}  {min}..{max} ({count}), {}..{} ({})  {word}",
-                figure.name,
-                figure.before.median,
-                after.median,
-                format!("{}.{:03}", ratio / 1000, ratio % 1000),
-                after.min,
-                after.max,
-                after.count,
-            );
-            writeln!(f, "{}", line.trim_end())?;
+            table.row(cells![
+                it.name,
+                it.before.median,
+                it.after.median,
+                per_mille(it.ratio_per_mille),
+                range(&it.before),
+                range(&it.after),
+                change
+            ]);
         }
-        for reason in &self.not_comparable {
-            writeln!(f, "NOT COMPARABLE: {reason}")?;
-        }
-        write!(
+        writeln!(
             f,
-            "{} better, {} the same within {} % or the spread, {} worse",
+            "{table}{} better, {} unchanged within {}% or the spread",
             self.count(Change::Better),
             self.count(Change::None),
-            self.tolerance_percent,
-            self.count(Change::Worse)
+            self.tolerance_percent
         )
     }
 }
@@ -430,6 +416,7 @@ impl fmt::Display for CompareReport {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::runner::Verdict;
     use serde_json::json;
 
     fn report(p99: u64, per_s: u64, policy: &str) -> Value {
@@ -450,8 +437,8 @@ mod tests {
     fn medians_are_judged_by_direction_tolerance_and_spread() {
         let many = |p99s: [u64; 3], per_s| p99s.map(|p99| report(p99, per_s, "local")).to_vec();
         let before = many([100, 110, 120], 1_000);
-        let slower = compare(&before, &many([200, 210, 220], 1_100), 5, false);
-        assert!(slower.is_comparable() && !slower.is_good(), "{slower}");
+        let slower = compare(&before, &many([200, 210, 220], 1_100), 5.0, false);
+        assert_eq!(slower.verdict(), Verdict::TargetMissed, "{slower}");
         assert_eq!(change(&slower, "all.p99"), Change::Worse);
         assert_eq!(change(&slower, "answered_per_s"), Change::Better);
         assert_eq!(slower.figures.len(), 2, "{slower}");
@@ -459,34 +446,40 @@ mod tests {
         let samples = (figure.before.min, figure.before.median, figure.before.max);
         assert_eq!((samples, figure.ratio_per_mille), ((100, 110, 120), 1909));
         // The medians differ by more than the tolerance, but the spreads overlap.
-        let noisy = compare(&before, &many([119, 150, 160], 1_000), 5, false);
+        let noisy = compare(&before, &many([119, 150, 160], 1_000), 5.0, false);
         assert_eq!(change(&noisy, "all.p99"), Change::None);
-        let near = compare(&before[..1], &[report(104, 1_000, "local")], 5, false);
-        assert!(near.is_good(), "{near}");
-        let far = compare(&before[..1], &[report(106, 1_000, "local")], 5, false);
-        assert!(!far.is_good(), "{far}");
+        let near = compare(&before[..1], &[report(104, 1_000, "local")], 5.0, false);
+        assert_eq!(near.verdict(), Verdict::Ok, "{near}");
+        let far = compare(&before[..1], &[report(106, 1_000, "local")], 5.0, false);
+        assert_eq!(far.verdict(), Verdict::TargetMissed, "{far}");
     }
 
     #[test]
     fn only_equals_are_held_against_each_other() {
         let before = [report(100, 1_000, "local")];
         let other = [report(100, 1_000, "durable")];
-        let refused = compare(&before, &other, 5, false);
-        assert!(!refused.is_good(), "{refused}");
-        assert!(refused.to_string().contains("policy differs"), "{refused}");
-        assert!(compare(&before, &other, 5, true).is_good());
+        let refused = compare(&before, &other, 5.0, false);
+        assert_eq!(refused.verdict(), Verdict::Invalid, "{refused}");
+        assert!(
+            refused.invalid_reasons()[0].contains("policy differs"),
+            "{refused}"
+        );
+        assert_eq!(compare(&before, &other, 5.0, true).verdict(), Verdict::Ok);
         let mut invalid = report(100, 1_000, "local");
         invalid["invalid"] = json!(["the generator was late"]);
-        let refused = compare(&before, &[invalid], 5, true);
-        assert!(!refused.is_good(), "{refused}");
+        let refused = compare(&before, &[invalid], 5.0, true);
+        assert_eq!(refused.verdict(), Verdict::Invalid, "{refused}");
         let strange = [json!({"bench": "other", "text": "x"})];
-        assert!(!compare(&before, &strange, 5, true).is_good());
+        assert_eq!(
+            compare(&before, &strange, 5.0, true).verdict(),
+            Verdict::Invalid
+        );
     }
 
     #[test]
     fn rounds_are_samples_and_steps_are_figures() {
-        let floor = json!({"venue": [{"all": {"p50": 3}}, {"all": {"p50": 5}}], "floor": []});
-        let figures = figures_of(&[floor]);
+        let baseline = json!({"venue": [{"all": {"p50": 3}}, {"all": {"p50": 5}}], "baseline": []});
+        let figures = figures_of(&[baseline]);
         assert_eq!(figures["venue.all.p50"], (Better::Low, vec![3, 5]));
         let step = |rate, p50| json!({"offered_per_s": rate, "report": {"all": {"p50": p50}}});
         let sweep = json!({"knee_per_s": 7, "steps": [step(10, 1), step(20, 2)]});
@@ -512,11 +505,12 @@ mod tests {
         for wrong in ["", "[1]", "{", "{} x"] {
             std::fs::write(&path, wrong).expect("written");
             let error = read(&path).expect_err(wrong);
-            assert!(matches!(error, CompareError::Report { .. }), "{error}");
+            assert!(
+                error.to_string().contains("not a file of JSON reports"),
+                "{error}"
+            );
         }
-        assert!(matches!(
-            read(&folder.path().join("absent")),
-            Err(CompareError::Read { .. })
-        ));
+        let error = read(&folder.path().join("absent")).unwrap_err().to_string();
+        assert!(error.contains("absent: No such file"), "{error}");
     }
 }

@@ -9,8 +9,10 @@ pub mod stream;
 
 use crate::book::report::Run;
 use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, PinError, describe, pin};
+use crate::measure::thread::{Idle, describe, pin};
 use crate::measure::ticks::{TickHistogram, Ticks};
+use crate::runner::progress;
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use lockstep_core::{ApplyError, Capacity, StateMachine};
 use lockstep_record::Record;
@@ -19,7 +21,6 @@ use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use report::EngineReport;
 use std::hint::black_box;
 use stream::{Log, Stream, make};
-use thiserror::Error;
 
 pub const SESSIONS_MAX: i64 = 99_999;
 pub const INSTRUMENTS_MAX: i64 = 9_999;
@@ -32,32 +33,32 @@ const FIRM_SESSIONS: u32 = 10;
 #[derive(Clone, Debug, Args)]
 pub struct EngineArgs {
     /// Number of timed commands.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1..=100_000_000))]
     pub commands: u32,
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=SESSIONS_MAX))]
+    /// Number of sessions
+    #[arg(long, value_name = "N", default_value_t = 1_000, value_parser = clap::value_parser!(u32).range(1..=SESSIONS_MAX))]
     pub sessions: u32,
-    #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=INSTRUMENTS_MAX))]
+    /// Number of instruments
+    #[arg(long, value_name = "N", default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=INSTRUMENTS_MAX))]
     pub instruments: u32,
     /// Approximate number of orders that rest in the books.
-    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub live_orders: u32,
     /// Number of records in a batch.
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_024))]
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u32).range(1..=1_024))]
     pub batch: u32,
     /// Number of rounds of all passes. The report has their medians.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=1_000))]
     pub rounds: u16,
+    /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Also define limits and throttles, which every order is checked against and none reaches.
     #[arg(long)]
     pub protections: bool,
     /// Pin to this core.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
 }
 
 impl EngineArgs {
@@ -68,20 +69,6 @@ impl EngineArgs {
     pub(crate) fn firm_of(&self, session: u32) -> u32 {
         1 + (session - 1) % self.firms()
     }
-}
-
-#[derive(Debug, Error)]
-pub enum EngineBenchError {
-    #[error(transparent)]
-    Apply(#[from] ApplyError),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error(
-        "the same commands gave different results in two passes (digests {got:016x} and {wanted:016x}): this is a bug in the engine; please report it"
-    )]
-    OtherDigest { got: u64, wanted: u64 },
-    #[error("the stream is not suitable for the measurement: {0}")]
-    Stream(String),
 }
 
 /// Encodes the events like the venue's egress.
@@ -170,14 +157,17 @@ pub(crate) struct Measured {
 }
 
 /// Runs all passes.
-pub fn run(arguments: &EngineArgs) -> Result<EngineReport, EngineBenchError> {
+pub fn run(arguments: &EngineArgs) -> Result<EngineReport> {
     if let Some(core) = arguments.core {
         pin(core)?;
     }
     let stream = make(arguments)?;
     let refused = stream.counts.rejected * 100 > u64::from(arguments.commands);
     if refused || stream.counts.accepted == 0 {
-        return Err(EngineBenchError::Stream(format!("{:?}", stream.counts)));
+        bail!(
+            "the generated stream has too many rejects or no accepted order: {:?}",
+            stream.counts
+        );
     }
     let ticks = Ticks::calibrate();
     let measured = measure(&stream, arguments, &ticks)?;
@@ -188,14 +178,10 @@ pub fn run(arguments: &EngineArgs) -> Result<EngineReport, EngineBenchError> {
     ))
 }
 
-fn measure(
-    stream: &Stream,
-    arguments: &EngineArgs,
-    ticks: &Ticks,
-) -> Result<Measured, EngineBenchError> {
+fn measure(stream: &Stream, arguments: &EngineArgs, ticks: &Ticks) -> Result<Measured> {
     let mut measured = Measured::default();
     let mut latency_digest = None;
-    for round in 0..arguments.rounds {
+    for round in progress::track("rounds", 0..arguments.rounds) {
         measured.empty.push(Run::of(|| empty(stream)));
         let (run, ready) = throughput(stream, arguments.batch as usize)?;
         measured.machine.push(run);
@@ -214,12 +200,12 @@ fn measure(
     Ok(measured)
 }
 
-fn same(got: u64, wanted: u64) -> Result<(), EngineBenchError> {
-    if got == wanted {
-        Ok(())
-    } else {
-        Err(EngineBenchError::OtherDigest { got, wanted })
-    }
+fn same(got: u64, wanted: u64) -> Result<()> {
+    ensure!(
+        got == wanted,
+        "two passes over the same commands gave the digests {got:016x} and {wanted:016x}: this is a bug in the engine; please report it"
+    );
+    Ok(())
 }
 
 /// Only parses the records.
@@ -274,7 +260,6 @@ mod tests {
             seed: 1,
             protections,
             core: None,
-            json: false,
         }
     }
 
@@ -305,7 +290,7 @@ mod tests {
             ] {
                 assert!(!json[field].is_null(), "{field}");
             }
-            assert!(json["latency_ns"]["p999"].as_u64() > Some(0));
+            assert!(json["latency_ns"]["p99_9"].as_u64() > Some(0));
         }
     }
 

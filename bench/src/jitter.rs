@@ -4,12 +4,17 @@
 //! hypervisor, the firmware or another thread. A latency measured on this core cannot be better than these gaps.
 
 use crate::measure::clock::Clock;
-use crate::measure::latency::{Latency, SUMMARY_HEADING, Summary};
+use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, PinError, describe, pin};
+use crate::measure::thread::{Idle, describe, pin};
+use crate::runner::options::{DAY, duration_in};
+use crate::runner::table::{Table, cells};
+use crate::runner::{Report, progress};
+use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
 use std::fmt;
+use std::time::Duration;
 
 /// Gaps are counted in classes, each ten times as long as the one before, in ns.
 const DECADES_NS: [u64; 6] = [1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100_000_000];
@@ -17,17 +22,14 @@ const DECADES_NS: [u64; 6] = [1_000, 10_000, 100_000, 1_000_000, 10_000_000, 100
 #[derive(Clone, Debug, Args)]
 pub struct JitterArgs {
     /// Core to measure; default: wherever the thread runs.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Seconds to measure.
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    pub seconds: u64,
-    /// Gaps of at least this number of ns count as taken away.
-    #[arg(long, default_value_t = 1_000, value_parser = clap::value_parser!(u64).range(100..=1_000_000_000))]
-    pub threshold_ns: u64,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
+    /// How long to measure
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
+    pub duration: Duration,
+    /// Shortest gap that counts as stolen time
+    #[arg(long, value_name = "DURATION", default_value = "1us", value_parser = duration_in(Duration::from_nanos(100)..=Duration::from_secs(1)))]
+    pub threshold: Duration,
 }
 
 /// Gaps from a length up to ten times that length.
@@ -41,8 +43,6 @@ pub struct Decade {
 /// The time that was taken away, in ns.
 #[derive(Clone, Debug, Serialize)]
 pub struct JitterReport {
-    /// `jitter`: what kind of report this is.
-    pub bench: &'static str,
     pub setting: Setting,
     pub duration_ns: u64,
     pub reads: u64,
@@ -59,15 +59,16 @@ pub struct JitterReport {
     pub decades: Vec<Decade>,
 }
 
-pub fn run(arguments: &JitterArgs) -> Result<JitterReport, PinError> {
+pub fn run(arguments: &JitterArgs) -> Result<JitterReport> {
     if let Some(core) = arguments.core {
         pin(core)?;
     }
     let layout = describe(arguments.core, Idle::Spin);
     let setting = Setting::new("none", "none", &layout);
-    let mut spin = Spin::new(arguments.threshold_ns);
+    let mut spin = Spin::new(arguments.threshold.as_nanos() as u64);
+    progress::status(format!("measuring for {:?}", arguments.duration));
     let clock = Clock::start();
-    let until_ns = arguments.seconds.saturating_mul(1_000_000_000);
+    let until_ns = arguments.duration.as_nanos() as u64;
     let mut last_ns = clock.now_ns();
     let begun_ns = last_ns;
     while last_ns - begun_ns < until_ns {
@@ -132,7 +133,6 @@ impl Spin {
             u64::try_from(scaled).unwrap_or(u64::MAX)
         };
         JitterReport {
-            bench: "jitter",
             setting,
             duration_ns,
             reads: self.reads,
@@ -148,9 +148,14 @@ impl Spin {
     }
 }
 
+impl Report for JitterReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+}
+
 impl fmt::Display for JitterReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         writeln!(
             f,
             "{} reads in {} ms; {} gaps of {} ns or more took {} ppm of the time, {} a second",
@@ -161,20 +166,20 @@ impl fmt::Display for JitterReport {
             self.stolen_ppm,
             self.stolen_gaps_per_s
         )?;
-        writeln!(f, "{SUMMARY_HEADING}")?;
-        writeln!(f, "{}", self.gaps.row("all gaps"))?;
-        writeln!(f, "{}", self.stolen.row("stolen"))?;
-        write!(f, "{:>16} {:>10} {:>14}", "from µs", "gaps", "total µs")?;
+        writeln!(
+            f,
+            "{}",
+            Table::latencies([("all gaps", &self.gaps), ("stolen", &self.stolen)])
+        )?;
+        let mut table = Table::new(["from µs", "gaps", "total µs"]);
         for decade in &self.decades {
-            write!(
-                f,
-                "\n{:>16} {:>10} {:>14}",
+            table.row(cells![
                 decade.from_ns / 1000,
                 decade.count,
                 decade.total_ns / 1000
-            )?;
+            ]);
         }
-        Ok(())
+        table.fmt(f)
     }
 }
 
@@ -201,9 +206,8 @@ mod tests {
     fn a_second_of_spinning_accounts_for_its_time() {
         let arguments = JitterArgs {
             core: None,
-            seconds: 1,
-            threshold_ns: 1_000,
-            json: false,
+            duration: Duration::from_secs(1),
+            threshold: Duration::from_micros(1),
         };
         let report = run(&arguments).expect("no core asked for");
         assert!(

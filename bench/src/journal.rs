@@ -6,19 +6,24 @@
 //! take turns, and the report says how much memory of each is in huge pages.
 
 use crate::measure::setting::Setting;
-use crate::measure::thread::{PinError, pin, place};
+use crate::measure::stats::{median, per_second, percentile};
+use crate::measure::thread::join;
+use crate::measure::thread::{pin, place};
+use crate::runner::options::{DirArgs, size_in};
+use crate::runner::table::{Table, cells, decimal};
+use crate::runner::{Report, file_error, progress};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use lockstep_journal::folder::{
-    AcknowledgementPolicy, FolderError, FormatOptions, HARD_STATE_NAME, JournalFolder, OpenOptions,
-    format,
+    AcknowledgementPolicy, FormatOptions, HARD_STATE_NAME, JournalFolder, OpenOptions, format,
 };
 use lockstep_journal::log_buffer::Owner;
 use lockstep_journal::segment::{SegmentSupply, prepare_now};
-use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
-use lockstep_journal::writer::{JournalError, JournalWriter, WriterOptions};
+use lockstep_journal::storage::{DirectStorage, Storage};
+use lockstep_journal::writer::{JournalWriter, WriterOptions};
 use lockstep_journal::{
-    Appender, BATCH_HEADER_LENGTH, BootId, LogBuffer, LogBufferError, LogBufferId,
-    LogBufferOptions, LogTail, SealFields,
+    Appender, BATCH_HEADER_LENGTH, BootId, LogBuffer, LogBufferId, LogBufferOptions, LogTail,
+    SealFields,
 };
 use serde::Serialize;
 use std::fmt;
@@ -29,7 +34,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
-use thiserror::Error;
 
 const BLOCK: usize = 4096;
 const RING_LENGTH: u64 = 64 << 20;
@@ -43,47 +47,26 @@ const O_DSYNC: i32 = 0o10000;
 
 #[derive(Clone, Debug, Args)]
 pub struct JournalArgs {
-    /// Number of bytes for each size in a round of the stream.
-    #[arg(long, default_value_t = 32 << 20, value_parser = clap::value_parser!(u64).range(1 << 20..=1 << 29))]
-    pub bytes: u64,
+    /// Data written for each batch size in each round
+    #[arg(long, default_value = "32MiB", value_parser = size_in(1 << 20..=1 << 29))]
+    pub size: u64,
     /// Number of writes in a round of one at a time.
-    #[arg(long, default_value_t = 500, value_parser = clap::value_parser!(u32).range(10..=100_000))]
+    #[arg(long, value_name = "N", default_value_t = 500, value_parser = clap::value_parser!(u32).range(10..=100_000))]
     pub singles: u32,
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     pub rounds: u32,
     /// Numbers of writes in flight, for both sides.
-    #[arg(long, default_values_t = [1, 2, 4], value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=4))]
+    #[arg(long, value_name = "N", default_values_t = [1, 2, 4], value_delimiter = ',', value_parser = clap::value_parser!(u32).range(1..=4))]
     pub depths: Vec<u32>,
-    /// An existing folder on the file system to measure; files created in it are removed.
-    #[arg(long, value_name = "FOLDER")]
-    pub folder: PathBuf,
+    #[command(flatten)]
+    pub dir: DirArgs,
     /// Core of the writer, and of the raw writes.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
     /// Core of the thread that appends in the stream, like a sequencer on its own core.
-    #[arg(long)]
-    pub append_core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Error)]
-pub enum JournalBenchError {
-    #[error("{path}: {source}")]
-    Raw { path: PathBuf, source: io::Error },
-    #[error(transparent)]
-    Folder(#[from] FolderError),
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    #[error(transparent)]
-    LogBuffer(#[from] LogBufferError),
-    #[error(transparent)]
-    Journal(#[from] JournalError),
-    #[error("cannot name a journal: {0}")]
-    Name(io::Error),
-    #[error(transparent)]
-    Pin(#[from] PinError),
+    #[arg(long, value_name = "CORE")]
+    pub worker_core: Option<usize>,
 }
 
 /// One size and depth of the stream: bytes a second in the median round.
@@ -91,8 +74,8 @@ pub enum JournalBenchError {
 pub struct StreamRow {
     pub batch_bytes: usize,
     pub depth: u32,
-    pub raw_bytes_per_second: u64,
-    pub journal_bytes_per_second: u64,
+    pub raw_bytes_per_s: u64,
+    pub journal_bytes_per_s: u64,
     /// Speed of the journal divided by that of the raw writes.
     pub ratio: f64,
 }
@@ -122,10 +105,14 @@ pub struct JournalReport {
     pub single: Vec<SingleRow>,
 }
 
-pub fn run(arguments: &JournalArgs) -> Result<JournalReport, JournalBenchError> {
+pub fn run(arguments: &JournalArgs) -> Result<JournalReport> {
+    arguments.dir.with(|dir| measure(arguments, dir))
+}
+
+fn measure(arguments: &JournalArgs, dir: &Path) -> Result<JournalReport> {
     arguments.core.map(pin).transpose()?;
-    let raw = Raw::create(&arguments.folder.join("raw.zeros"), arguments.bytes)?;
-    let (writing, appending) = (place(arguments.core), place(arguments.append_core));
+    let raw = Raw::create(&dir.join("raw.zeros"), arguments.size)?;
+    let (writing, appending) = (place(arguments.core), place(arguments.worker_core));
     let layout = format!("writing on {writing}, appending in the stream on {appending}");
     let mut report = JournalReport {
         setting: Setting::new("none", "durable", &layout),
@@ -136,66 +123,62 @@ pub fn run(arguments: &JournalArgs) -> Result<JournalReport, JournalBenchError> 
         stream: Vec::new(),
         single: Vec::new(),
     };
-    for size in SIZES {
+    for size in progress::track("batch sizes", SIZES.into_iter()) {
         for &depth in &arguments.depths {
             let (mut raws, mut journals) = (Vec::new(), Vec::new());
             for _ in 0..arguments.rounds {
-                raws.push(raw.stream(size, depth, arguments.bytes)?);
-                let mut bed = Bed::create(arguments, depth)?;
-                journals.push(bed.stream(size, arguments)?);
-                report.driver = bed.writer.driver().unwrap_or("none").to_owned();
-                report.journal_memory = bed.buffer.memory().to_string();
+                raws.push(raw.stream(size, depth, arguments.size)?);
+                let mut journal = TestJournal::create(arguments, dir, depth)?;
+                journals.push(journal.stream(size, arguments)?);
+                report.driver = journal.writer.driver().unwrap_or("none").to_owned();
+                report.journal_memory = journal.buffer.memory().to_string();
             }
             report
                 .stream
                 .push(stream_row(size, depth, &raws, &journals));
         }
         let (mut raws, mut journals) = (Vec::new(), Vec::new());
-        let count = arguments
-            .singles
-            .min((arguments.bytes / size as u64) as u32);
+        let count = arguments.singles.min((arguments.size / size as u64) as u32);
         for _ in 0..arguments.rounds {
             raw.singles(size, count, &mut raws)?;
-            Bed::create(arguments, 1)?.singles(size, count, &mut journals)?;
+            TestJournal::create(arguments, dir, 1)?.singles(size, count, &mut journals)?;
         }
-        report.single.push(single_row(size, raws, journals));
+        report.single.push(single_row(size, &raws, &journals));
     }
     Ok(report)
 }
 
 fn stream_row(batch_bytes: usize, depth: u32, raws: &[u64], journals: &[u64]) -> StreamRow {
-    let median = |rates: &[u64]| quantile(&mut rates.to_vec(), 50);
-    let (raw, journal) = (median(raws), median(journals));
+    let (raw, journal) = (
+        median(raws.iter().copied()),
+        median(journals.iter().copied()),
+    );
     StreamRow {
         batch_bytes,
         depth,
-        raw_bytes_per_second: raw,
-        journal_bytes_per_second: journal,
+        raw_bytes_per_s: raw,
+        journal_bytes_per_s: journal,
         ratio: journal as f64 / raw.max(1) as f64,
     }
 }
 
-fn single_row(batch_bytes: usize, mut raws: Vec<u64>, mut journals: Vec<u64>) -> SingleRow {
-    let (raw, journal) = (quantile(&mut raws, 50), quantile(&mut journals, 50));
+fn single_row(batch_bytes: usize, raws: &[u64], journals: &[u64]) -> SingleRow {
+    let (raw, journal) = (
+        percentile(raws.iter().copied(), 50),
+        percentile(journals.iter().copied(), 50),
+    );
     SingleRow {
         batch_bytes,
         raw_p50_ns: raw,
         journal_p50_ns: journal,
-        raw_p99_ns: quantile(&mut raws, 99),
-        journal_p99_ns: quantile(&mut journals, 99),
+        raw_p99_ns: percentile(raws.iter().copied(), 99),
+        journal_p99_ns: percentile(journals.iter().copied(), 99),
         ratio: journal as f64 / raw.max(1) as f64,
     }
 }
 
-fn quantile(values: &mut [u64], percent: usize) -> u64 {
-    values.sort_unstable();
-    let last = values.len().saturating_sub(1);
-    values.get(last * percent / 100).copied().unwrap_or(0)
-}
-
 fn rate(bytes: u64, begun: Instant) -> u64 {
-    let ns = begun.elapsed().as_nanos().max(1);
-    (u128::from(bytes) * 1_000_000_000 / ns) as u64
+    per_second(bytes, begun.elapsed().as_nanos() as u64)
 }
 
 /// Number of bytes in huge pages, in the mappings that contain `memory`. 0 if the kernel does not report it.
@@ -225,11 +208,8 @@ pub(crate) struct Raw {
 }
 
 impl Raw {
-    pub(crate) fn create(path: &Path, length: u64) -> Result<Self, JournalBenchError> {
-        Self::open(path, length).map_err(|source| JournalBenchError::Raw {
-            path: path.to_owned(),
-            source,
-        })
+    pub(crate) fn create(path: &Path, length: u64) -> Result<Self> {
+        Self::open(path, length).map_err(file_error(path))
     }
 
     fn open(path: &Path, length: u64) -> io::Result<Self> {
@@ -251,24 +231,21 @@ impl Raw {
         })
     }
 
-    fn write(&self, size: usize, offset: u64) -> Result<(), JournalBenchError> {
+    fn write(&self, size: usize, offset: u64) -> Result<()> {
         // The memory is spread as in the journal. A device that finds the same megabyte in a cache each time would
         // behave differently.
         let begin = self.skip + (offset % RING_LENGTH) as usize;
         let begin = begin.min(self.skip + RING_LENGTH as usize - size);
         let bytes = &self.buffer[begin..begin + size];
         let written = self.file.write_all_at(bytes, offset);
-        written.map_err(|source| JournalBenchError::Raw {
-            path: self.path.clone(),
-            source,
-        })
+        written.map_err(file_error(&self.path))
     }
 
     /// Bytes per second.
-    fn stream(&self, size: usize, depth: u32, bytes: u64) -> Result<u64, JournalBenchError> {
+    fn stream(&self, size: usize, depth: u32, bytes: u64) -> Result<u64> {
         let next = AtomicU64::new(0);
         let begun = Instant::now();
-        let work = || -> Result<(), JournalBenchError> {
+        let work = || -> Result<()> {
             loop {
                 let offset = next.fetch_add(size as u64, Ordering::Relaxed);
                 if offset + size as u64 > bytes {
@@ -282,22 +259,13 @@ impl Raw {
         } else {
             std::thread::scope(|scope| {
                 let threads: Vec<_> = (0..depth).map(|_| scope.spawn(work)).collect();
-                let ends = threads.into_iter().map(|thread| match thread.join() {
-                    Ok(result) => result,
-                    Err(panic) => std::panic::resume_unwind(panic),
-                });
-                ends.collect::<Result<(), _>>()
+                threads.into_iter().try_for_each(join)
             })?;
         }
         Ok(rate(bytes, begun))
     }
 
-    pub(crate) fn singles(
-        &self,
-        size: usize,
-        count: u32,
-        times_ns: &mut Vec<u64>,
-    ) -> Result<(), JournalBenchError> {
+    pub(crate) fn singles(&self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
         for at in 0..u64::from(count) {
             let begun = Instant::now();
             self.write(size, at * size as u64)?;
@@ -314,7 +282,7 @@ impl Drop for Raw {
 }
 
 /// A journal of one segment for one round.
-struct Bed {
+struct TestJournal {
     buffer: Arc<LogBuffer>,
     appender: Appender,
     writer: JournalWriter<DirectStorage>,
@@ -324,12 +292,13 @@ struct Bed {
     directory: PathBuf,
 }
 
-impl Bed {
-    fn create(arguments: &JournalArgs, depth: u32) -> Result<Self, JournalBenchError> {
-        let directory = arguments.folder.join("bench.journal");
+impl TestJournal {
+    fn create(arguments: &JournalArgs, dir: &Path, depth: u32) -> Result<Self> {
+        let id_error = |error| anyhow!("cannot generate the journal's ids: {error}");
+        let directory = dir.join("journal");
         let storage = DirectStorage::create(&directory)?;
-        let mut options = FormatOptions::new_cluster(0).map_err(JournalBenchError::Name)?;
-        options.segment_data_length = (2 * arguments.bytes).next_power_of_two();
+        let mut options = FormatOptions::new_cluster(0).map_err(id_error)?;
+        options.segment_data_length = (2 * arguments.size).next_power_of_two();
         format(&storage, &options)?;
         let policy = AcknowledgementPolicy::Durable;
         let open = OpenOptions {
@@ -339,7 +308,7 @@ impl Bed {
         let folder = JournalFolder::open(storage.clone(), open)?;
         let meta = *folder.meta();
         prepare_now(&storage, &meta, 0)?;
-        let log_buffer_id = LogBufferId::random().map_err(JournalBenchError::Name)?;
+        let log_buffer_id = LogBufferId::random().map_err(id_error)?;
         let log_buffer = LogBuffer::default_path(log_buffer_id);
         let options = LogBufferOptions {
             path: log_buffer.clone(),
@@ -353,7 +322,7 @@ impl Bed {
             cluster_id: meta.cluster_id,
             journal_id: meta.journal_id,
             segment_data_length: meta.segment_data_length,
-            boot_id: BootId::current().map_err(JournalBenchError::Name)?,
+            boot_id: BootId::current().map_err(id_error)?,
         };
         let buffer = LogBuffer::create(&options, &LogTail::EMPTY, &[])?;
         let appender = buffer.appender(meta.lineage)?;
@@ -377,16 +346,16 @@ impl Bed {
     }
 
     /// Measures bytes a second. Another thread appends, a few megabytes ahead of the writer.
-    fn stream(&mut self, size: usize, arguments: &JournalArgs) -> Result<u64, JournalBenchError> {
+    fn stream(&mut self, size: usize, arguments: &JournalArgs) -> Result<u64> {
         self.writer.do_work()?;
-        let count = arguments.bytes / size as u64;
+        let count = arguments.size / size as u64;
         let (buffer, body, writer) = (&self.buffer, &self.body, &mut self.writer);
-        let (appender, append_core) = (&mut self.appender, arguments.append_core);
+        let (appender, worker_core) = (&mut self.appender, arguments.worker_core);
         let (appended, failed) = (AtomicBool::new(false), AtomicBool::new(false));
         let begun = Instant::now();
         std::thread::scope(|scope| {
             let appending = scope.spawn(|| {
-                let pinned = append_core.map(pin).transpose().map(drop);
+                let pinned = worker_core.map(pin).transpose().map(drop);
                 for _ in 0..count {
                     let ahead = |buffer: &LogBuffer| {
                         buffer.published_position().0 - buffer.durable_position().0
@@ -412,22 +381,13 @@ impl Bed {
                     }
                 }
             }
-            let pinned = match appending.join() {
-                Ok(pinned) => pinned,
-                Err(panic) => std::panic::resume_unwind(panic),
-            };
-            pinned?;
-            written.map_err(JournalBenchError::from)
+            join(appending)?;
+            written.map_err(anyhow::Error::from)
         })?;
         Ok(rate(count * size as u64, begun))
     }
 
-    fn singles(
-        &mut self,
-        size: usize,
-        count: u32,
-        times_ns: &mut Vec<u64>,
-    ) -> Result<(), JournalBenchError> {
+    fn singles(&mut self, size: usize, count: u32, times_ns: &mut Vec<u64>) -> Result<()> {
         self.writer.do_work()?;
         for _ in 0..count {
             assert!(self.append(size), "an empty ring has room");
@@ -441,7 +401,7 @@ impl Bed {
     }
 }
 
-/// See [`Bed::append`].
+/// See [`TestJournal::append`].
 fn append(appender: &mut Appender, body: &[u8], size: usize) -> bool {
     let length = size - BATCH_HEADER_LENGTH;
     if appender.begin(length).is_err() || appender.push(&body[..length]).is_err() {
@@ -462,16 +422,21 @@ fn append(appender: &mut Appender, body: &[u8], size: usize) -> bool {
     true
 }
 
-impl Drop for Bed {
+impl Drop for TestJournal {
     fn drop(&mut self) {
         let _ = std::fs::remove_dir_all(&self.directory);
         let _ = std::fs::remove_file(&self.log_buffer);
     }
 }
 
+impl Report for JournalReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+}
+
 impl fmt::Display for JournalReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         writeln!(
             f,
             "journal written by {} from {}; raw writes from {} MiB, {} of them in huge pages",
@@ -480,39 +445,35 @@ impl fmt::Display for JournalReport {
             self.raw_memory_bytes >> 20,
             self.raw_huge_bytes >> 20
         )?;
-        write!(
-            f,
-            "{:>9} {:>5} {:>12} {:>12} {:>6}",
-            "batch", "depth", "raw MB/s", "journal", "ratio"
-        )?;
+        let mut stream = Table::new(["batch bytes", "depth", "raw MB/s", "journal MB/s", "ratio"]);
         for row in &self.stream {
-            let (raw, journal) = (row.raw_bytes_per_second, row.journal_bytes_per_second);
-            let (size, depth) = (row.batch_bytes, row.depth);
-            let (raw, journal) = (raw / 1_000_000, journal / 1_000_000);
-            write!(
-                f,
-                "\n{size:>9} {depth:>5} {raw:>12} {journal:>12} {:>6.2}",
-                row.ratio
-            )?;
+            stream.row(cells![
+                row.batch_bytes,
+                row.depth,
+                row.raw_bytes_per_s / 1_000_000,
+                row.journal_bytes_per_s / 1_000_000,
+                decimal(row.ratio)
+            ]);
         }
-        write!(
-            f,
-            "\n{:>9} {:>12} {:>12} {:>6} {:>12} {:>12}",
-            "single", "raw p50 ns", "journal", "ratio", "raw p99 ns", "journal"
-        )?;
+        let mut single = Table::new([
+            "batch bytes",
+            "raw p50 ns",
+            "journal p50 ns",
+            "ratio",
+            "raw p99 ns",
+            "journal p99 ns",
+        ]);
         for row in &self.single {
-            write!(
-                f,
-                "\n{:>9} {:>12} {:>12} {:>6.2} {:>12} {:>12}",
+            single.row(cells![
                 row.batch_bytes,
                 row.raw_p50_ns,
                 row.journal_p50_ns,
-                row.ratio,
+                decimal(row.ratio),
                 row.raw_p99_ns,
                 row.journal_p99_ns
-            )?;
+            ]);
         }
-        Ok(())
+        write!(f, "\nstreaming\n{stream}\none batch at a time\n{single}")
     }
 }
 
@@ -525,24 +486,18 @@ mod tests {
         let test = std::env::current_exe().unwrap();
         let folder = tempfile::tempdir_in(test.parent().unwrap()).unwrap();
         let arguments = JournalArgs {
-            bytes: 1 << 20,
+            size: 1 << 20,
             singles: 10,
             rounds: 1,
             depths: vec![1, 4],
-            folder: folder.path().to_owned(),
+            dir: DirArgs::below(folder.path()),
             core: None,
-            append_core: None,
-            json: false,
+            worker_core: None,
         };
         let report = run(&arguments).unwrap();
         assert_eq!(report.stream.len(), 2 * SIZES.len());
         assert_eq!(report.single.len(), SIZES.len());
-        assert!(
-            report
-                .stream
-                .iter()
-                .all(|row| row.journal_bytes_per_second > 0)
-        );
+        assert!(report.stream.iter().all(|row| row.journal_bytes_per_s > 0));
         assert!(report.single.iter().all(|row| row.journal_p50_ns > 0));
         assert!(!report.driver.is_empty());
         assert!(report.to_string().contains("1048576"));

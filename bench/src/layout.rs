@@ -5,82 +5,55 @@
 //! ring until its answer is seen in the egress ring. The cost of one hand-off between the two cores (`bench ring`) is
 //! measured in turns with them.
 
-use crate::bed::{self, Bed, BedError, Ends};
 use crate::engine::stream::Stream;
+use crate::harness::{self, Ends, Harness};
 use crate::measure::hash::ResultHash;
-use crate::measure::latency::{Latency, SUMMARY_HEADING, Summary};
-use crate::measure::median;
+use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
-use crate::measure::thread::PinError;
+use crate::measure::stats::median;
+use crate::measure::thread::{in_own_thread, join};
 use crate::measure::ticks::Ticks;
-use crate::micro::ring::{Place, RingBenchError, hand_off_ps};
+use crate::micro::ring::{Placement, hand_off_ps};
+use crate::runner::options::DirArgs;
+use crate::runner::table::{Table, decimal, list};
+use crate::runner::{Report, progress};
+use anyhow::{Result, anyhow, ensure};
 use clap::Args;
-use lockstep_core::ApplyError;
 use lockstep_runtime::fatal::Fatal;
 use serde::Serialize;
 use std::fmt;
-use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc;
-use thiserror::Error;
 
 /// Number of hand-offs in a round that measures only the ring.
 const HAND_OFFS: u64 = 100_000;
 /// Approximate number of orders that rest in the books.
 const LIVE_ORDERS: u32 = 10_000;
+const THREAD_ENDED: &str = "the other thread of the bench ended early";
 
 #[derive(Clone, Debug, Args)]
 pub struct LayoutArgs {
-    /// An existing folder on a file system for journals; files created in it are removed.
-    #[arg(long, value_name = "FOLDER")]
-    pub folder: PathBuf,
+    #[command(flatten)]
+    pub dir: DirArgs,
     /// Number of commands in a round.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
     pub commands: u32,
     /// Number of rounds for each layout.
-    #[arg(long, default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long, value_name = "N", default_value_t = 7, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub rounds: u16,
+    /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Core of the gateway's side (and of everything, if fused), and core of the other agents (if split). Without them
     /// the threads are not pinned and yield, which measures the scheduler.
     #[arg(long, num_args = 2, value_names = ["CORE", "CORE"])]
     pub cores: Vec<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Error)]
-pub enum LayoutBenchError {
-    #[error(transparent)]
-    Stream(#[from] ApplyError),
-    #[error("{0}")]
-    Node(#[from] Fatal),
-    #[error(transparent)]
-    Bed(#[from] BedError),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error(transparent)]
-    Ring(#[from] RingBenchError),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("a thread of the bench ended early")]
-    Thread,
-    #[error(
-        "the two layouts gave different numbers of messages and bytes: {fused:?} and {split:?}"
-    )]
-    Different {
-        fused: (u64, u64),
-        split: (u64, u64),
-    },
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct LayoutReport {
-    pub bench: &'static str,
     pub setting: Setting,
     /// Number of commands in a round.
     pub commands: u32,
@@ -90,19 +63,19 @@ pub struct LayoutReport {
     pub hand_off_ns: f64,
     /// Median of (split − fused), in hand-offs measured in the same turn.
     pub hand_offs: f64,
-    pub turns: Vec<f64>,
+    pub hand_offs_by_round: Vec<f64>,
     pub fused: Summary,
     pub split: Summary,
     /// Hash of the messages, which must be equal in both layouts.
     pub result_hash: ResultHash,
 }
 
-pub fn run(arguments: &LayoutArgs) -> Result<LayoutReport, LayoutBenchError> {
+pub fn run(arguments: &LayoutArgs) -> Result<LayoutReport> {
     let count = arguments.commands * u32::from(arguments.rounds);
-    let stream = bed::commands(count, LIVE_ORDERS, arguments.seed)?;
-    bed::in_new_folder(&arguments.folder, "bench.layout", |directory| {
-        measure(arguments, &stream, directory)
-    })
+    let stream = harness::commands(count, LIVE_ORDERS, arguments.seed)?;
+    arguments
+        .dir
+        .with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
 }
 
 /// Signals between the two threads.
@@ -115,34 +88,30 @@ struct Signals {
 }
 
 /// The other side of the split layout: runs its agents while it is told to.
-fn behind(
+fn run_agents(
     directory: &Path,
-    place: Place,
+    place: Placement,
     signals: &Signals,
     sender: &mpsc::Sender<Ends>,
-) -> Result<(), LayoutBenchError> {
+) -> Result<()> {
     place.enter()?;
-    let (Bed { ends, mut works }, _) = Bed::create(directory, u64::MAX)?;
-    sender.send(ends).map_err(|_| LayoutBenchError::Thread)?;
+    let (Harness { ends, mut agents }, _) = Harness::create(directory, u64::MAX)?;
+    sender.send(ends).map_err(|_| anyhow!(THREAD_ENDED))?;
     while !signals.over.load(Ordering::Acquire) {
         if !signals.running.load(Ordering::Acquire) {
             std::thread::yield_now();
-        } else if !works.cycle()? {
+        } else if !agents.cycle()? {
             place.wait();
         }
     }
-    Ok(works.finish()?)
+    Ok(agents.finish()?)
 }
 
-fn measure(
-    arguments: &LayoutArgs,
-    stream: &Stream,
-    directory: &Path,
-) -> Result<LayoutReport, LayoutBenchError> {
-    let [here, there] = Place::two(&arguments.cores);
+fn measure(arguments: &LayoutArgs, stream: &Stream, directory: &Path) -> Result<LayoutReport> {
+    let [here, there] = Placement::two(&arguments.cores);
     // The thread that prepares segments for the fused journal inherits the core of the thread that starts it.
     there.enter()?;
-    let (fused, _) = Bed::create(&directory.join("fused"), u64::MAX)?;
+    let (fused, _) = Harness::create(&directory.join("fused"), u64::MAX)?;
     here.enter()?;
     let signals = Signals::default();
     let (sender, receiver) = mpsc::channel();
@@ -150,7 +119,7 @@ fn measure(
     std::thread::scope(|scope| {
         let signals = &signals;
         let other = scope.spawn(move || {
-            let result = behind(&split_directory, there, signals, &sender);
+            let result = run_agents(&split_directory, there, signals, &sender);
             signals.failed.store(result.is_err(), Ordering::Release);
             result
         });
@@ -163,15 +132,15 @@ fn measure(
                 split: ends,
                 signals,
                 places: [here, there],
-                said: [(0, 0); 2],
+                sent: [(0, 0); 2],
                 answers: Vec::new(),
             }
             .run(),
             // The other thread reports its own error.
-            Err(_) => Err(LayoutBenchError::Thread),
+            Err(_) => Err(anyhow!(THREAD_ENDED)),
         };
         signals.over.store(true, Ordering::Release);
-        other.join().map_err(|_| LayoutBenchError::Thread)??;
+        join(other)?;
         rounds
     })
 }
@@ -180,36 +149,36 @@ struct Rounds<'a> {
     arguments: &'a LayoutArgs,
     stream: &'a Stream,
     ticks: Ticks,
-    fused: Bed,
+    fused: Harness,
     split: Ends,
     signals: &'a Signals,
-    places: [Place; 2],
+    places: [Placement; 2],
     /// Number and bytes of the messages, fused and split.
-    said: [(u64, u64); 2],
+    sent: [(u64, u64); 2],
     /// Number of messages for each record of the last fused round.
     answers: Vec<u64>,
 }
 
 impl Rounds<'_> {
-    fn run(mut self) -> Result<LayoutReport, LayoutBenchError> {
+    fn run(mut self) -> Result<LayoutReport> {
         self.fused_round(0..self.stream.filling)?;
         self.split_round(0..self.stream.filling)?;
         let (mut fused, mut split, mut hand_offs_ps) = (Vec::new(), Vec::new(), Vec::new());
         let mut at = self.stream.filling;
-        for _ in 0..self.arguments.rounds {
+        for _ in progress::track("rounds", 0..self.arguments.rounds) {
             let range = at..at + self.arguments.commands as usize;
             at = range.end;
             fused.push(self.fused_round(range.clone())?);
             split.push(self.split_round(range)?);
             hand_offs_ps.push(hand_off_ps(self.places, HAND_OFFS)?);
         }
-        let [said, said_split] = self.said;
-        if said != said_split {
-            let (fused, split) = (said, said_split);
-            return Err(LayoutBenchError::Different { fused, split });
-        }
-        let report = report(self.arguments, &fused, &split, &hand_offs_ps, said);
-        self.fused.works.finish()?;
+        let [sent, sent_split] = self.sent;
+        ensure!(
+            sent == sent_split,
+            "the layouts sent different numbers of messages and bytes: {sent:?} and {sent_split:?}"
+        );
+        let report = report(self.arguments, &fused, &split, &hand_offs_ps, sent);
+        self.fused.agents.finish()?;
         Ok(report)
     }
 
@@ -221,21 +190,21 @@ impl Rounds<'_> {
             let record = self.stream.records.range(at, 1);
             let begin = self.ticks.begin();
             self.fused.pass(record)?;
-            let is_heard = self.fused.ends.has_answer();
+            let has_output = self.fused.ends.has_answer();
             let taken = self.ticks.end().saturating_sub(begin);
-            if is_heard {
+            if has_output {
                 latency.record(self.ticks.ns(taken));
             }
-            let said = self.fused.ends.hear();
-            self.answers.push(said.0);
-            add(&mut self.said[0], said);
+            let sent = self.fused.ends.drain();
+            self.answers.push(sent.0);
+            add(&mut self.sent[0], sent);
         }
         Ok(latency)
     }
 
     /// Measures the same commands as the fused round before it.
     #[inline(never)]
-    fn split_round(&mut self, range: Range<usize>) -> Result<Latency, LayoutBenchError> {
+    fn split_round(&mut self, range: Range<usize>) -> Result<Latency> {
         let mut latency = Latency::new();
         let before = self.split.applied();
         let mut pushed = 0;
@@ -261,29 +230,29 @@ impl Rounds<'_> {
                 }
             }
             // Reads all messages. Otherwise the next record's time could end with an answer to this one.
-            let mut heard = 0;
-            while heard < answers {
+            let mut drained = 0;
+            while drained < answers {
                 if !self.split.has_answer() {
                     self.wait_for_other()?;
                     continue;
                 }
-                let said = self.split.hear();
-                heard += said.0;
-                add(&mut self.said[1], said);
+                let sent = self.split.drain();
+                drained += sent.0;
+                add(&mut self.sent[1], sent);
             }
         }
         while self.split.applied() < before + pushed {
             self.wait_for_other()?;
         }
-        add(&mut self.said[1], self.split.hear());
+        add(&mut self.sent[1], self.split.drain());
         self.signals.running.store(false, Ordering::Release);
         Ok(latency)
     }
 
     #[inline(always)]
-    fn wait_for_other(&self) -> Result<(), LayoutBenchError> {
+    fn wait_for_other(&self) -> Result<()> {
         if self.signals.failed.load(Ordering::Relaxed) {
-            return Err(LayoutBenchError::Thread);
+            return Err(anyhow!(THREAD_ENDED));
         }
         self.places[0].wait();
         Ok(())
@@ -299,13 +268,13 @@ fn report(
     fused: &[Latency],
     split: &[Latency],
     hand_offs_ps: &[u64],
-    said: (u64, u64),
+    sent: (u64, u64),
 ) -> LayoutReport {
     let p50 = |round: &Latency| round.at_ppm(500_000) as f64;
-    let of = |rounds: &[Latency]| median(rounds.iter().map(p50).collect());
+    let of = |rounds: &[Latency]| median(rounds.iter().map(p50));
     let hand_offs_ns: Vec<f64> = hand_offs_ps.iter().map(|ps| *ps as f64 / 1e3).collect();
     let pairs = fused.iter().zip(split).zip(&hand_offs_ns);
-    let turns: Vec<f64> = pairs
+    let hand_offs_by_round: Vec<f64> = pairs
         .map(|((fused, split), hand_off)| (p50(split) - p50(fused)) / hand_off)
         .collect();
     let all = |rounds: &[Latency]| {
@@ -314,46 +283,51 @@ fn report(
         all.summary()
     };
     let mut result_hash = ResultHash::default();
-    result_hash.number(said.0);
-    result_hash.number(said.1);
+    result_hash.number(sent.0);
+    result_hash.number(sent.1);
     let layout = match arguments.cores[..] {
         [here, there] => format!("fused: core {here}; split: cores {here} and {there}; spin"),
         _ => "unpinned yield".to_owned(),
     };
     LayoutReport {
-        bench: "layout",
         setting: Setting::new("none", "local", &layout),
         commands: arguments.commands,
         fused_p50_ns: of(fused) as u64,
         split_p50_ns: of(split) as u64,
         hand_off_ns: median(hand_offs_ns),
-        hand_offs: median(turns.clone()),
-        turns,
+        hand_offs: median(hand_offs_by_round.clone()),
+        hand_offs_by_round,
         fused: all(fused),
         split: all(split),
         result_hash,
     }
 }
 
+impl Report for LayoutReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+}
+
 impl fmt::Display for LayoutReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
-        writeln!(f, "{SUMMARY_HEADING}")?;
-        writeln!(f, "{}", self.fused.row("fused"))?;
-        writeln!(f, "{}", self.split.row("split"))?;
-        let turns: Vec<String> = self.turns.iter().map(|t| format!("{t:.2}")).collect();
+        write!(
+            f,
+            "{}",
+            Table::latencies([("fused", &self.fused), ("split", &self.split)])
+        )?;
         writeln!(
             f,
             "p50 of rounds: fused {} ns, split {} ns; one hand-off {:.0} ns",
             self.fused_p50_ns, self.split_p50_ns, self.hand_off_ns
         )?;
+        let rounds = list(self.hand_offs_by_round.iter().copied().map(decimal));
         writeln!(
             f,
-            "split costs {:.2} hand-offs more (turns: {})",
-            self.hand_offs,
-            turns.join(" ")
+            "split costs {:.2} hand-offs more (rounds: {rounds})",
+            self.hand_offs
         )?;
-        write!(f, "result hash {}", self.result_hash)
+        writeln!(f, "result hash {}", self.result_hash)
     }
 }
 
@@ -366,17 +340,16 @@ mod tests {
     fn a_tiny_run_compares_both_layouts_and_leaves_nothing() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = LayoutArgs {
-            folder: folder.path().to_owned(),
+            dir: DirArgs::below(folder.path()),
             commands: 1_000,
             rounds: 2,
             seed: 3,
             cores: Vec::new(),
-            json: false,
         };
         let report = run(&arguments).unwrap();
         assert!(report.fused.count > 1_500, "most commands are answered");
         assert_eq!(report.fused.count, report.split.count);
-        assert!(report.hand_off_ns > 0.0 && report.turns.len() == 2);
+        assert!(report.hand_off_ns > 0.0 && report.hand_offs_by_round.len() == 2);
         assert_eq!(std::fs::read_dir(folder.path()).unwrap().count(), 0);
     }
 
@@ -384,13 +357,13 @@ mod tests {
     fn a_folder_that_is_not_there_is_an_error() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = LayoutArgs {
-            folder: folder.path().join("none"),
+            dir: DirArgs::below(&folder.path().join("none")),
             commands: 1_000,
             rounds: 1,
             seed: 3,
             cores: Vec::new(),
-            json: false,
         };
-        assert!(matches!(run(&arguments), Err(LayoutBenchError::Io(_))));
+        let error = run(&arguments).unwrap_err().to_string();
+        assert!(error.contains("none/bench"), "{error}");
     }
 }

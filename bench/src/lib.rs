@@ -1,21 +1,20 @@
-//! Measurements from the client's side: load generator, echo server, market replay (LOBSTER, ITCH), flow model, and
-//! reports.
+//! The benches of `lockstep bench`: their runner, the load generator, the echo baseline and market replay.
 //!
 //! Load and replays use OUCH over sockets like any client, and know only what the venue answers. A figure or a
 //! comparison must never depend on the engine's memory or files.
 
 pub mod activation;
-mod bed;
 pub mod book;
 pub mod bypass;
 pub mod catch_up;
 pub mod cli;
+pub mod cluster;
 pub mod compare;
 pub mod echo;
 pub mod engine;
 pub mod failover;
 pub mod flow;
-pub mod group;
+mod harness;
 pub mod html;
 pub mod itch;
 pub mod jitter;
@@ -28,6 +27,7 @@ pub mod measure;
 pub mod micro;
 pub mod migration;
 pub mod replay;
+pub mod runner;
 pub mod snapshots;
 pub mod start;
 pub mod workload;

@@ -1,76 +1,60 @@
 //! `bench migration`: measures how long it takes to give all live orders a new field, and how long each batch of this keeps the
 //! venue from its work.
 //!
-//! The agents of a node run on one thread, without sockets (`bed/load.rs`). The feature `reduced_percent_min` is activated in
+//! The agents of a node run on one thread, without sockets (`harness/load.rs`). The feature `reduced_percent_min` is activated in
 //! a venue with many live orders: first memory is taken in small parts, then the orders are visited in small parts. Each
 //! round does this in two new venues: one is idle, the other one gets requests. A used venue would already have the memory.
 //!
 //! The host may take the core away in the middle of a batch, and that counts as processor time. In an idle venue each round has the same
 //! batches. So the time of a batch is its median over all rounds.
 
-use crate::bed::load::Load;
-use crate::bed::{self, Bed, BedError};
 use crate::engine::stream::Stream;
-use crate::measure::latency::{Latency, SUMMARY_HEADING, Summary, us};
-use crate::measure::median;
+use crate::harness::load::Load;
+use crate::harness::{self, Harness};
+use crate::measure::latency::{Latency, Summary, us};
 use crate::measure::setting::Setting;
+use crate::measure::stats::median;
+use crate::measure::thread::in_own_thread;
 use crate::measure::thread::place;
+use crate::runner::options::DirArgs;
+use crate::runner::table::{Table, cells};
+use crate::runner::{Report, Target, file_error, progress};
+use anyhow::{Result, anyhow, bail};
 use clap::Args;
-use lockstep_core::{ApplyError, Feature, REGISTRY};
-use lockstep_runtime::fatal::Fatal;
+use lockstep_core::{Feature, REGISTRY};
 use serde::Serialize;
 use std::fmt;
-use std::io;
-use std::path::{Path, PathBuf};
-use thiserror::Error;
+use std::path::Path;
 
 /// A batch should not need more processor time than this, and the migration should be complete after this time, in ns.
 const BATCH_NS_MAX: u64 = 200_000;
 const TOTAL_NS_MAX: u64 = 2_000_000_000;
 /// The load runs for this time before the activation, for comparison, and the migration may take this long, in ns.
 const BEFORE_NS: u64 = 500_000_000;
-const PATIENCE_NS: u64 = 60_000_000_000;
+const TIMEOUT_NS: u64 = 60_000_000_000;
 
 #[derive(Clone, Debug, Args)]
 pub struct MigrationArgs {
-    /// An existing folder on the file system for journals; files created in it are removed.
-    #[arg(long, value_name = "FOLDER")]
-    pub folder: PathBuf,
+    #[command(flatten)]
+    pub dir: DirArgs,
     /// Number of live orders.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
     pub live_orders: u32,
     /// Requests a second in the venue that is not idle.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     pub rate: u32,
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub rounds: u16,
+    /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Core of the agents.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Core of the thread that prepares segments.
-    #[arg(long)]
-    pub helper_core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Error)]
-pub enum MigrationBenchError {
-    #[error(transparent)]
-    Stream(#[from] ApplyError),
-    #[error("{0}")]
-    Node(#[from] Fatal),
-    #[error(transparent)]
-    Bed(#[from] BedError),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("no feature of this release has a migration")]
-    NoMigration,
-    #[error("the migration was not complete after {} s", PATIENCE_NS / 1_000_000_000)]
-    Endless,
+    /// Core of the worker thread that preallocates segments
+    #[arg(long, value_name = "CORE")]
+    pub worker_core: Option<usize>,
 }
 
 /// What one migration did.
@@ -89,7 +73,6 @@ pub struct Migration {
 
 #[derive(Clone, Debug, Serialize)]
 pub struct MigrationReport {
-    pub bench: &'static str,
     pub setting: Setting,
     pub live_orders: u32,
     pub rate: u32,
@@ -102,25 +85,28 @@ pub struct MigrationReport {
     /// Requests in the half second before the activations, and during the migrations.
     pub before: Summary,
     pub during: Summary,
-    /// Whether neither is above 200 µs, and no migration took more than 2 s.
-    pub is_good: bool,
 }
 
-pub fn run(arguments: &MigrationArgs) -> Result<MigrationReport, MigrationBenchError> {
+pub fn run(arguments: &MigrationArgs) -> Result<MigrationReport> {
+    arguments.dir.with(|dir| measure(arguments, dir))
+}
+
+fn measure(arguments: &MigrationArgs, dir: &Path) -> Result<MigrationReport> {
     // For the time before the activation and for twice the time that the migration should need.
     let count = (BEFORE_NS + 2 * TOTAL_NS_MAX) / 1_000_000 * u64::from(arguments.rate) / 1_000;
-    let stream = bed::commands(count as u32, arguments.live_orders, arguments.seed)?;
+    let stream = harness::commands(count as u32, arguments.live_orders, arguments.seed)?;
     let feature = REGISTRY.iter().find(|feature| feature.migrates);
-    let feature = feature.ok_or(MigrationBenchError::NoMigration)?;
+    let feature = feature.ok_or_else(|| anyhow!("no feature of this release has a migration"))?;
     let (mut before, mut during) = (Latency::new(), Latency::new());
     let (mut idle, mut loaded) = (Vec::new(), Vec::new());
-    for _ in 0..arguments.rounds {
+    for _ in progress::track("rounds", 0..arguments.rounds) {
         for rate in [0, arguments.rate] {
+            let venue = dir.join("venue");
+            std::fs::create_dir(&venue).map_err(file_error(&venue))?;
+            let latencies = (&mut before, &mut during);
             let migration =
-                bed::in_new_folder(&arguments.folder, "bench.migration", |directory| {
-                    let heard = (&mut before, &mut during);
-                    migrate(arguments, &stream, feature, rate, directory, heard)
-                })?;
+                in_own_thread(|| migrate(arguments, &stream, feature, rate, &venue, latencies))?;
+            std::fs::remove_dir_all(&venue).map_err(file_error(&venue))?;
             match rate {
                 0 => idle.push(migration),
                 _ => loaded.push(migration),
@@ -128,19 +114,14 @@ pub fn run(arguments: &MigrationArgs) -> Result<MigrationReport, MigrationBenchE
         }
     }
     let longest_idle_ns = longest_of_medians(&idle);
-    let longest_loaded_ns = median(loaded.iter().map(|m| m.longest_batch_ns).collect());
-    let mut all = idle.iter().chain(&loaded);
-    let is_good = longest_idle_ns.max(longest_loaded_ns) <= BATCH_NS_MAX
-        && all.all(|m| m.total_ns <= TOTAL_NS_MAX);
+    let longest_loaded_ns = median(loaded.iter().map(|m| m.longest_batch_ns));
     let layout = format!("agents fused on {}", place(arguments.core));
     Ok(MigrationReport {
-        bench: "migration",
         setting: Setting::new("none", "local", &layout),
         live_orders: arguments.live_orders,
         rate: arguments.rate,
         longest_idle_ns,
         longest_loaded_ns,
-        is_good,
         idle,
         loaded,
         before: before.summary(),
@@ -152,7 +133,7 @@ fn longest_of_medians(rounds: &[Migration]) -> u64 {
     let batches = rounds.iter().map(|round| round.batches_ns.len()).max();
     let of = |at: usize| {
         let times = rounds.iter().filter_map(|round| round.batches_ns.get(at));
-        median(times.copied().collect())
+        median(times.copied())
     };
     (0..batches.unwrap_or(0)).map(of).max().unwrap_or(0)
 }
@@ -165,9 +146,9 @@ fn migrate(
     rate: u32,
     directory: &Path,
     (before, during): (&mut Latency, &mut Latency),
-) -> Result<Migration, MigrationBenchError> {
-    let bed = Bed::pinned(directory, arguments.core, arguments.helper_core)?;
-    let mut load = Load::new(bed, stream)?;
+) -> Result<Migration> {
+    let harness = Harness::pinned(directory, arguments.core, arguments.worker_core)?;
+    let mut load = Load::new(harness, stream)?;
     load.is_timed = true;
     load.set_rate(rate);
     let begun_ns = load.now_ns();
@@ -185,8 +166,11 @@ fn migrate(
     loop {
         let took = load.cycle(&mut |due_ns, took_ns| note(due_ns, took_ns, asked_ns))?;
         let Some(took_ns) = took else {
-            if load.now_ns() > asked_ns + PATIENCE_NS {
-                return Err(MigrationBenchError::Endless);
+            if load.now_ns() > asked_ns + TIMEOUT_NS {
+                bail!(
+                    "the migration was not complete after {} s",
+                    TIMEOUT_NS / 1_000_000_000
+                );
             }
             continue;
         };
@@ -212,42 +196,50 @@ fn migrate(
     })
 }
 
+impl Report for MigrationReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn targets(&self) -> Vec<Target> {
+        let batch =
+            |name, ns: u64| Target::at_most(name, ns as f64 / 1e3, BATCH_NS_MAX as f64 / 1e3);
+        let totals = self.idle.iter().chain(&self.loaded).map(|m| m.total_ns);
+        let total_ms = totals.max().map(|ns| ns as f64 / 1e6);
+        vec![
+            batch("longest batch, idle, CPU µs", self.longest_idle_ns),
+            batch("longest batch, loaded, CPU µs", self.longest_loaded_ns),
+            Target::at_most("longest migration, ms", total_ms, TOTAL_NS_MAX as f64 / 1e6),
+        ]
+    }
+}
+
 impl fmt::Display for MigrationReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
-        writeln!(
-            f,
-            "{:<8} {:>8} {:>17} {:>15} {:>14}",
-            "venue", "batches", "longest batch µs", "all batches ms", "complete ms"
-        )?;
+        let mut table = Table::new([
+            "venue",
+            "batches",
+            "longest batch µs",
+            "all batches ms",
+            "complete ms",
+        ]);
         let idle = self.idle.iter().map(|m| ("idle", m));
         for (name, m) in idle.chain(self.loaded.iter().map(|m| ("loaded", m))) {
-            writeln!(
-                f,
-                "{name:<8} {:>8} {:>17} {:>15} {:>14}",
+            table.row(cells![
+                name,
                 m.batches,
                 us(m.longest_batch_ns),
                 m.processor_ns / 1_000_000,
                 m.total_ns / 1_000_000
-            )?;
+            ]);
         }
+        writeln!(f, "{table}")?;
         writeln!(
             f,
-            "{} live orders; the loaded venue got {} requests/s, from ring to ring:",
+            "{} live orders; ring-to-ring latency under {} requests/s",
             self.live_orders, self.rate
         )?;
-        writeln!(f, "{SUMMARY_HEADING}")?;
-        writeln!(f, "{}", self.before.row("before"))?;
-        writeln!(f, "{}", self.during.row("migration"))?;
-        write!(
-            f,
-            "longest batch in the median of all rounds: idle {} µs, loaded {} µs of processor time (at most {}); complete within {} s: {}",
-            us(self.longest_idle_ns),
-            us(self.longest_loaded_ns),
-            BATCH_NS_MAX / 1_000,
-            TOTAL_NS_MAX / 1_000_000_000,
-            if self.is_good { "good" } else { "no" }
-        )
+        Table::latencies([("before", &self.before), ("migration", &self.during)]).fmt(f)
     }
 }
 
@@ -260,14 +252,13 @@ mod tests {
     fn a_tiny_run_migrates_an_idle_and_a_loaded_venue() {
         let folder = tempfile::tempdir().unwrap();
         let arguments = MigrationArgs {
-            folder: folder.path().to_owned(),
+            dir: DirArgs::below(folder.path()),
             live_orders: 5_000,
             rate: 1_000,
             rounds: 1,
             seed: 3,
             core: None,
-            helper_core: None,
-            json: false,
+            worker_core: None,
         };
         let report = run(&arguments).unwrap();
         for migration in [&report.idle, &report.loaded].into_iter().flatten() {

@@ -9,68 +9,53 @@ pub mod builder;
 pub use crate::flow::records as flow;
 
 use crate::measure::setting::Setting;
-use builder::{BuildError, BuildOptions, JournalBuilder};
+use crate::measure::stats::per_second;
+use crate::measure::thread::pin;
+use crate::runner::options::DirArgs;
+use crate::runner::table::{Table, cells, list};
+use crate::runner::{Report, progress};
+use anyhow::{Result, bail};
+use builder::{BuildOptions, JournalBuilder};
 use clap::Args;
 use flow::{Flow, FlowOptions};
 use lockstep_core::{Capacity, StateMachine};
-use lockstep_journal::folder::{FolderError, read_meta};
-use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions};
-use lockstep_journal::storage::{DirectStorage, StorageError};
+use lockstep_journal::folder::read_meta;
+use lockstep_journal::reader::{JournalReader, ReadOptions};
+use lockstep_journal::storage::DirectStorage;
 use lockstep_record::event::{Event, EventSink, NullSink};
-use lockstep_runtime::fatal::Fatal;
 use lockstep_storage::replay::Replayer;
 use lockstep_testkit::model::options::LIVE_ORDERS_MAX;
 use serde::Serialize;
 use std::fmt;
 use std::hint::black_box;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
-use thiserror::Error;
 
 const SEGMENT_DATA_LENGTH: u64 = 64 << 20;
 const RING_LENGTH: u64 = 64 << 20;
 pub const RECORDS_MAX: u64 = 1 << 32;
 pub const ROUNDS_MAX: u32 = 1000;
 
-#[derive(Debug, Error)]
-pub enum ReplayBenchError {
-    #[error(transparent)]
-    Build(#[from] BuildError),
-    #[error(transparent)]
-    Read(#[from] ReadError),
-    #[error(transparent)]
-    Storage(#[from] StorageError),
-    #[error(transparent)]
-    Folder(#[from] FolderError),
-    #[error("{0}")]
-    Replay(#[from] Fatal),
-    #[error("the replayed state {replayed} is not the state {made} that the journal was made with")]
-    OtherState { replayed: String, made: String },
-}
-
 /// Replays a made journal and times it.
 #[derive(Clone, Debug, Args)]
 pub struct ReplayArgs {
     /// Number of records in the journal.
-    #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1..=RECORDS_MAX))]
+    #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1..=RECORDS_MAX))]
     pub records: u64,
     /// Number of rounds of all four passes. The best of each pass counts; all are printed.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX as i64))]
+    #[arg(long, value_name = "N", default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=ROUNDS_MAX as i64))]
     pub rounds: u32,
     /// Approximate number of orders that rest in the books. It needs at least as many records to reach it.
-    #[arg(long, default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=i64::from(LIVE_ORDERS_MAX)))]
+    #[arg(long, value_name = "N", default_value_t = 10_000, value_parser = clap::value_parser!(u32).range(1..=i64::from(LIVE_ORDERS_MAX)))]
     pub live_orders: u32,
+    /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Create the journal here and keep it; default: in the temporary folder, removed afterwards.
-    #[arg(long, value_name = "FOLDER")]
-    pub folder: Option<PathBuf>,
+    #[command(flatten)]
+    pub dir: DirArgs,
     /// Pin to this core.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// One pass's time in each round.
@@ -80,23 +65,19 @@ pub struct Pass {
     /// Processor time in each round. If it is much lower than `rounds_ns`, the machine was busy with other work.
     pub rounds_cpu_ns: Vec<u64>,
     pub best_ns: u64,
-    pub records_per_second: u64,
+    pub records_per_s: u64,
     /// Rate for the used bytes of the segments.
-    pub bytes_per_second: u64,
+    pub bytes_per_s: u64,
 }
 
 impl Pass {
-    fn of(rounds: &[Taken], records: u64, bytes: u64) -> Self {
-        let rounds_ns: Vec<u64> = rounds.iter().map(|taken| taken.wall_ns).collect();
-        let rounds_cpu_ns = rounds.iter().map(|taken| taken.cpu_ns).collect();
+    fn of(rounds: &[Elapsed], records: u64, bytes: u64) -> Self {
+        let rounds_ns: Vec<u64> = rounds.iter().map(|elapsed| elapsed.wall_ns).collect();
+        let rounds_cpu_ns = rounds.iter().map(|elapsed| elapsed.cpu_ns).collect();
         let best_ns = rounds_ns.iter().copied().min().unwrap_or(0);
-        let rate = |count: u64| {
-            let scaled = u128::from(count) * 1_000_000_000;
-            scaled.checked_div(u128::from(best_ns)).unwrap_or(0) as u64
-        };
         Self {
-            records_per_second: rate(records),
-            bytes_per_second: rate(bytes),
+            records_per_s: per_second(records, best_ns),
+            bytes_per_s: per_second(bytes, best_ns),
             rounds_ns,
             rounds_cpu_ns,
             best_ns,
@@ -106,7 +87,7 @@ impl Pass {
 
 /// Time of one round of a pass.
 #[derive(Clone, Copy, Default, Debug)]
-struct Taken {
+struct Elapsed {
     wall_ns: u64,
     cpu_ns: u64,
 }
@@ -127,10 +108,10 @@ impl Stopwatch {
         }
     }
 
-    fn stop(&self) -> Taken {
+    fn stop(&self) -> Elapsed {
         let wall_ns = self.begun.elapsed().as_nanos() as u64;
         let cpu_ns = cpu_ns().saturating_sub(self.cpu_begun_ns);
-        Taken { wall_ns, cpu_ns }
+        Elapsed { wall_ns, cpu_ns }
     }
 }
 
@@ -186,43 +167,32 @@ impl EventSink for EventCounts {
     fn control(&mut self, _: &lockstep_record::event::Control) {}
 }
 
-/// Creates the journal and measures the passes. Removes the journal, unless a folder was given.
-pub fn run(arguments: &ReplayArgs) -> Result<ReplayReport, ReplayBenchError> {
-    if let Some(core) = arguments.core {
-        core_affinity::set_for_current(core_affinity::CoreId { id: core });
-    }
-    let temporary = arguments.folder.is_none();
-    let folder = arguments.folder.clone().unwrap_or_else(|| {
-        std::env::temp_dir().join(format!("lockstep-bench-replay-{}", std::process::id()))
-    });
-    let report = run_in(arguments, &folder);
-    if temporary {
-        // The measurement is valid even if the temporary files cannot be removed.
-        let _ = std::fs::remove_dir_all(&folder);
-    }
-    report
+/// Writes a journal and measures the passes.
+pub fn run(arguments: &ReplayArgs) -> Result<ReplayReport> {
+    arguments.core.map(pin).transpose()?;
+    arguments.dir.with(|dir| run_in(arguments, dir))
 }
 
-fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport, ReplayBenchError> {
+fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport> {
     let mut counts = EventCounts::default();
     let made = make(arguments, folder, &mut counts)?;
     let storage = DirectStorage::open(&folder.join("journal"))?;
     let meta = read_meta(&storage)?;
     let passes = Passes { storage, meta };
     let (mut touch, mut verify, mut apply, mut replay) = (vec![], vec![], vec![], vec![]);
-    let mut seen = Seen::default();
-    for _ in 0..arguments.rounds {
-        touch.push(passes.read(false)?.taken);
-        verify.push(passes.read(true)?.taken);
-        apply.push(passes.apply(false, &made)?.taken);
-        seen = passes.apply(true, &made)?;
-        replay.push(seen.taken);
+    let mut result = PassResult::default();
+    for _ in progress::track("rounds", 0..arguments.rounds) {
+        touch.push(passes.read(false)?.elapsed);
+        verify.push(passes.read(true)?.elapsed);
+        apply.push(passes.apply(false, &made)?.elapsed);
+        result = passes.apply(true, &made)?;
+        replay.push(result.elapsed);
     }
-    let pass = |rounds: &[Taken]| Pass::of(rounds, seen.records, seen.bytes);
+    let pass = |rounds: &[Elapsed]| Pass::of(rounds, result.records, result.bytes);
     Ok(ReplayReport {
-        records: seen.records,
-        batches: seen.batches,
-        bytes: seen.bytes,
+        records: result.records,
+        batches: result.batches,
+        bytes: result.bytes,
         accepted: counts.accepted,
         executed: counts.executed,
         canceled: counts.canceled,
@@ -240,11 +210,7 @@ fn run_in(arguments: &ReplayArgs, folder: &Path) -> Result<ReplayReport, ReplayB
 }
 
 /// Creates the journal in `folder/journal`. Returns the resulting state.
-fn make(
-    arguments: &ReplayArgs,
-    folder: &Path,
-    counts: &mut EventCounts,
-) -> Result<StateMachine, ReplayBenchError> {
+fn make(arguments: &ReplayArgs, folder: &Path, counts: &mut EventCounts) -> Result<StateMachine> {
     let mut builder = JournalBuilder::create(&BuildOptions {
         folder: folder.join("journal"),
         log_buffer: folder.join("log-buffer"),
@@ -270,11 +236,11 @@ fn make(
 }
 
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct PassResult {
     records: u64,
     batches: u64,
     bytes: u64,
-    taken: Taken,
+    elapsed: Elapsed,
 }
 
 struct Passes {
@@ -291,37 +257,43 @@ impl Passes {
         JournalReader::new(self.storage.clone(), &self.meta, options)
     }
 
-    fn read(&self, verify: bool) -> Result<Seen, ReplayBenchError> {
+    fn read(&self, verify: bool) -> Result<PassResult> {
         let watch = Stopwatch::start();
-        let mut seen = Seen::default();
+        let mut result = PassResult::default();
         let mut reader = self.reader(verify);
         while let Some(batch) = reader.next_batch()? {
-            seen.records += u64::from(batch.header.record_count);
-            seen.batches += 1;
-            seen.bytes += batch.bytes().len() as u64;
+            result.records += u64::from(batch.header.record_count);
+            result.batches += 1;
+            result.bytes += batch.bytes().len() as u64;
             black_box(batch.body().first());
         }
-        seen.taken = watch.stop();
-        Ok(seen)
+        result.elapsed = watch.stop();
+        Ok(result)
     }
 
-    fn apply(&self, verify: bool, made: &StateMachine) -> Result<Seen, ReplayBenchError> {
+    fn apply(&self, verify: bool, made: &StateMachine) -> Result<PassResult> {
         let watch = Stopwatch::start();
-        let mut seen = Seen::default();
+        let mut result = PassResult::default();
         let mut replayer = Replayer::new(StateMachine::new(Capacity::default()));
         let mut reader = self.reader(verify);
         while let Some(batch) = reader.next_batch()? {
-            seen.bytes += batch.bytes().len() as u64;
+            result.bytes += batch.bytes().len() as u64;
             replayer.apply_for(&batch, &mut NullSink)?;
         }
-        seen.taken = watch.stop();
-        (seen.records, seen.batches) = (replayer.records, replayer.batches);
+        result.elapsed = watch.stop();
+        (result.records, result.batches) = (replayer.records, replayer.batches);
         let (replayed, made) = (replayer.machine.state_hash(), made.state_hash());
         if replayed != made {
             let (replayed, made) = (hex::encode(replayed), hex::encode(made));
-            return Err(ReplayBenchError::OtherState { replayed, made });
+            bail!("the replayed state hash is {replayed}, but the journal was written with {made}");
         }
-        Ok(seen)
+        Ok(result)
+    }
+}
+
+impl Report for ReplayReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
     }
 }
 
@@ -341,34 +313,36 @@ impl fmt::Display for ReplayReport {
             self.rejected,
             self.open_orders
         )?;
-        writeln!(
-            f,
-            "{:<8} {:>14} {:>10} {:>10}  rounds ms (on a processor)",
-            "pass", "records/s", "MiB/s", "ns/record"
-        )?;
+        let mut table = Table::new([
+            "pass",
+            "records/s",
+            "MiB/s",
+            "ns/record",
+            "rounds, ms (CPU ms)",
+        ]);
         for (name, pass) in [
             ("touch", &self.touch),
             ("verify", &self.verify),
             ("apply", &self.apply),
             ("replay", &self.replay),
         ] {
-            let rounds: Vec<String> = pass
-                .rounds_ns
-                .iter()
-                .zip(&pass.rounds_cpu_ns)
-                .map(|(wall, cpu)| format!("{} ({})", wall / 1_000_000, cpu / 1_000_000))
-                .collect();
-            writeln!(
-                f,
-                "{name:<8} {:>14} {:>10} {:>10}  {}",
-                pass.records_per_second,
-                pass.bytes_per_second >> 20,
-                pass.best_ns.checked_div(self.records).unwrap_or(0),
-                rounds.join(" ")
-            )?;
+            let rounds = pass.rounds_ns.iter().zip(&pass.rounds_cpu_ns);
+            let rounds =
+                rounds.map(|(wall, cpu)| format!("{} ({})", wall / 1_000_000, cpu / 1_000_000));
+            let ns_per_record = pass.best_ns.checked_div(self.records).unwrap_or(0);
+            table.row(cells![
+                name,
+                pass.records_per_s,
+                pass.bytes_per_s >> 20,
+                ns_per_record,
+                list(rounds)
+            ]);
         }
-        writeln!(f, "state hash {}  digest {}", self.state_hash, self.digest)?;
-        write!(f, "{}", self.setting)
+        writeln!(
+            f,
+            "{table}state hash {}  digest {}",
+            self.state_hash, self.digest
+        )
     }
 }
 
@@ -386,9 +360,8 @@ mod tests {
             rounds: 1,
             live_orders: 500,
             seed: 7,
-            folder: Some(folder.path().to_owned()),
+            dir: DirArgs::below(folder.path()),
             core: None,
-            json: false,
         };
         let report = run(&arguments).unwrap();
         assert_eq!(report.records, 20_000);
@@ -401,7 +374,7 @@ mod tests {
         // The same seed gives the same records.
         let again = tempfile::tempdir().unwrap();
         let other = ReplayArgs {
-            folder: Some(again.path().to_owned()),
+            dir: DirArgs::below(again.path()),
             ..arguments
         };
         assert_eq!(run(&other).unwrap().state_hash, report.state_hash);

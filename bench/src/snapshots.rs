@@ -6,75 +6,55 @@
 //! the effect of two busy cores; the snapshot agent runs there and takes one snapshot after another.
 
 mod report;
+mod snapshotter;
 mod stalls;
-mod taker;
 
-use crate::bed::{self, Bed, BedError};
 use crate::engine::stream::Stream;
+use crate::harness::{self, Harness};
 use crate::measure::latency::Latency;
-use crate::measure::thread::{PinError, pin};
+use crate::measure::thread::pin;
+use crate::measure::thread::{in_own_thread, join};
 use crate::measure::ticks::Ticks;
+use crate::runner::options::DirArgs;
+use crate::runner::progress;
+use anyhow::Result;
 use clap::Args;
-use lockstep_core::ApplyError;
 use lockstep_runtime::fatal::Fatal;
 pub use report::{ArmReport, QuantileRow, SnapshotsReport};
+use snapshotter::Snapshotter;
 pub use stalls::Stalls;
-use std::io;
 use std::ops::Range;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
-use taker::Taker;
-use thiserror::Error;
 
 #[derive(Clone, Debug, Args)]
 pub struct SnapshotsArgs {
-    /// An existing folder on the file system for journals; files created in it are removed.
-    #[arg(long, value_name = "FOLDER")]
-    pub folder: PathBuf,
+    #[command(flatten)]
+    pub dir: DirArgs,
     /// Number of commands in a round.
-    #[arg(long, default_value_t = 400_000, value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 400_000, value_parser = clap::value_parser!(u32).range(1_000..=10_000_000))]
     pub commands: u32,
     /// Number of rounds of each of the three kinds; their order changes.
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100))]
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u16).range(1..=100))]
     pub rounds: u16,
     /// Approximate number of orders that rest in the books.
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(500..=1_000_000))]
     pub live_orders: u32,
+    /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
     /// Core of the agents.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
     /// Core of the snapshot agent, of the loop, and of the thread that prepares segments.
-    #[arg(long)]
-    pub snapshot_core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
-}
-
-#[derive(Debug, Error)]
-pub enum SnapshotsBenchError {
-    #[error(transparent)]
-    Stream(#[from] ApplyError),
-    #[error("{0}")]
-    Node(#[from] Fatal),
-    #[error(transparent)]
-    Bed(#[from] BedError),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("a round ended before its first snapshot was complete: use more commands")]
-    NoSnapshot,
-    #[error("a thread of the bench panicked")]
-    Thread,
+    #[arg(long, value_name = "CORE")]
+    pub worker_core: Option<usize>,
 }
 
 /// What the other core does during a round.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Arm {
-    Nothing,
+    Idle,
     Loop,
     Snapshots,
 }
@@ -82,7 +62,7 @@ enum Arm {
 /// Number of snapshots that become due in a round.
 const SNAPSHOTS_DUE: u64 = 8;
 
-const ARMS: [Arm; 3] = [Arm::Nothing, Arm::Loop, Arm::Snapshots];
+const ARMS: [Arm; 3] = [Arm::Idle, Arm::Loop, Arm::Snapshots];
 
 /// The result of one round.
 struct Round {
@@ -90,12 +70,12 @@ struct Round {
     stalls: Stalls,
 }
 
-pub fn run(arguments: &SnapshotsArgs) -> Result<SnapshotsReport, SnapshotsBenchError> {
+pub fn run(arguments: &SnapshotsArgs) -> Result<SnapshotsReport> {
     let count = arguments.commands * ARMS.len() as u32 * u32::from(arguments.rounds);
-    let stream = bed::commands(count, arguments.live_orders, arguments.seed)?;
-    bed::in_new_folder(&arguments.folder, "bench.snapshots", |directory| {
-        measure(arguments, &stream, directory)
-    })
+    let stream = harness::commands(count, arguments.live_orders, arguments.seed)?;
+    arguments
+        .dir
+        .with(|dir| in_own_thread(|| measure(arguments, &stream, dir)))
 }
 
 /// Runs on its own thread, because it pins the thread to a core.
@@ -103,57 +83,62 @@ fn measure(
     arguments: &SnapshotsArgs,
     stream: &Stream,
     directory: &Path,
-) -> Result<SnapshotsReport, SnapshotsBenchError> {
+) -> Result<SnapshotsReport> {
     // A new thread begins on the core of the thread that starts it. So this thread first moves to the helpers' core.
-    arguments.snapshot_core.map(pin).transpose()?;
-    let (mut bed, follower) =
-        Bed::create(directory, u64::from(arguments.commands) / SNAPSHOTS_DUE)?;
-    let mut taker = Taker::new(follower);
+    arguments.worker_core.map(pin).transpose()?;
+    let (mut harness, snapshot_parts) =
+        Harness::create(directory, u64::from(arguments.commands) / SNAPSHOTS_DUE)?;
+    let mut snapshotter = Snapshotter::new(snapshot_parts);
     arguments.core.map(pin).transpose()?;
     let ticks = Ticks::calibrate();
     for at in 0..stream.filling {
-        bed.pass(stream.records.range(at, 1))?;
-        bed.ends.hear();
+        harness.pass(stream.records.range(at, 1))?;
+        harness.ends.drain();
     }
     let mut at = stream.filling;
     let mut rounds = ARMS.map(|_| Vec::new());
-    for round in 0..usize::from(arguments.rounds) {
+    for round in progress::track("rounds", 0..usize::from(arguments.rounds)) {
         for turn in 0..ARMS.len() {
             let arm = (round + turn) % ARMS.len();
             let range = at..at + arguments.commands as usize;
             at = range.end;
-            let mut timed = |range: Range<usize>| timed(arguments, &mut bed, stream, range, &ticks);
+            let mut timed =
+                |range: Range<usize>| timed(arguments, &mut harness, stream, range, &ticks);
             rounds[arm].push(match ARMS[arm] {
-                Arm::Nothing => timed(range)?,
+                Arm::Idle => timed(range)?,
                 Arm::Loop => beside(arguments, spin_until, || timed(range))?,
                 Arm::Snapshots => {
-                    taker.catch_up()?;
-                    beside(arguments, |over| taker.take_until(over), || timed(range))?
+                    snapshotter.catch_up()?;
+                    beside(
+                        arguments,
+                        |over| snapshotter.take_until(over),
+                        || timed(range),
+                    )?
                 }
             });
         }
     }
-    let report = report::report(arguments, &rounds, &taker);
-    bed.works.finish()?;
+    let report = report::report(arguments, &rounds, &snapshotter);
+    harness.agents.finish()?;
     Ok(report)
 }
 
 fn timed(
     arguments: &SnapshotsArgs,
-    bed: &mut Bed,
+    harness: &mut Harness,
     stream: &Stream,
     range: Range<usize>,
     ticks: &Ticks,
 ) -> Result<Round, Fatal> {
     let look = stalls::Look::begin(arguments.core);
-    let latency = one_at_a_time(bed, stream, range, ticks)?;
+    let latency = one_at_a_time(harness, stream, range, ticks)?;
     let stalls = look.end();
     Ok(Round { latency, stalls })
 }
 
 #[inline(never)]
 fn one_at_a_time(
-    bed: &mut Bed,
+    harness: &mut Harness,
     stream: &Stream,
     range: Range<usize>,
     ticks: &Ticks,
@@ -162,15 +147,15 @@ fn one_at_a_time(
     for at in range {
         let record = stream.records.range(at, 1);
         let begin = ticks.begin();
-        bed.pass(record)?;
+        harness.pass(record)?;
         let taken = ticks.end().saturating_sub(begin);
         latency.record(ticks.ns(taken));
-        bed.ends.hear();
+        harness.ends.drain();
     }
     Ok(latency)
 }
 
-fn spin_until(over: &AtomicBool) -> Result<(), SnapshotsBenchError> {
+fn spin_until(over: &AtomicBool) -> Result<()> {
     while !over.load(Ordering::Acquire) {
         std::hint::spin_loop();
     }
@@ -180,11 +165,11 @@ fn spin_until(over: &AtomicBool) -> Result<(), SnapshotsBenchError> {
 /// Runs `work` while `other` runs on the other core.
 fn beside(
     arguments: &SnapshotsArgs,
-    other: impl FnOnce(&AtomicBool) -> Result<(), SnapshotsBenchError> + Send,
+    other: impl FnOnce(&AtomicBool) -> Result<()> + Send,
     work: impl FnOnce() -> Result<Round, Fatal>,
-) -> Result<Round, SnapshotsBenchError> {
+) -> Result<Round> {
     let over = AtomicBool::new(false);
-    let core = arguments.snapshot_core;
+    let core = arguments.worker_core;
     std::thread::scope(|scope| {
         let running = scope.spawn(|| {
             core.map(pin).transpose()?;
@@ -192,7 +177,7 @@ fn beside(
         });
         let measured = work();
         over.store(true, Ordering::Release);
-        running.join().map_err(|_| SnapshotsBenchError::Thread)??;
+        join(running)?;
         Ok(measured?)
     })
 }
@@ -208,22 +193,26 @@ mod tests {
     /// it filled the books, so it waited forever.
     #[test]
     fn a_tiny_run_takes_snapshots_and_leaves_nothing() {
-        let folder = tempfile::tempdir().unwrap();
+        let mut folder = tempfile::tempdir().unwrap();
         let mut arguments = SnapshotsArgs {
-            folder: folder.path().to_owned(),
+            dir: DirArgs::below(folder.path()),
             commands: 20_000,
             rounds: 1,
             live_orders: 12_000,
             seed: 3,
             core: None,
-            snapshot_core: None,
-            json: false,
+            worker_core: None,
         };
         // On a busy machine, the snapshot agent may get no time in such a short round.
         let report = loop {
             match run(&arguments) {
-                Err(SnapshotsBenchError::NoSnapshot) if arguments.commands < 5_000_000 => {
+                Err(error)
+                    if error.to_string().contains("increase --commands")
+                        && arguments.commands < 5_000_000 =>
+                {
                     arguments.commands *= 4;
+                    folder = tempfile::tempdir().unwrap();
+                    arguments.dir = DirArgs::below(folder.path());
                 }
                 other => break other.unwrap(),
             }
@@ -232,7 +221,7 @@ mod tests {
             report.snapshots > 0 && report.snapshot_bytes > 20_000,
             "{report}"
         );
-        let arms = [&report.nothing, &report.busy_loop, &report.with_snapshots];
+        let arms = [&report.idle, &report.busy_loop, &report.with_snapshots];
         for arm in arms {
             assert_eq!(arm.latency.count, u64::from(arguments.commands), "{report}");
             assert!(

@@ -3,7 +3,7 @@
 //! The runs are short and measure nothing. They check that every request is answered and counted.
 
 use lockstep_bench::echo::{EchoOptions, EchoServer};
-use lockstep_bench::load::floor::{Turn, against_floor};
+use lockstep_bench::load::baseline::{Turn, against_baseline};
 use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run};
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Class, Market, Mix};
@@ -126,7 +126,7 @@ fn a_closed_loop_keeps_its_window() {
 }
 
 #[test]
-fn venue_and_floor_take_turns() {
+fn venue_and_baseline_take_turns() {
     let venue = EchoServer::start(echo_options(DriverKind::Auto)).expect("echo server");
     let mut options = load_options(venue.address(), DriverKind::Auto, 1);
     options.duration = Duration::from_millis(60);
@@ -135,25 +135,25 @@ fn venue_and_floor_take_turns() {
         turns.push(turn);
         Ok(())
     };
-    let report =
-        against_floor(&options, &echo_options(DriverKind::Auto), 2, &mut turn).expect("both run");
+    let report = against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut turn)
+        .expect("both run");
     assert_eq!(
         turns,
         [
             Turn::Venue,
-            Turn::Floor,
+            Turn::Baseline,
             Turn::Venue,
-            Turn::Floor,
+            Turn::Baseline,
             Turn::Venue
         ]
     );
-    assert_eq!((report.venue.len(), report.floor.len()), (2, 2));
-    assert_eq!(report.floor[0].setting.policy, "none (echo)");
-    assert!(report.p50.floor_ns > 0 && report.p50.ratio_per_mille > 0);
+    assert_eq!((report.venue.len(), report.baseline.len()), (2, 2));
+    assert_eq!(report.baseline[0].setting.policy, "none (echo)");
+    assert!(report.p50.baseline_ns > 0 && report.p50.ratio_per_mille > 0);
     let text = report.to_string();
     for share in &report.tail {
         assert!(share.venue_ppm <= 1_000_000 && share.own_per_mille <= 1_000);
-        let row = format!("over {:>5} µs", share.slower_than_ns / 1000);
+        let row = format!("over {} µs", share.slower_than_ns / 1000);
         assert!(text.contains(&row), "{text}");
     }
     assert_eq!(report.segment_changes, None);
@@ -196,7 +196,7 @@ fn the_venue_is_never_left_stopped() {
         turns.push(turn);
         Ok(())
     };
-    against_floor(&options, &echo_options(DriverKind::Auto), 2, &mut turn)
+    against_baseline(&options, &echo_options(DriverKind::Auto), 2, &mut turn)
         .expect_err("nobody listens");
     assert_eq!(turns.last(), Some(&Turn::Venue));
 }
@@ -260,7 +260,7 @@ fn half_of_the_throughput_is_measured_after_the_rounds() {
     options.warm_up = Duration::ZERO;
     options.duration = Duration::from_millis(60);
     let echo = echo_options(DriverKind::Auto);
-    let mut report = against_floor(&options, &echo, 1, &mut |_| Ok(())).expect("both run");
+    let mut report = against_baseline(&options, &echo, 1, &mut |_| Ok(())).expect("both run");
     assert!(report.half.is_none());
     report.add_half(&options, 2).expect("it runs");
     let half = report.half.as_ref().expect("it was asked for");
@@ -270,5 +270,5 @@ fn half_of_the_throughput_is_measured_after_the_rounds() {
         per_s: half.offered_per_s,
     };
     assert!(half.runs.iter().all(|run| run.pace == paced), "{report}");
-    assert!(report.to_string().contains("half of it"), "{report}");
+    assert!(report.to_string().contains("half load, "), "{report}");
 }

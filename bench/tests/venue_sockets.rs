@@ -3,9 +3,9 @@
 //! The test server ends while requests are on their way, and keeps its streams, like a venue with a journal.
 
 use crate::common::{Durable, Server};
-use lockstep_bench::load::beside::run_rounds;
+use lockstep_bench::load::isolation::run_rounds;
 use lockstep_bench::load::neighbours::NeighbourOptions;
-use lockstep_bench::load::run::{LoadOptions, Pace, run as run_load, run_beside};
+use lockstep_bench::load::run::{LoadOptions, Pace, run as run_load, run_with_neighbours};
 use lockstep_bench::load::schedule::Profile;
 use lockstep_bench::load::stream::{Market, Mix};
 use lockstep_bench::market::lobster::LobsterFiles;
@@ -25,7 +25,7 @@ use std::time::{Duration, Instant};
 
 const SYMBOL: [u8; 8] = *b"TEST    ";
 const USERS: [[u8; 6]; 3] = [*b"MAKER ", *b"TAKER ", *b"REVEAL"];
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn drivers() -> Vec<DriverKind> {
     let report = probe();
@@ -74,7 +74,7 @@ fn poll_until(
             traders.traders().iter().map(told).collect()
         };
         assert!(
-            started.elapsed() < PATIENCE,
+            started.elapsed() < TIMEOUT,
             "waited for {what}: {:?}",
             state()
         );
@@ -122,7 +122,7 @@ fn traders_receive_everything_exactly_once_across_crashes() {
             // Sends small bursts until the server has ended, so that many requests are unanswered at that moment.
             let started = Instant::now();
             while !server.is_dead() || !traders.are_down() {
-                assert!(started.elapsed() < PATIENCE, "the server does not end");
+                assert!(started.elapsed() < TIMEOUT, "the server does not end");
                 for _ in 0..20 {
                     match send_one(&mut traders, &mut random) {
                         Ok(()) | Err(RequestError::NotReady { .. } | RequestError::Send(_)) => {}
@@ -262,7 +262,7 @@ fn changes_are_observed_in_the_order_of_the_messages() {
             }
         };
         traders.poll(&mut observe).expect("a sound venue");
-        assert!(started.elapsed() < PATIENCE, "{executed:?}");
+        assert!(started.elapsed() < TIMEOUT, "{executed:?}");
     }
     traders.log_out();
     poll_until(&mut traders, "the goodbye", Traders::are_down);
@@ -424,7 +424,9 @@ fn neighbours_flood_stall_and_are_refused_beside_a_measured_session() {
         // with twice the time.
         let report = loop {
             let report = run_rounds(&options, &neighbours, 1).expect("run");
-            let counts = report.beside[0].neighbours.expect("they were there");
+            let counts = report.with_neighbours[0]
+                .neighbours
+                .expect("they were there");
             let ms = options.duration.as_millis() as u64;
             let count = |per_s: u64| per_s * ms / 1000;
             let is_enough = counts.turns > 100
@@ -433,20 +435,23 @@ fn neighbours_flood_stall_and_are_refused_beside_a_measured_session() {
             if is_enough {
                 break report;
             }
-            assert!(ms < 10_000, "{}", report.beside[0]);
+            assert!(ms < 10_000, "{}", report.with_neighbours[0]);
             options.duration *= 2;
         };
-        let (alone, beside) = (&report.alone[0], &report.beside[0]);
+        let (alone, disturbed) = (&report.alone[0], &report.with_neighbours[0]);
         let sent = 500 * (options.warm_up + options.duration).as_millis() as u64 / 1000;
-        for run in [alone, beside] {
+        for run in [alone, disturbed] {
             let counts = run.counts;
             assert_eq!((counts.sent, counts.answered), (sent, sent), "{run}");
             assert_eq!((counts.refused, counts.out_of_order), (0, 0), "{run}");
         }
         assert_eq!(alone.neighbours, None);
-        let counts = beside.neighbours.expect("they were there");
-        assert!(counts.stalled_sent > 500, "{beside}");
-        assert!(beside.to_string().contains("that never read"), "{beside}");
+        let counts = disturbed.neighbours.expect("they were there");
+        assert!(counts.stalled_sent > 500, "{disturbed}");
+        assert!(
+            disturbed.to_string().contains("that never read"),
+            "{disturbed}"
+        );
     }
 }
 
@@ -462,7 +467,7 @@ fn neighbours_need_an_open_loop() {
         login_floods: 1,
         ..NeighbourOptions::default()
     };
-    let said = run_beside(&options, &neighbours)
+    let said = run_with_neighbours(&options, &neighbours)
         .expect_err("closed")
         .to_string();
     assert!(said.contains("open loop"), "{said}");

@@ -314,7 +314,7 @@ async def own_load_generator(desk):
     host, port = desk.venue.address
     command = [desk.venue.binary, "bench", "order", "--address", f"{host}:{port}", "--sessions", "2",
                "--login-pattern", "LOAD%:secret1", "--symbol", "SYM20", "--rate", "1000",
-               "--profile", "bursts:10", "--warm-up", "0.1", "--duration", "1.4", "--idle", "park",
+               "--profile", "bursts:10", "--warm-up", "100ms", "--duration", "1400ms", "--idle", "park",
                "--driver", "epoll", "--json"]
     ended = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True,
                                     timeout=50)

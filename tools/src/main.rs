@@ -18,7 +18,6 @@ mod snapshotter;
 mod table;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use lockstep_bench::cli::BenchError;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
 use std::path::PathBuf;
@@ -47,8 +46,7 @@ enum Command {
     /// Create a node's journal; required once, before the first start
     Format(serve::FormatArguments),
     /// Measure: load generator, order book, journal, market replay
-    #[command(subcommand)]
-    Bench(Box<lockstep_bench::cli::BenchCommand>),
+    Bench(Box<lockstep_bench::cli::BenchArgs>),
     /// Trade on a temporary venue, kill it under load, restart it and verify that nothing was lost
     Demo(demo::DemoArguments),
     /// Inspect, verify, replay, export, archive and repair a journal
@@ -122,13 +120,7 @@ fn sim(arguments: &lockstep_sim::cli::SimArguments) -> Result<(), Fatal> {
     }
 }
 
-fn bench(command: &lockstep_bench::cli::BenchCommand) -> Result<(), Fatal> {
+fn bench(arguments: &lockstep_bench::cli::BenchArgs) -> Result<(), Fatal> {
     lockstep_bench::measure::cost::count_allocations_with(allocation::count);
-    let failed = |what: String| Fatal::new(ExitCode::CheckFailed, what);
-    match lockstep_bench::cli::run(command) {
-        Ok(verdict) => output::exit_with(verdict),
-        // The reader of the pipe has seen enough.
-        Err(BenchError::Write { source, .. }) if source.kind() == ErrorKind::BrokenPipe => Ok(()),
-        Err(error) => Err(failed(format!("bench: {error}"))),
-    }
+    lockstep_bench::cli::run(arguments)
 }

@@ -4,7 +4,6 @@
 //! that is reported as an error. The macros `println!` and `eprintln!` would panic in both cases, so clippy forbids
 //! them in the binary (`main.rs`).
 
-use lockstep_bench::cli::Verdict;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -33,16 +32,6 @@ pub fn printed(result: io::Result<()>) -> Result<(), Fatal> {
 pub fn print(text: &str) -> Result<(), Fatal> {
     let mut out = io::stdout().lock();
     printed(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
-}
-
-/// The exit code of every bench that has printed its report (docs/bench.md).
-pub fn exit_with(verdict: Verdict) -> Result<(), Fatal> {
-    let (code, what) = match verdict {
-        Verdict::Good => return Ok(()),
-        Verdict::Missed => (ExitCode::TargetMissed, "a target was missed"),
-        Verdict::Bad => (ExitCode::CheckFailed, "the result is invalid"),
-    };
-    Err(Fatal::new(code, format!("bench: {what}; see the report")))
 }
 
 /// Reports which directory a destructive command is about to modify. The operator may not have typed it.

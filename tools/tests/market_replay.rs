@@ -150,7 +150,7 @@ fn every_stock_of_an_itch_file() {
         return;
     };
     let needed = Command::new(LOCKSTEP)
-        .args(["bench", "replay-market", "--instruments"])
+        .args(["bench", "replay-market", "--print-instruments"])
         .arg(&file)
         .output_in_time()
         .unwrap();

@@ -5,24 +5,14 @@ use super::drive::Checked;
 use super::shapes::Shape;
 use crate::measure::cost::Cost;
 use crate::measure::setting::Setting;
+use crate::measure::stats::{median, per_second};
 use crate::measure::ticks::{TickHistogram, Ticks};
+use crate::runner::Report;
+use crate::runner::table::{Table, cells, decimal};
 use lockstep_core::book::{BookBounds, OrderBook};
 use serde::Serialize;
 use std::fmt;
 use std::time::Instant;
-
-/// The median; the upper of the two for an even number of values.
-pub fn median(values: impl Iterator<Item = u64>) -> u64 {
-    let mut values: Vec<u64> = values.collect();
-    values.sort_unstable();
-    values.get(values.len() / 2).copied().unwrap_or(0)
-}
-
-/// Operations a second.
-pub fn rate(operations: u64, wall_ns: u64) -> u64 {
-    let scaled = u128::from(operations) * 1_000_000_000;
-    scaled.checked_div(u128::from(wall_ns)).unwrap_or(0) as u64
-}
 
 /// A timed pass and its cost.
 #[derive(Clone, Copy, Debug)]
@@ -49,8 +39,8 @@ pub struct LatencyNs {
     pub p50: u64,
     pub p90: u64,
     pub p99: u64,
-    pub p999: u64,
-    pub p9999: u64,
+    pub p99_9: u64,
+    pub p99_99: u64,
     pub max: u64,
 }
 
@@ -61,8 +51,8 @@ impl LatencyNs {
             p50: at(500_000),
             p90: at(900_000),
             p99: at(990_000),
-            p999: at(999_000),
-            p9999: at(999_900),
+            p99_9: at(999_000),
+            p99_99: at(999_900),
             max: ticks.ns(median(rounds.iter().map(TickHistogram::max))),
         }
     }
@@ -73,7 +63,7 @@ impl fmt::Display for LatencyNs {
         write!(
             f,
             "p50 {} · p90 {} · p99 {} · p99.9 {} · p99.99 {} · max {}",
-            self.p50, self.p90, self.p99, self.p999, self.p9999, self.max
+            self.p50, self.p90, self.p99, self.p99_9, self.p99_99, self.max
         )
     }
 }
@@ -108,13 +98,13 @@ pub struct ShapeReport {
     pub operations_per_s: u64,
     pub ns_per_operation: f64,
     /// Speed compared with the default stream in the same run, in per cent, without announcements.
-    pub share_per_cent: u64,
+    pub percent_of_default: u64,
     /// Throughput if each operation is announced some operations earlier.
     pub announced_operations_per_s: u64,
     pub announced_ns_per_operation: f64,
     /// Speed compared with the default stream in the same run, in per cent, with or without announcements, whichever is
     /// faster.
-    pub announced_share_per_cent: u64,
+    pub announced_percent_of_default: u64,
 }
 
 impl ShapeReport {
@@ -129,12 +119,12 @@ impl ShapeReport {
             operations,
             trade_count: shape.trades.trades,
             trade_hash: (shape.books == 1).then(|| format!("{:016x}", shape.trades.hash)),
-            operations_per_s: rate(operations, alone),
+            operations_per_s: per_second(operations, alone),
             ns_per_operation: each(alone),
-            share_per_cent: 0,
-            announced_operations_per_s: rate(operations, announced),
+            percent_of_default: 0,
+            announced_operations_per_s: per_second(operations, announced),
             announced_ns_per_operation: each(announced),
-            announced_share_per_cent: 0,
+            announced_percent_of_default: 0,
         }
     }
 }
@@ -163,8 +153,8 @@ pub struct BookReport {
     /// Highest number in any timed pass. None if the binary does not count them.
     pub allocations: Option<u64>,
     pub live_orders_max: u32,
-    pub orders_bound: u32,
-    pub levels_bound: u32,
+    pub orders_max: u32,
+    pub levels_max: u32,
     /// Bytes for each order that the book has room for: the order and its part of the index.
     pub bytes_per_order: usize,
     pub shapes: Vec<ShapeReport>,
@@ -188,17 +178,17 @@ impl BookReport {
         let wall_ns = median(measured.book.iter().map(|run| run.wall_ns));
         let empty_ns = median(measured.empty.iter().map(|run| run.wall_ns));
         let each = |ns: u64| ns as f64 / operations.max(1) as f64;
-        let operations_per_s = rate(operations, wall_ns);
+        let operations_per_s = per_second(operations, wall_ns);
         let announced_ns = median(measured.announced.iter().map(|run| run.wall_ns));
-        let announced_per_s = rate(operations, announced_ns);
+        let announced_per_s = per_second(operations, announced_ns);
         let announced = measured.announced.first();
         let share = |part: u64, whole: u64| {
             let hundredfold = u128::from(part) * 100;
             hundredfold.checked_div(u128::from(whole)).unwrap_or(0) as u64
         };
         for shape in &mut shapes {
-            shape.share_per_cent = share(shape.operations_per_s, operations_per_s);
-            shape.announced_share_per_cent = share(
+            shape.percent_of_default = share(shape.operations_per_s, operations_per_s);
+            shape.announced_percent_of_default = share(
                 shape.announced_operations_per_s,
                 operations_per_s.max(announced_per_s),
             );
@@ -222,8 +212,8 @@ impl BookReport {
             page_faults: most.page_faults,
             allocations: most.allocations,
             live_orders_max: checked.live_max,
-            orders_bound: bounds.orders_max,
-            levels_bound: bounds.levels_max,
+            orders_max: bounds.orders_max,
+            levels_max: bounds.levels_max,
             bytes_per_order: OrderBook::bytes_per_order(),
             shapes,
             setting,
@@ -233,6 +223,12 @@ impl BookReport {
 
 fn price(tick: Option<u32>) -> String {
     tick.map_or("none".to_owned(), |tick| tick.to_string())
+}
+
+impl Report for BookReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
 }
 
 impl fmt::Display for BookReport {
@@ -261,7 +257,7 @@ impl fmt::Display for BookReport {
             .collect();
         writeln!(
             f,
-            "book     {:>12} operations/s, {:.2} ns each (rounds {}); empty loop {:.2} ns",
+            "book      {} operations/s, {:.2} ns each (rounds {}); empty loop {:.2} ns",
             self.operations_per_s,
             self.ns_per_operation,
             rounds.join(" "),
@@ -271,7 +267,7 @@ impl fmt::Display for BookReport {
             self.announced_operations_per_s,
             self.announced_ns_per_operation,
         ) {
-            writeln!(f, "announced{rate:>12} operations/s, {ns:.2} ns each")?;
+            writeln!(f, "announced {rate} operations/s, {ns:.2} ns each")?;
         }
         writeln!(f, "latency  ns: {}", self.latency_ns)?;
         writeln!(f, "timer    ns: {} (part of every latency)", self.timer_ns)?;
@@ -284,25 +280,37 @@ impl fmt::Display for BookReport {
              {}, allocations {allocations}",
             self.bytes_per_order,
             self.live_orders_max,
-            self.orders_bound,
-            self.levels_bound,
+            self.orders_max,
+            self.levels_max,
             self.page_faults
         )?;
-        for shape in &self.shapes {
-            writeln!(
-                f,
-                "{:<17}{:>12} operations/s, {:.2} ns each, {} % of the default; announced {:>12}, {:.2} ns, {} %: {}; hash {}",
-                shape.name,
-                shape.operations_per_s,
-                shape.ns_per_operation,
-                shape.share_per_cent,
-                shape.announced_operations_per_s,
-                shape.announced_ns_per_operation,
-                shape.announced_share_per_cent,
-                shape.what,
-                shape.trade_hash.as_deref().unwrap_or("of each book")
-            )?;
+        if self.shapes.is_empty() {
+            return Ok(());
         }
-        write!(f, "{}", self.setting)
+        let mut table = Table::new([
+            "scenario",
+            "operations/s",
+            "ns",
+            "% of default",
+            "announced/s",
+            "ns",
+            "%",
+            "hash",
+            "description",
+        ]);
+        for it in &self.shapes {
+            table.row(cells![
+                it.name,
+                it.operations_per_s,
+                decimal(it.ns_per_operation),
+                it.percent_of_default,
+                it.announced_operations_per_s,
+                decimal(it.announced_ns_per_operation),
+                it.announced_percent_of_default,
+                it.trade_hash.as_deref().unwrap_or("-"),
+                it.what
+            ]);
+        }
+        write!(f, "\n{table}")
     }
 }

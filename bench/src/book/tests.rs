@@ -1,5 +1,6 @@
 //! Runs the bench on small inputs, and compares the book with the generators.
 
+use super::drive::StreamError;
 use super::*;
 use crate::workload::generate::generate_shape;
 use crate::workload::record::Operation;
@@ -13,7 +14,6 @@ fn arguments(seed: u64, operations: u64) -> BookArgs {
         rounds: 1,
         no_shapes: true,
         core: None,
-        json: false,
     }
 }
 
@@ -158,7 +158,7 @@ fn a_report_has_its_fields() {
     ] {
         assert!(!json[field].is_null(), "{field}");
     }
-    for field in ["p50", "p99", "p999", "p9999", "max"] {
+    for field in ["p50", "p99", "p99_9", "p99_99", "max"] {
         assert!(json["latency_ns"][field].as_u64() > Some(0), "{field}");
     }
 }

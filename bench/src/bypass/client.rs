@@ -1,7 +1,8 @@
 //! The side that measures: sends a message, and spins until the answer is here.
 
 use super::server::driver;
-use super::{BYPASS, BypassBenchError, KERNEL, MESSAGE_BYTES, PATIENCE};
+use super::{BYPASS, KERNEL, MESSAGE_BYTES, TIMEOUT};
+use anyhow::{Result, anyhow, bail};
 use lockstep_net::{
     AnyDriver, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId,
 };
@@ -54,10 +55,10 @@ impl Handler for Answers {
 
 impl Client {
     /// `interface`: the network card for kernel bypass on this side.
-    pub fn connect(address: SocketAddr, interface: Option<&str>) -> Result<Self, BypassBenchError> {
+    pub fn connect(address: SocketAddr, interface: Option<&str>) -> Result<Self> {
         let way = match interface {
             None => Way::Socket(patiently(address, || {
-                let stream = TcpStream::connect_timeout(&address, PATIENCE)?;
+                let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
                 stream.set_nodelay(true)?;
                 stream.set_nonblocking(true)?;
                 Ok(stream)
@@ -95,7 +96,7 @@ impl Client {
     }
 
     /// Exchanges one message. Returns the time in ns, and whether the kernel or the bypass sent the answer.
-    pub fn round(&mut self) -> Result<(u64, u8), BypassBenchError> {
+    pub fn round(&mut self) -> Result<(u64, u8)> {
         let mut answer = [0; MESSAGE_BYTES];
         let sent_at = Instant::now();
         let exchanged = match &mut self.way {
@@ -105,7 +106,7 @@ impl Client {
                 answers.exchange(driver, &mut answer)
             }
         };
-        exchanged.map_err(BypassBenchError::Broken)?;
+        exchanged.map_err(|error| anyhow!("the connection to the peer is broken: {error}"))?;
         let ns = sent_at.elapsed().as_nanos() as u64;
         if answer[0] == KERNEL && self.message[0] == BYPASS {
             self.refused = Some(answer);
@@ -124,10 +125,7 @@ impl Client {
 
 /// Connects, and tries again while there is no way to the other machine. Some cards reset their link when kernel bypass
 /// starts, on either side.
-fn patiently<T>(
-    address: SocketAddr,
-    mut connect: impl FnMut() -> io::Result<T>,
-) -> Result<T, BypassBenchError> {
+fn patiently<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result<T>) -> Result<T> {
     use ErrorKind::{HostUnreachable, NetworkDown, NetworkUnreachable};
     const PAUSE: Duration = Duration::from_millis(100);
     let began = Instant::now();
@@ -137,8 +135,10 @@ fn patiently<T>(
             Err(error) => error,
         };
         let may_pass = [HostUnreachable, NetworkUnreachable, NetworkDown].contains(&source.kind());
-        if !may_pass || began.elapsed() > PATIENCE {
-            return Err(BypassBenchError::Connect { address, source });
+        if !may_pass || began.elapsed() > TIMEOUT {
+            bail!(
+                "cannot connect to {address} ({source}); first run `lockstep bench bypass --interface NIC` there"
+            );
         }
         std::thread::sleep(PAUSE);
     }
@@ -150,7 +150,7 @@ fn open(driver: &mut AnyDriver, address: SocketAddr) -> io::Result<(ConnectionId
     while !answers.is_connected {
         driver.flush();
         driver.poll(&mut answers);
-        let late = (began.elapsed() > PATIENCE).then_some(ErrorKind::TimedOut);
+        let late = (began.elapsed() > TIMEOUT).then_some(ErrorKind::TimedOut);
         if let Some(kind) = answers.ended.or(late) {
             return Err(kind.into());
         }
@@ -166,7 +166,7 @@ fn exchange(stream: &mut TcpStream, message: &Message, answer: &mut Message) -> 
             Ok(0) => return Err(ErrorKind::UnexpectedEof.into()),
             Ok(count) => filled += count,
             Err(error) if error.kind() != ErrorKind::WouldBlock => return Err(error),
-            Err(_) if began.elapsed() > PATIENCE => return Err(ErrorKind::TimedOut.into()),
+            Err(_) if began.elapsed() > TIMEOUT => return Err(ErrorKind::TimedOut.into()),
             Err(_) => {}
         }
     }
@@ -179,7 +179,7 @@ impl Answers {
         while self.bytes.len() < answer.len() {
             driver.flush();
             driver.poll(self);
-            let late = (began.elapsed() > PATIENCE).then_some(ErrorKind::TimedOut);
+            let late = (began.elapsed() > TIMEOUT).then_some(ErrorKind::TimedOut);
             if let Some(kind) = self.ended.or(late) {
                 return Err(kind.into());
             }

@@ -13,12 +13,17 @@
 mod client;
 mod server;
 
-use crate::measure::latency::{Latency, SUMMARY_HEADING, Summary};
+use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, PinError, describe, pin};
+use crate::measure::thread::{Idle, describe, pin};
+use crate::measure::thread::{in_own_thread, join};
+use crate::runner::options::{DAY, duration_in};
+use crate::runner::table::{Table, cells, decimal};
+use crate::runner::{Report, progress};
+use anyhow::{Result, anyhow};
 use clap::Args;
 use client::Client;
-use lockstep_net::{NetError, VirtualWire};
+use lockstep_net::VirtualWire;
 use serde::Serialize;
 use server::Server;
 use std::fmt;
@@ -26,7 +31,6 @@ use std::io::{self, Write};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
-use thiserror::Error;
 
 const MESSAGE_BYTES: usize = 60;
 /// First byte of a message: the client's choice. First byte of an answer: which of the two sent it.
@@ -37,64 +41,33 @@ const TURN: Duration = Duration::from_millis(20);
 /// After a change, the first round trips are not counted, except for the longest one.
 const CHANGE: Duration = Duration::from_millis(5);
 /// No answer takes longer, unless the connection is broken.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Debug, Args)]
 pub struct BypassArgs {
     /// Network card for kernel bypass on this machine. Without --peer: echo messages there until Ctrl-C
-    #[arg(long)]
+    #[arg(long, value_name = "NAME")]
     pub interface: Option<String>,
     /// Address of the machine that echoes: measure
-    #[arg(long)]
+    #[arg(long, value_name = "ADDRESS")]
     pub peer: Option<IpAddr>,
     /// Two network cards of this machine which a cable connects: measure between them. Nothing else may use them
-    #[arg(long, num_args = 2, value_names = ["CARD", "CARD"], conflicts_with_all = ["interface", "peer"])]
+    #[arg(long, num_args = 2, value_names = ["NIC", "NIC"], conflicts_with_all = ["interface", "peer"])]
     pub cable: Vec<String>,
     /// Port of the machine that echoes
     #[arg(long, default_value_t = 9_777)]
     pub port: u16,
-    /// Seconds to measure
-    #[arg(long, default_value_t = 10, value_parser = clap::value_parser!(u64).range(1..=86_400))]
-    pub seconds: u64,
+    /// How long to measure
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
+    pub duration: Duration,
     /// Core of the thread, which always spins
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Print one JSON object instead of the table
-    #[arg(long)]
-    pub json: bool,
-}
-
-/// Why there are no figures.
-#[derive(Debug, Error)]
-pub enum BypassBenchError {
-    #[error(transparent)]
-    Net(#[from] NetError),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error(
-        "cannot connect to {address} ({source}); first run `lockstep bench bypass --interface CARD` there"
-    )]
-    Connect {
-        address: SocketAddr,
-        source: io::Error,
-    },
-    #[error("the connection to the other machine is broken: {0}")]
-    Broken(io::Error),
-    #[error(
-        "virtual network cards need root and `ip` ({0}); for real ones, use --cable, or --interface and --peer"
-    )]
-    Virtual(io::Error),
-    #[error("cannot take these cards for the measurement ({0}); it needs root and `ip`")]
-    Cable(io::Error),
-    #[error("cannot print: {0}")]
-    Print(io::Error),
 }
 
 /// Latencies with the kernel and with kernel bypass, in ns.
 #[derive(Clone, Debug, Serialize)]
 pub struct BypassReport {
-    /// `bypass`: what kind of report this is.
-    pub bench: &'static str,
     pub setting: Setting,
     /// How kernel bypass uses the card of the side that echoes. Empty if this is another machine, which prints it there.
     pub card: String,
@@ -108,47 +81,35 @@ pub struct BypassReport {
     pub reason: String,
 }
 
-impl BypassReport {
-    /// Both columns have figures.
-    #[must_use]
-    pub fn is_valid(&self) -> bool {
-        self.kernel.count > 0 && self.bypass.count > 0
+impl Report for BypassReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn invalid_reasons(&self) -> Vec<String> {
+        let is_empty = self.kernel.count == 0 || self.bypass.count == 0;
+        Vec::from_iter(is_empty.then(|| "the connection was never bypassed".to_owned()))
     }
 }
 
 impl fmt::Display for BypassReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         if !self.card.is_empty() {
             writeln!(f, "{}", self.card)?;
         }
-        writeln!(f, "{SUMMARY_HEADING}")?;
-        writeln!(f, "{}", self.kernel.row("kernel"))?;
-        writeln!(f, "{}", self.bypass.row("bypass"))?;
-        let figures: [fn(&Summary) -> u64; 6] = [
-            |it| it.min,
-            |it| it.p50,
-            |it| it.p90,
-            |it| it.p99,
-            |it| it.p99_9,
-            |it| it.p99_99,
-        ];
-        write!(f, "{:<26}", "bypass / kernel")?;
-        for figure in figures {
-            let per_cent = figure(&self.bypass) * 100 / figure(&self.kernel).max(1);
-            write!(f, " {:>6}.{:02}", per_cent / 100, per_cent % 100)?;
-        }
-        write!(
+        let mut table = Table::latencies([("kernel", &self.kernel), ("bypass", &self.bypass)]);
+        let figures = |it: &Summary| [it.min, it.p50, it.p90, it.p99, it.p99_9, it.p99_99];
+        let pairs = figures(&self.bypass).into_iter().zip(figures(&self.kernel));
+        let ratios = pairs.map(|(bypass, kernel)| decimal(bypass as f64 / kernel.max(1) as f64));
+        table.row(cells!["bypass / kernel", ""].into_iter().chain(ratios));
+        writeln!(
             f,
-            "\nlongest answer during a change between them: {} µs; answers not counted: {}",
+            "{table}longest round trip while switching: {} µs; round trips on the wrong data path: {}",
             self.change_ns_max / 1000,
             self.uncounted
         )?;
-        if !self.is_valid() {
-            write!(f, "\nINVALID: the connection never had kernel bypass")?;
-        }
         if !self.reason.is_empty() {
-            write!(f, "\nthe kernel carried it because: {}", self.reason)?;
+            writeln!(f, "fallback reason: {}", self.reason)?;
         }
         Ok(())
     }
@@ -159,7 +120,7 @@ pub fn run(
     args: &BypassArgs,
     out: &mut dyn Write,
     stop: &AtomicBool,
-) -> Result<Option<BypassReport>, BypassBenchError> {
+) -> Result<Option<BypassReport>> {
     if let Some(core) = args.core {
         pin(core)?;
     }
@@ -177,8 +138,7 @@ pub fn run(
                 out,
                 "{line}\non the other machine: lockstep bench bypass --peer ADDRESS --port {}",
                 args.port
-            )
-            .map_err(BypassBenchError::Print)?;
+            )?;
             server.serve(stop);
             Ok(None)
         }
@@ -187,17 +147,25 @@ pub fn run(
 }
 
 /// Runs both sides on this machine, in threads of their own, because these leave the host's network.
-fn on_this_machine(args: &BypassArgs) -> Result<BypassReport, BypassBenchError> {
+fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
+    let cable_error = |error| {
+        anyhow!("cannot take these NICs for the measurement ({error}); it needs root and `ip`")
+    };
+    let virtual_error = |error: io::Error| {
+        anyhow!(
+            "virtual NICs need root and `ip` ({error}); for real ones, use --cable, or --interface and --peer"
+        )
+    };
     let stop = AtomicBool::new(false);
     let both = || {
         let (wire, card) = match args.cable.as_slice() {
             [venue, client] => {
                 let wire = VirtualWire::over_cable([venue, client]);
-                (wire.map_err(BypassBenchError::Cable)?, venue.as_str())
+                (wire.map_err(cable_error)?, venue.as_str())
             }
             _ => {
                 let wire = VirtualWire::new(1);
-                let wire = wire.map_err(BypassBenchError::Virtual)?;
+                let wire = wire.map_err(virtual_error)?;
                 (wire, VirtualWire::CARD)
             }
         };
@@ -220,25 +188,24 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport, BypassBenchError> 
                 _ => Err(io::ErrorKind::NotConnected.into()),
             };
             stop.store(true, Ordering::Relaxed);
-            let served = server.join();
-            served.unwrap_or_else(|panic| std::panic::resume_unwind(panic))?;
-            report.map_err(BypassBenchError::Virtual)?
+            join(server)?;
+            report.map_err(virtual_error)?
         })
     };
-    let outcome = std::thread::scope(|scope| scope.spawn(both).join());
-    outcome.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    in_own_thread(both)
 }
 
 fn measure(
     address: SocketAddr,
     interface: Option<&str>,
     args: &BypassArgs,
-) -> Result<BypassReport, BypassBenchError> {
+) -> Result<BypassReport> {
     let mut client = Client::connect(address, interface)?;
     let (mut times, mut changes) = ([Latency::new(), Latency::new()], Latency::new());
     let mut uncounted = 0;
+    progress::status(format!("measuring for {:?}", args.duration));
     let began = Instant::now();
-    while began.elapsed() < Duration::from_secs(args.seconds) {
+    while began.elapsed() < args.duration {
         for chosen in [KERNEL, BYPASS] {
             client.choose(chosen);
             let changed = Instant::now();
@@ -263,7 +230,6 @@ fn measure(
         }
     );
     Ok(BypassReport {
-        bench: "bypass",
         setting: Setting::new(client.driver(), "none", &layout),
         card: String::new(),
         kernel: times[0].summary(),
@@ -284,9 +250,8 @@ mod tests {
             peer: None,
             cable: Vec::new(),
             port: 9_777,
-            seconds: 1,
+            duration: Duration::from_secs(1),
             core: None,
-            json: false,
         }
     }
 
@@ -322,7 +287,7 @@ mod tests {
             let measured = measured.unwrap().unwrap();
             assert!(measured.card.starts_with(card), "{measured}");
             report = measured.to_string();
-            if measured.is_valid() {
+            if measured.invalid_reasons().is_empty() {
                 return assert!(report.contains("bypass / kernel"), "{report}");
             }
         }
@@ -351,6 +316,6 @@ mod tests {
             port: 1,
             ..args()
         });
-        assert!(error.contains("--interface CARD"), "{error}");
+        assert!(error.contains("--interface NIC"), "{error}");
     }
 }

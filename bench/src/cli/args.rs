@@ -8,9 +8,11 @@ use crate::load::stream::{Market, Mix};
 use crate::load::sweep::Range;
 use crate::market::replay::{MISMATCHES_MAX, WINDOW_MAX};
 use crate::measure::thread::Idle;
+use crate::runner::options::{DAY, duration_in};
 use clap::Args;
 use lockstep_client::request::symbol;
 use lockstep_net::{DriverKind, Limits};
+use lockstep_runtime::notation::parse_price;
 use lockstep_wire::soup::Login;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -20,37 +22,43 @@ use std::time::Duration;
 #[derive(Clone, Debug, Args)]
 pub struct LoadArgs {
     /// Requests a second over all sessions (open loop).
-    #[arg(long, default_value_t = 20_000, conflicts_with = "window")]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 20_000,
+        conflicts_with = "in_flight"
+    )]
     pub rate: u64,
     /// How the requests are spread: even, bursts:N (N at once), market (as on a recorded day).
-    #[arg(long, default_value = "even", conflicts_with = "window")]
+    #[arg(long, default_value = "even", conflicts_with = "in_flight")]
     pub profile: Profile,
     /// Measure one rate after another, FROM:TO requests a second, each half as high again, until the venue cannot
     /// follow.
-    #[arg(long, value_name = "FROM:TO", conflicts_with_all = ["window", "rate"])]
+    #[arg(long, value_name = "FROM:TO", conflicts_with_all = ["in_flight", "rate"])]
     pub sweep: Option<Range>,
     /// Use a closed loop instead, with this number of unanswered requests for each session.
-    #[arg(long)]
-    pub window: Option<usize>,
+    #[arg(long, value_name = "N")]
+    pub in_flight: Option<usize>,
     /// Weights of enter:cancel:replace:cross.
     #[arg(long, default_value = "430:390:50:130", value_parser = parse_mix)]
     pub mix: Mix,
+    /// Seed of the generated orders
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Seconds of load before the measurement.
-    #[arg(long, default_value = "2", value_parser = parse_seconds)]
+    /// Load before the measurement, which is not counted
+    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration_in(Duration::ZERO..=DAY))]
     pub warm_up: Duration,
-    /// Seconds of the measurement.
-    #[arg(long, default_value = "10", value_parser = parse_seconds)]
+    /// How long to measure
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
     pub duration: Duration,
     /// Highest number of unanswered requests of a session.
-    #[arg(long, default_value_t = 16_384)]
+    #[arg(long, value_name = "N", default_value_t = 16_384)]
     pub in_flight_max: usize,
     /// Highest number of a session's own resting orders.
-    #[arg(long, default_value_t = 1_000)]
+    #[arg(long, value_name = "N", default_value_t = 1_000)]
     pub resting_max: usize,
     /// Core of the load generator.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
     /// What the generator does while no request is due.
     #[arg(long, value_enum, default_value_t = Idle::Spin)]
@@ -59,20 +67,17 @@ pub struct LoadArgs {
     #[arg(long, default_value = "auto")]
     pub driver: DriverKind,
     /// Symbol to trade; can be repeated, sessions take turns.
-    #[arg(long = "symbol", default_value = "LKST", value_parser = parse_symbol)]
+    #[arg(long = "symbol", value_name = "SYMBOL", default_value = "LKST", value_parser = parse_symbol)]
     pub symbols: Vec<Symbol>,
-    /// Price around which orders are entered, in 1/10,000.
-    #[arg(long, default_value_t = 1_000_000)]
+    /// Price around which orders are entered
+    #[arg(long, value_name = "PRICE", default_value = "100", value_parser = parse_price)]
     pub price: u64,
-    /// Tick size of the symbols, in 1/10,000.
-    #[arg(long, default_value_t = 100)]
-    pub tick: u64,
+    /// Tick size of the symbols
+    #[arg(long, value_name = "PRICE", default_value = "0.01", value_parser = parse_price)]
+    pub tick_size: u64,
     /// Shares of every order.
-    #[arg(long, default_value_t = 100)]
+    #[arg(long, value_name = "N", default_value_t = 100)]
     pub quantity: u32,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
     /// Write the raw histograms to files PREFIX-CLASS.hgrm.
     #[arg(long, value_name = "PREFIX")]
     pub hgrm: Option<PathBuf>,
@@ -88,10 +93,10 @@ pub struct LoadArgs {
 #[derive(Clone, Debug, Args)]
 pub struct ServerArgs {
     /// Core of the echo server.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub server_core: Option<usize>,
     /// What the echo server does while nothing arrives.
-    #[arg(long, value_enum, default_value_t = Idle::Spin)]
+    #[arg(long, value_name = "IDLE", value_enum, default_value_t = Idle::Spin)]
     pub server_idle: Idle,
 }
 
@@ -101,16 +106,21 @@ pub struct OrderArgs {
     #[arg(long)]
     pub address: SocketAddr,
     /// USER:PASSWORD of a session that sends; can be repeated.
-    #[arg(long = "login", required_unless_present = "sessions", value_parser = parse_login)]
+    #[arg(long = "login", value_name = "USER:PASSWORD", required_unless_present = "sessions", value_parser = parse_login)]
     pub logins: Vec<Login>,
     /// Number of sessions that send, with names from --login-pattern.
-    #[arg(long, requires = "pattern", conflicts_with = "logins", value_parser = clap::value_parser!(u64).range(1..=10_000))]
+    #[arg(long, value_name = "N", requires = "pattern", conflicts_with = "logins", value_parser = clap::value_parser!(u64).range(1..=10_000))]
     pub sessions: Option<u64>,
     /// USER:PASSWORD for these sessions; % in USER stands for 1, 2, 3 …
-    #[arg(long = "login-pattern", id = "pattern", requires = "sessions")]
+    #[arg(
+        long = "login-pattern",
+        value_name = "USER:PASSWORD",
+        id = "pattern",
+        requires = "sessions"
+    )]
     pub pattern: Option<String>,
     /// USER:PASSWORD of a session that only stays logged in; can be repeated.
-    #[arg(long = "idle-login", value_parser = parse_login)]
+    #[arg(long = "idle-login", value_name = "USER:PASSWORD", value_parser = parse_login)]
     pub idle_logins: Vec<Login>,
     #[command(flatten)]
     pub neighbours: NeighbourArgs,
@@ -118,19 +128,24 @@ pub struct OrderArgs {
     #[arg(long, default_value = "not stated")]
     pub policy: String,
     /// The venue's thread layout, for the report.
-    #[arg(long, default_value = "not stated")]
+    #[arg(long, value_name = "TEXT", default_value = "not stated")]
     pub server_layout: String,
     /// The venue's counters file, to report what the venue did during the measurement.
     #[arg(long, value_name = "FILE")]
     pub counters: Option<PathBuf>,
-    /// Number of rounds in which venue and echo server take turns; 0 measures only the venue.
-    #[arg(long, default_value_t = 0)]
-    pub floor_rounds: usize,
+    /// Number of rounds in which venue and echo server are interleaved; 0 measures only the venue.
+    #[arg(long, value_name = "N", default_value_t = 0)]
+    pub baseline_rounds: usize,
     /// After the rounds, this number of runs at half of the venue's median throughput, open loop.
-    #[arg(long, default_value_t = 0, requires = "floor_rounds")]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 0,
+        requires = "baseline_rounds"
+    )]
     pub half_rounds: usize,
     /// Process id of the venue, which is stopped (SIGSTOP) while the echo server is measured.
-    #[arg(long)]
+    #[arg(long, value_name = "PID")]
     pub venue_pid: Option<u32>,
     #[command(flatten)]
     pub server: ServerArgs,
@@ -142,32 +157,32 @@ pub struct OrderArgs {
 #[derive(Clone, Debug, Args)]
 pub struct NeighbourArgs {
     /// Number of further sessions of the pattern that only stay logged in.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=10_000))]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=10_000))]
     pub idle_sessions: u64,
-    /// … that send as fast as the venue accepts.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
+    /// Number of further sessions that send as fast as the venue accepts.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
     pub flooders: u64,
-    /// Number of unanswered requests of each of them.
-    #[arg(long, default_value_t = 8_192, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
-    pub flood_window: u64,
-    /// … that log in, send and never read.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
+    /// Number of unanswered requests of each flooder.
+    #[arg(long, value_name = "N", default_value_t = 8_192, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    pub flood_in_flight: u64,
+    /// Number of further sessions that log in, send and never read.
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
     pub stalled_readers: u64,
     /// Number of connections that log in with a wrong password, again and again.
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
+    #[arg(long, value_name = "N", default_value_t = 0, value_parser = clap::value_parser!(u64).range(0..=1_000))]
     pub login_floods: u64,
-    /// Number of rounds without and with these sessions, in turns; 0 measures once, with them.
-    #[arg(long, default_value_t = 0, conflicts_with_all = ["floor_rounds", "sweep"])]
-    pub beside_rounds: usize,
+    /// Number of rounds without and with these sessions, interleaved; 0 measures once, with them.
+    #[arg(long, value_name = "N", default_value_t = 0, conflicts_with_all = ["baseline_rounds", "sweep"])]
+    pub neighbour_rounds: usize,
 }
 
 #[derive(Clone, Debug, Args)]
 pub struct EchoArgs {
     /// Sessions that send.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, value_name = "N", default_value_t = 1)]
     pub sessions: usize,
     /// Sessions that only stay logged in.
-    #[arg(long, default_value_t = 0)]
+    #[arg(long, value_name = "N", default_value_t = 0)]
     pub idle_sessions: usize,
     #[command(flatten)]
     pub server: ServerArgs,
@@ -177,15 +192,11 @@ pub struct EchoArgs {
 
 #[derive(Clone, Debug, Args)]
 pub struct FlowArgs {
-    /// LOBSTER message files or ITCH 5.0 files to compare with the model.
-    #[arg(long, num_args = 1.., value_name = "FILE")]
-    pub compare: Vec<PathBuf>,
+    /// LOBSTER message files or ITCH 5.0 files to compare with the model
+    pub files: Vec<PathBuf>,
     /// Seed of the model's run.
-    #[arg(long)]
-    pub seed: Option<u64>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -198,32 +209,32 @@ pub struct ReplayMarketArgs {
     #[arg(long, requires_all = ["maker", "taker", "reveal"])]
     pub address: Option<SocketAddr>,
     /// USER:PASSWORD for resting orders.
-    #[arg(long, value_parser = parse_login)]
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
     pub maker: Option<Login>,
     /// USER:PASSWORD for aggressors.
-    #[arg(long, value_parser = parse_login)]
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
     pub taker: Option<Login>,
     /// USER:PASSWORD for liquidity that the file shows only when it trades.
-    #[arg(long, value_parser = parse_login)]
+    #[arg(long, value_name = "USER:PASSWORD", value_parser = parse_login)]
     pub reveal: Option<Login>,
     /// Highest number of unanswered requests.
-    #[arg(long, default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=WINDOW_MAX as i64))]
-    pub window: u16,
+    #[arg(long, value_name = "N", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..=WINDOW_MAX as i64))]
+    pub in_flight: u16,
     /// Only print the `[[instrument]]` tables that a venue needs for the files.
     #[arg(long)]
-    pub instruments: bool,
+    pub print_instruments: bool,
     /// Highest number of rows (ITCH: messages) to replay.
-    #[arg(long, default_value_t = u64::MAX, hide_default_value = true)]
-    pub rows_max: u64,
+    #[arg(long, value_name = "N", default_value_t = u64::MAX, hide_default_value = true)]
+    pub limit: u64,
     /// Lowest number of compared rows (ITCH: reproduced events) for a valid result.
-    #[arg(long, default_value_t = 1)]
+    #[arg(long, value_name = "N", default_value_t = 1)]
     pub rows_min: u64,
     /// Give up after this number of differences.
-    #[arg(long, default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=MISMATCHES_MAX as i64))]
+    #[arg(long, value_name = "N", default_value_t = 20, value_parser = clap::value_parser!(u16).range(1..=MISMATCHES_MAX as i64))]
     pub mismatches_max: u16,
-    /// Seconds to wait for an answer.
-    #[arg(long, default_value = "10", value_parser = parse_seconds)]
-    pub answer_timeout: Duration,
+    /// How long to wait for a response
+    #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration_in(Duration::from_millis(1)..=DAY))]
+    pub timeout: Duration,
     /// Do not cancel the orders that rest at the end.
     #[arg(long)]
     pub keep_book: bool,
@@ -233,9 +244,6 @@ pub struct ReplayMarketArgs {
     /// What to do while waiting for answers.
     #[arg(long, value_enum, default_value_t = Idle::Yield)]
     pub idle: Idle,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
 }
 
 impl OrderArgs {
@@ -261,7 +269,7 @@ impl OrderArgs {
         let wrong = |user: &str| parse_login(&format!("{user}:WRONG"));
         Ok(NeighbourOptions {
             flooders: self.patterned(behind_idle, args.flooders)?,
-            flood_window: args.flood_window as usize,
+            flood_window: args.flood_in_flight as usize,
             stalled_readers: self.patterned(behind_idle + args.flooders, args.stalled_readers)?,
             stall_requests: STALL_REQUESTS,
             login_floods: args.login_floods as usize,
@@ -297,7 +305,7 @@ impl LoadArgs {
         let market = |Symbol(symbol): &Symbol| Market {
             symbol: *symbol,
             price: self.price,
-            tick: self.tick,
+            tick: self.tick_size,
             quantity: self.quantity,
         };
         LoadOptions {
@@ -306,7 +314,7 @@ impl LoadArgs {
             logins,
             idle_logins,
             markets: self.symbols.iter().map(market).collect(),
-            pace: match self.window {
+            pace: match self.in_flight {
                 Some(requests) => Pace::Window { requests },
                 None => Pace::Rate { per_s: self.rate },
             },
@@ -376,22 +384,4 @@ fn parse_mix(text: &str) -> Result<Mix, String> {
         }
         _ => Err("a mix is four weights, not all 0: enter:cancel:replace:cross".to_owned()),
     }
-}
-
-/// Reads seconds with up to three decimal places.
-fn parse_seconds(text: &str) -> Result<Duration, String> {
-    let complaint = || "seconds, with up to three decimals, at most 86400".to_owned();
-    let (whole, decimals) = text.split_once('.').unwrap_or((text, "0"));
-    if decimals.len() > 3
-        || decimals.is_empty()
-        || !decimals.bytes().all(|byte| byte.is_ascii_digit())
-    {
-        return Err(complaint());
-    }
-    let seconds: u64 = whole.parse().map_err(|_| complaint())?;
-    let millis: u64 = format!("{decimals:0<3}").parse().map_err(|_| complaint())?;
-    if seconds > 86_400 {
-        return Err(complaint());
-    }
-    Ok(Duration::from_millis(seconds * 1000 + millis))
 }

@@ -2,7 +2,6 @@
 //! other, and compares the results.
 
 use super::args::{ReplayMarketArgs, Symbol, parse_symbol};
-use super::{BenchError, Verdict, write};
 use crate::itch::plan::{ItchRecording, needs};
 use crate::itch::reader::{ItchFile, is_itch};
 use crate::itch::survey::survey;
@@ -15,63 +14,93 @@ use crate::market::rows::LobsterRecording;
 use crate::market::run::{Recording, run as run_replay};
 use crate::market::sockets::{SocketLink, SocketOptions};
 use crate::measure::setting::Setting;
+use crate::runner::{self, Output, Verdict, progress};
+use anyhow::Result;
 use serde::Serialize;
-use std::io::{self, IsTerminal, Write};
+use std::fmt;
 use std::path::Path;
 
-/// The result of one file, for JSON.
 #[derive(Serialize)]
-struct FileReport<C> {
+struct MarketReport {
+    files: Vec<FileReport>,
+    rows_min: u64,
+}
+
+#[derive(Serialize)]
+struct FileReport {
     file: String,
     /// The symbol of a LOBSTER file, which has only one.
     symbol: Option<String>,
     setting: Setting,
-    report: Report<C>,
-}
-
-/// The result of one file.
-struct Outcome {
+    /// The counts of the two file formats have different types, so the report is kept rendered.
+    report: serde_json::Value,
+    #[serde(skip)]
     text: String,
-    json: serde_json::Value,
+    #[serde(skip)]
     is_clean: bool,
-    /// Number of compared rows or reproduced events.
+    /// Compared rows or reproduced events.
     compared: u64,
 }
 
-pub(super) fn replay_market(
-    args: &ReplayMarketArgs,
-    out: &mut dyn Write,
-) -> Result<Verdict, BenchError> {
-    if args.instruments {
-        return print_instruments(args, out);
+impl runner::Report for MarketReport {
+    fn setting(&self) -> Option<&Setting> {
+        self.files.first().map(|file| &file.setting)
     }
-    let mut reports = Vec::new();
-    let mut is_good = true;
+
+    fn invalid_reasons(&self) -> Vec<String> {
+        let mut reasons = Vec::new();
+        for FileReport {
+            file,
+            is_clean,
+            compared,
+            ..
+        } in &self.files
+        {
+            if !is_clean {
+                reasons.push(format!(
+                    "{file}: the venue's responses do not match the file"
+                ));
+            }
+            if *compared < self.rows_min {
+                reasons.push(format!(
+                    "{file}: {compared} rows compared, fewer than --rows-min {}",
+                    self.rows_min
+                ));
+            }
+        }
+        reasons
+    }
+}
+
+impl fmt::Display for MarketReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.files
+            .iter()
+            .try_for_each(|file| writeln!(f, "{}\n", file.text))
+    }
+}
+
+pub(super) fn replay_market(args: &ReplayMarketArgs, out: &mut Output<'_>) -> Result<Verdict> {
+    if args.print_instruments {
+        out.write(&instrument_tables(args)?)?;
+        return Ok(Verdict::Ok);
+    }
+    let mut files = Vec::new();
     for path in &args.files {
-        let name = file_name(path);
-        let outcome = if is_itch(path) {
-            replay_itch(args, path, name.clone())?
+        let replay_file = if is_itch(path) {
+            replay_itch
         } else {
-            replay_lobster(args, path, name.clone())?
+            replay_lobster
         };
-        let (compared, least) = (outcome.compared, args.rows_min);
-        is_good &= outcome.is_clean && compared >= least;
-        if !args.json {
-            write(&outcome.text, out)?;
-        }
-        if compared < least {
-            let what = format!("{name}: {compared} compared, fewer than the {least} asked for");
-            let _ = writeln!(io::stderr(), "{what}");
-        }
-        reports.push(outcome.json);
+        files.push(replay_file(args, path, file_name(path))?);
     }
-    if args.json {
-        let whole = serde_json::json!({
-            "bench": "replay_market", "files": reports, "is_good": is_good,
-        });
-        write(&serde_json::to_string_pretty(&whole)?, out)?;
-    }
-    Ok(Verdict::of(is_good))
+    out.report(
+        "replay-market",
+        &MarketReport {
+            files,
+            rows_min: args.rows_min,
+        },
+    )
 }
 
 fn file_name(path: &Path) -> String {
@@ -79,7 +108,8 @@ fn file_name(path: &Path) -> String {
     name.to_string_lossy().into_owned()
 }
 
-fn print_instruments(args: &ReplayMarketArgs, out: &mut dyn Write) -> Result<Verdict, BenchError> {
+/// The `[[instrument]]` tables that a venue needs for the files.
+fn instrument_tables(args: &ReplayMarketArgs) -> Result<String> {
     let mut symbols: Vec<(String, String)> = Vec::new();
     for path in &args.files {
         if is_itch(path) {
@@ -91,21 +121,18 @@ fn print_instruments(args: &ReplayMarketArgs, out: &mut dyn Write) -> Result<Ver
     // One book for each symbol, whichever files name it.
     symbols.sort();
     symbols.dedup_by(|a, b| a.0 == b.0);
+    let mut tables = String::new();
     for (id, (symbol, what)) in (1..).zip(&symbols) {
-        let table = format!(
-            "[[instrument]] # {what}\nid = {id}\nsymbol = \"{symbol}\"\ntick_size = 0.0001\n"
+        tables += &format!(
+            "[[instrument]] # {what}\nid = {id}\nsymbol = \"{symbol}\"\ntick_size = 0.0001\n\n"
         );
-        write(&table, out)?;
     }
-    Ok(Verdict::Good)
+    Ok(tables)
 }
 
 /// Symbol and purpose of each instrument that an ITCH file needs.
-fn itch_instruments(
-    args: &ReplayMarketArgs,
-    path: &Path,
-) -> Result<Vec<(String, String)>, BenchError> {
-    let needs = needs(path, args.rows_max)?;
+fn itch_instruments(args: &ReplayMarketArgs, path: &Path) -> Result<Vec<(String, String)>> {
+    let needs = needs(path, args.limit)?;
     let named = |((locate, lane), symbol): (&(u16, u16), &[u8; 8])| {
         let what = match lane {
             0 => format!("stock {locate}"),
@@ -119,25 +146,21 @@ fn itch_instruments(
     Ok(needs.instruments.iter().map(named).collect())
 }
 
-fn replay_itch(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<Outcome, BenchError> {
+fn replay_itch(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<FileReport> {
     if args.address.is_some() {
         // A venue has its own instruments and limits.
-        let survey = survey(&mut ItchFile::open(path)?, args.rows_max)?;
+        let survey = survey(&mut ItchFile::open(path)?, args.limit)?;
         let recording = ItchRecording::new(ItchFile::open(path)?, survey);
         return replay(args, recording, &[], LocalLimits::default(), (file, None));
     }
-    let needs = needs(path, args.rows_max)?;
+    let needs = needs(path, args.limit)?;
     let symbols: Vec<_> = needs.instruments.values().copied().collect();
     let limits = LocalLimits::for_live_orders(needs.live_max);
     let recording = ItchRecording::new(ItchFile::open(path)?, needs.survey);
     replay(args, recording, &symbols, limits, (file, None))
 }
 
-fn replay_lobster(
-    args: &ReplayMarketArgs,
-    path: &Path,
-    file: String,
-) -> Result<Outcome, BenchError> {
+fn replay_lobster(args: &ReplayMarketArgs, path: &Path, file: String) -> Result<FileReport> {
     let files = LobsterFiles::open(path)?;
     let ticker = symbol_of(path)?;
     let Symbol(symbol) = parse_symbol(&ticker).unwrap_or(Symbol([b' '; 8]));
@@ -153,7 +176,7 @@ fn replay<R: Recording>(
     symbols: &[[u8; 8]],
     limits: LocalLimits,
     (file, symbol): (String, Option<String>),
-) -> Result<Outcome, BenchError> {
+) -> Result<FileReport> {
     let (driver, report) = if let (Some(address), Some(maker), Some(taker), Some(reveal)) =
         (args.address, args.maker, args.taker, args.reveal)
     {
@@ -175,20 +198,18 @@ fn replay<R: Recording>(
         ("state machine in this process".to_owned(), report)
     };
     let what = symbol.as_deref().unwrap_or("ITCH 5.0");
-    Ok(Outcome {
+    Ok(FileReport {
         text: format!("{file} ({what}, {driver})\n{report}"),
         is_clean: report.is_clean(),
         compared: report.compared.rows + report.compared.events(),
-        json: serde_json::to_value(FileReport {
-            file,
-            symbol,
-            setting: Setting::new(
-                &driver,
-                "not stated",
-                &format!("client unpinned {}", args.idle),
-            ),
-            report,
-        })?,
+        report: serde_json::to_value(report)?,
+        setting: Setting::new(
+            &driver,
+            "not stated",
+            &format!("client unpinned {}", args.idle),
+        ),
+        file,
+        symbol,
     })
 }
 
@@ -199,24 +220,15 @@ fn replay_through<R: Recording, L: VenueLink>(
     link: &mut L,
     last_user_refs: [u32; 3],
     name: &str,
-) -> Result<Report<R::Counts>, BenchError> {
+) -> Result<Report<R::Counts>> {
     let options = ReplayOptions {
         last_user_refs,
-        window: usize::from(args.window),
+        window: usize::from(args.in_flight),
         mismatches_max: usize::from(args.mismatches_max),
         cancels_at_end: !args.keep_book,
-        answer_timeout: args.answer_timeout,
-        rows_max: args.rows_max,
+        answer_timeout: args.timeout,
+        rows_max: args.limit,
     };
-    let shows = io::stderr().is_terminal();
-    let mut progress = |row: u64| {
-        if shows {
-            let _ = write!(io::stderr(), "\r{name}: {row}");
-        }
-    };
-    let report = run_replay(recording, link, options, &mut progress);
-    if shows {
-        let _ = write!(io::stderr(), "\r\x1b[K");
-    }
-    Ok(report?)
+    let mut show = |row: u64| progress::status(format!("{name}: row {row}"));
+    Ok(run_replay(recording, link, options, &mut show)?)
 }

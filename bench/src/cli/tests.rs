@@ -1,5 +1,8 @@
+use super::order::signal_venue;
 use super::*;
+use crate::load::baseline::Turn;
 use crate::load::run::Pace;
+use crate::market::lobster::LobsterError;
 use crate::measure::thread::Idle;
 use clap::Parser;
 use lockstep_net::DriverKind;
@@ -8,14 +11,14 @@ use std::time::Duration;
 
 #[derive(Debug, Parser)]
 struct Cli {
-    #[command(subcommand)]
-    command: BenchCommand,
+    #[command(flatten)]
+    args: BenchArgs,
 }
 
-fn parse(line: &str) -> Result<BenchCommand, String> {
+fn parse(line: &str) -> Result<BenchArgs, String> {
     let words = std::iter::once("bench").chain(line.split_whitespace());
     Cli::try_parse_from(words)
-        .map(|cli| cli.command)
+        .map(|cli| cli.args)
         .map_err(|error| error.to_string())
 }
 
@@ -25,11 +28,23 @@ fn the_surface_is_sound() {
     Cli::command().debug_assert();
 }
 
+/// Hidden benches can be found only in the document.
+#[test]
+fn every_bench_is_documented() {
+    use clap::CommandFactory;
+    let document = include_str!("../../../docs/bench.md");
+    for bench in Cli::command().get_subcommands() {
+        let row = format!("\n| `{}` |", bench.get_name());
+        assert!(document.contains(&row), "docs/bench.md lacks {row}");
+    }
+}
+
 #[test]
 fn an_order_run_is_described_by_its_options() {
     let line = "order --address 127.0.0.1:9000 --login a:pw --login b:pw --idle-login c:pw --rate 5000 \
-                --mix 1:2:3:4 --warm-up 0.25 --duration 1.5 --core 1 --idle park --symbol A --symbol B --driver epoll";
-    let Ok(BenchCommand::Order(args)) = parse(line) else {
+                --mix 1:2:3:4 --warm-up 250ms --duration 1500ms --core 1 --idle park --symbol A --symbol B --driver epoll \
+                --price 101.25";
+    let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
     let options = args
@@ -51,6 +66,10 @@ fn an_order_run_is_described_by_its_options() {
         (options.core, options.idle, options.driver),
         (Some(1), Idle::Park, DriverKind::Epoll)
     );
+    assert_eq!(
+        (options.markets[0].price, options.markets[0].tick),
+        (1_012_500, 100)
+    );
     assert_eq!(options.markets[1].symbol, *b"B       ");
 }
 
@@ -67,11 +86,14 @@ fn wrong_options_say_what_is_right() {
         ("echo --mix 1:2:3", "four weights"),
         ("echo --mix 0:0:0:0", "not all 0"),
         ("echo --mix 1:2:3:x", "four weights"),
-        ("echo --duration 1.2345", "three decimals"),
-        ("echo --duration 86401", "at most 86400"),
+        ("echo --duration 2", "not a duration"),
+        ("echo --duration 25h", "from 1ms to 1d"),
+        ("echo --price 1.23456", "decimal places"),
+        ("journal --size 1KiB", "from 1.0 MiB to 512.0 MiB"),
+        ("compare a b --tolerance 5", "5%"),
         ("echo --driver kqueue", "choose auto, io_uring or epoll"),
         ("echo --symbol TOOLONGSYMBOL", "1 to 8"),
-        ("echo --rate 1 --window 1", "cannot be used with"),
+        ("echo --rate 1 --in-flight 1", "cannot be used with"),
         ("echo --profile bursts:0", "bursts:N"),
         ("echo --sweep 5:4", "FROM:TO"),
         ("echo --sweep 1:2 --rate 5", "cannot be used with"),
@@ -84,18 +106,18 @@ fn wrong_options_say_what_is_right() {
             "--sessions",
         ),
         (
-            "order --address 127.0.0.1:9000 --login a:b --beside-rounds 1 --floor-rounds 1",
+            "order --address 127.0.0.1:9000 --login a:b --neighbour-rounds 1 --baseline-rounds 1",
             "cannot be used with",
         ),
         (
             "order --address 127.0.0.1:9000 --login a:b --flooders 1001",
             "0..=1000",
         ),
-        ("jitter --seconds 0", "1..=86400"),
+        ("jitter --duration 0s", "from 1ms to 1d"),
         ("compare a.json", "<AFTER>"),
         ("replay-market", "<FILES>"),
         ("replay-market --address 127.0.0.1:1 f", "--maker"),
-        ("replay-market --window 0 f", "1..=1024"),
+        ("replay-market --in-flight 0 f", "1..=1024"),
     ];
     for (line, expected) in cases {
         let error = parse(line).expect_err(line);
@@ -105,7 +127,7 @@ fn wrong_options_say_what_is_right() {
 
 #[test]
 fn a_login_pattern_names_every_session() {
-    let senders = |line: &str| match parse(line) {
+    let senders = |line: &str| match parse(line).map(|args| args.command) {
         Ok(BenchCommand::Order(args)) => args.senders(),
         other => panic!("{other:?}"),
     };
@@ -129,7 +151,7 @@ fn a_login_pattern_names_every_session() {
 fn neighbours_are_named_by_the_same_pattern() {
     let line = "order --address 127.0.0.1:9000 --sessions 2 --login-pattern T%:pw --idle-sessions 3 \
                 --flooders 1 --stalled-readers 2 --login-floods 4";
-    let Ok(BenchCommand::Order(args)) = parse(line) else {
+    let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
     let names = |logins: &[Login]| -> Vec<String> {
@@ -146,7 +168,7 @@ fn neighbours_are_named_by_the_same_pattern() {
     assert_eq!(names(&neighbours.stalled_readers), ["T7", "T8"]);
     assert_eq!((neighbours.connections(), neighbours.login_floods), (7, 4));
     let line = "order --address 127.0.0.1:9000 --login a:b --flooders 1";
-    let Ok(BenchCommand::Order(args)) = parse(line) else {
+    let Ok(BenchCommand::Order(args)) = parse(line).map(|args| args.command) else {
         panic!("{:?}", parse(line));
     };
     let said = args.neighbours().expect_err("no pattern");
@@ -159,7 +181,7 @@ fn a_run_writes_its_page_and_its_interval_log() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let path = |name: &str| folder.path().join(name);
     let line = format!(
-        "echo --sessions 3 --rate 2000 --profile bursts:10 --warm-up 0.02 --duration 0.2 --idle park \
+        "echo --sessions 3 --rate 2000 --profile bursts:10 --warm-up 20ms --duration 200ms --idle park \
          --server-idle park --html {} --hlog {}",
         path("run.html").display(),
         path("run.hlog").display()
@@ -178,8 +200,11 @@ fn assert_page(page: &str) {
     assert!(page.starts_with("<!DOCTYPE html>") && page.ends_with("</html>\n"));
     assert_eq!(page.matches("<svg ").count(), 4);
     for chart in page.split("<svg ").skip(1) {
-        let marks = ["<polyline", "<circle", "<rect"].map(|mark| chart.matches(mark).count());
-        assert!(marks.iter().sum::<usize>() > 0, "an empty chart: {chart}");
+        // The legend has one mark in the first series' colour. Any other is data.
+        assert!(
+            chart.matches("#1F5FA8").count() > 1,
+            "an empty chart: {chart}"
+        );
     }
     let foreign = page.replace("http://www.w3.org/2000/svg", "");
     for word in [
@@ -196,7 +221,7 @@ fn a_sweep_and_a_comparison_from_the_command_line() {
     let folder = tempfile::tempdir().expect("temporary folder");
     let path = |name: &str| folder.path().join(name);
     let line = format!(
-        "echo --sweep 200:450 --warm-up 0.02 --duration 0.1 --idle park --server-idle park --json --html {}",
+        "echo --sweep 200:450 --warm-up 20ms --duration 100ms --idle park --server-idle park --json --html {}",
         path("sweep.html").display()
     );
     let mut out = Vec::new();
@@ -205,23 +230,23 @@ fn a_sweep_and_a_comparison_from_the_command_line() {
     let offered = |at: usize| report["steps"][at]["offered_per_s"].as_u64();
     assert_eq!((offered(0), offered(1)), (Some(200), Some(300)));
     let knee = report["knee_per_s"].as_u64().expect("a number");
-    assert_eq!(verdict, Verdict::of(knee > 0));
+    assert_eq!(verdict == Verdict::Ok, knee > 0);
     assert_page(&std::fs::read_to_string(path("sweep.html")).expect("written"));
     std::fs::write(path("a.json"), &out).expect("written");
     let line = format!("compare {0} {0} --json", path("a.json").display());
     let mut out = Vec::new();
     let verdict = run_to(&parse(&line).expect("legal"), &mut out).expect("run");
     let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
-    assert_eq!(verdict, Verdict::Good);
+    assert_eq!(verdict, Verdict::Ok);
     assert!(report["figures"].as_array().is_some_and(|f| f.len() > 10));
 }
 
 #[test]
 fn an_echo_run_from_the_command_line_is_complete() {
     let folder = tempfile::tempdir().expect("temporary folder");
-    let prefix = folder.path().join("floor");
+    let prefix = folder.path().join("baseline");
     let line = format!(
-        "echo --sessions 2 --idle-sessions 1 --rate 1000 --warm-up 0.02 --duration 0.1 --idle park \
+        "echo --sessions 2 --idle-sessions 1 --rate 1000 --warm-up 20ms --duration 100ms --idle park \
          --server-idle park --json --hgrm {}",
         prefix.display()
     );
@@ -231,7 +256,7 @@ fn an_echo_run_from_the_command_line_is_complete() {
     let report: serde_json::Value = serde_json::from_slice(&out).expect("one JSON object");
     assert_eq!(report["counts"]["sent"], 120);
     assert_eq!(report["idle_sessions"], 1);
-    assert!(folder.path().join("floor-all.hgrm").exists());
+    assert!(folder.path().join("baseline-all.hgrm").exists());
 }
 
 #[test]
@@ -252,27 +277,28 @@ fn a_replay_from_the_command_line_judges_its_outcome() {
     };
     let (good, table) = verdict("");
     assert!(
-        good == Verdict::Good && table.starts_with("X_message_1.csv (X, "),
+        good == Verdict::Ok && table.contains("\nX_message_1.csv (X, "),
         "{table}"
     );
     let (good, json) = verdict("--json --rows-min 1");
     let json: serde_json::Value = serde_json::from_str(&json).expect("one JSON object");
     assert!(
-        good == Verdict::Good && json["files"][0]["report"]["compared"]["rows"] == 1,
+        good == Verdict::Ok && json["files"][0]["report"]["compared"]["rows"] == 1,
         "{json}"
     );
-    assert_eq!(verdict("--rows-min 2").0, Verdict::Bad);
-    assert_eq!(verdict("--rows-max 1").0, Verdict::Bad);
+    assert_eq!(verdict("--rows-min 2").0, Verdict::Invalid);
+    assert_eq!(verdict("--limit 1").0, Verdict::Invalid);
     let missing = parse("replay-market absent_message.csv").expect("legal");
-    assert!(matches!(
-        run(&missing),
-        Err(BenchError::Lobster(LobsterError::Read { .. }))
-    ));
+    let error = run_to(&missing, &mut Vec::new()).expect_err("no such file");
+    assert!(
+        matches!(error.downcast_ref(), Some(LobsterError::Read { .. })),
+        "{error}"
+    );
 }
 
 #[test]
 fn a_venue_that_cannot_be_stopped_is_an_error() {
-    assert!(signal_venue(None, Turn::Floor).is_ok());
+    assert!(signal_venue(None, Turn::Baseline).is_ok());
     // Process ids are always far below this one.
-    assert!(signal_venue(Some(1 << 30), Turn::Floor).is_err());
+    assert!(signal_venue(Some(1 << 30), Turn::Baseline).is_err());
 }

@@ -2,10 +2,12 @@
 
 use super::stream::{Counts, Stream};
 use super::{EngineArgs, Measured};
-use crate::book::report::{LatencyNs, median, rate};
+use crate::book::report::LatencyNs;
 use crate::measure::cost::Cost;
 use crate::measure::setting::Setting;
+use crate::measure::stats::{median, per_second};
 use crate::measure::ticks::Ticks;
+use crate::runner::Report;
 use lockstep_core::StateMachine;
 use serde::Serialize;
 use std::fmt;
@@ -64,7 +66,7 @@ impl EngineReport {
             messages: measured.messages,
             message_bytes: measured.bytes,
             digest: format!("{:016x}", measured.digest),
-            commands_per_s: rate(commands, wall_ns),
+            commands_per_s: per_second(commands, wall_ns),
             ns_per_command: each(wall_ns),
             rounds_ns: measured.machine.iter().map(|run| run.wall_ns).collect(),
             empty_ns_per_command: each(empty_ns),
@@ -75,6 +77,12 @@ impl EngineReport {
             bytes_per_order: StateMachine::bytes_per_order(),
             setting,
         }
+    }
+}
+
+impl Report for EngineReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
     }
 }
 
@@ -121,7 +129,7 @@ impl fmt::Display for EngineReport {
             .collect();
         writeln!(
             f,
-            "engine   {:>12} commands/s, {:.1} ns each (rounds {}); parsing alone {:.1} ns",
+            "engine   {} commands/s, {:.1} ns each (rounds {}); parsing alone {:.1} ns",
             self.commands_per_s,
             self.ns_per_command,
             rounds.join(" "),
@@ -136,7 +144,6 @@ impl fmt::Display for EngineReport {
             f,
             "memory   {} bytes an order with index and details; page faults {}, allocations {allocations}",
             self.bytes_per_order, self.page_faults
-        )?;
-        write!(f, "{}", self.setting)
+        )
     }
 }

@@ -1,7 +1,8 @@
 //! `--event promote`: a site with one node is lost, and the standby of another site goes on alone. Then that one gets a standby, and
 //! so on.
 
-use super::{CALM_MS, FailoverError, PATIENCE, Run};
+use super::{CALM_MS, Run, TIMEOUT};
+use anyhow::{Result, bail};
 use lockstep_testkit::standby;
 use std::time::{Duration, Instant};
 
@@ -12,7 +13,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 impl Run {
     /// Gives the leader a standby, kills the leader, and promotes the standby. Returns its place. The time begins with the command.
-    pub(super) fn lose_site(&mut self, leader: usize, number: u32) -> Result<usize, FailoverError> {
+    pub(super) fn lose_site(&mut self, leader: usize, number: u32) -> Result<usize> {
         let standby = standby::add(&mut self.group, leader, leader + 2, true)?;
         let nodes = [leader, standby].map(|at| self.group.nodes[at].clients);
         self.clients.set_nodes(nodes.to_vec());
@@ -24,7 +25,7 @@ impl Run {
         standby::await_caught_up(&self.group, leader, standby)?;
         let mut operator = standby::operator(&self.group, standby)?;
         self.group.kill(leader)?;
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         let begun_ns = loop {
             // The clients try to come back all the time.
             self.clients.trade(PAUSE)?;
@@ -33,16 +34,21 @@ impl Run {
                 break begun_ns;
             }
             if Instant::now() > until {
-                return Err(FailoverError::Behind { node: standby + 1 });
+                bail!(
+                    "node {} could not be promoted within {TIMEOUT:?}",
+                    standby + 1
+                );
             }
         };
         self.clients
-            .await_leader("after the promotion", Some(0), PATIENCE)?;
+            .await_leader("after the promotion", Some(0), TIMEOUT)?;
         let answered = self.clients.answered_ns();
         let waited: Vec<u64> = answered.map(|at| at.saturating_sub(begun_ns)).collect();
         let first = waited.iter().copied().min();
         self.first.record(first.unwrap_or_default());
-        waited.iter().for_each(|ns| self.each.record(*ns));
+        waited
+            .iter()
+            .for_each(|ns| self.session_recovery.record(*ns));
         Ok(standby)
     }
 }

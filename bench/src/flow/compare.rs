@@ -3,17 +3,18 @@
 //! The ranges are wide, because the model is one market and not the average of the recorded ones. The table is in
 //! `docs/flow-model.md`, and a test compares the document with the result here.
 
-use super::recorded::{RecordedError, of_file};
+use super::recorded::of_file;
 use super::statistics::{Statistics, of_flow};
-use lockstep_testkit::model::options::{FlowError, FlowOptions, SymbolOptions};
+use crate::measure::setting::Setting;
+use crate::runner::Report;
+use anyhow::Result;
+use lockstep_testkit::model::options::{FlowOptions, SymbolOptions};
 use serde::Serialize;
 use std::fmt;
 use std::path::Path;
-use thiserror::Error;
 
 /// Number of events of the model that are used for its statistics.
 pub const EVENTS: usize = 200_000;
-const SEED: u64 = 1;
 
 /// One statistic: how to calculate it, and the range that the model's value must be in.
 struct Row {
@@ -139,21 +140,10 @@ impl Line {
 /// The table.
 #[derive(Clone, PartialEq, Eq, Debug, Serialize)]
 pub struct FlowReport {
-    /// `flow`: what kind of report this is.
-    pub bench: &'static str,
     /// Name of each file, with its number of events.
     pub files: Vec<(String, u64)>,
     pub model_events: u64,
     pub lines: Vec<Line>,
-}
-
-/// Why there is no table.
-#[derive(Debug, Error)]
-pub enum CompareFlowError {
-    #[error(transparent)]
-    Recorded(#[from] RecordedError),
-    #[error(transparent)]
-    Flow(#[from] FlowError),
 }
 
 /// The options of the compared flow: one symbol, everything else with default values.
@@ -162,12 +152,12 @@ pub fn described(seed: u64) -> FlowOptions {
 }
 
 /// Calculates the statistics of the files and of the model.
-pub fn compare(files: &[&Path], seed: Option<u64>) -> Result<FlowReport, CompareFlowError> {
+pub fn compare(files: &[&Path], seed: u64) -> Result<FlowReport> {
     let recorded: Vec<Statistics> = files
         .iter()
         .map(|path| of_file(path))
         .collect::<Result<_, _>>()?;
-    let model = of_flow(&described(seed.unwrap_or(SEED)), EVENTS)?;
+    let model = of_flow(&described(seed), EVENTS)?;
     let name = |path: &&Path| {
         let name = path.file_name().unwrap_or_default().to_string_lossy();
         let end = name.find(['_', '.']).unwrap_or(name.len());
@@ -181,7 +171,6 @@ pub fn compare(files: &[&Path], seed: Option<u64>) -> Result<FlowReport, Compare
         high: row.band.1,
     });
     Ok(FlowReport {
-        bench: "flow",
         files: files
             .iter()
             .map(name)
@@ -192,13 +181,20 @@ pub fn compare(files: &[&Path], seed: Option<u64>) -> Result<FlowReport, Compare
     })
 }
 
-impl FlowReport {
-    /// Returns whether the model is within every range.
-    pub fn is_good(&self) -> bool {
-        self.lines.iter().all(Line::is_within)
+impl Report for FlowReport {
+    fn setting(&self) -> Option<&Setting> {
+        None
+    }
+
+    fn invalid_reasons(&self) -> Vec<String> {
+        let outside = self.lines.iter().filter(|line| !line.is_within());
+        outside
+            .map(|line| format!("`{}` is outside its band", line.statistic))
+            .collect()
     }
 }
 
+/// Prints Markdown, because the table is part of `docs/flow-model.md`.
 impl fmt::Display for FlowReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "| statistic |")?;
@@ -251,8 +247,8 @@ mod tests {
     #[test]
     fn the_model_stays_within_every_band_whatever_the_seed() {
         for seed in 1..=5 {
-            let report = compare(&[], Some(seed)).expect("legal options");
-            assert!(report.is_good(), "seed {seed}\n{report}");
+            let report = compare(&[], seed).expect("legal options");
+            assert!(report.invalid_reasons().is_empty(), "seed {seed}\n{report}");
         }
     }
 
@@ -275,7 +271,7 @@ mod tests {
     fn the_document_is_what_the_command_prints() {
         let Some(files) = files() else { return };
         let paths: Vec<_> = files.iter().map(PathBuf::as_path).collect();
-        let report = compare(&paths, None).expect("readable files");
+        let report = compare(&paths, 1).expect("readable files");
         println!("{report}");
         let document = concat!(env!("CARGO_MANIFEST_DIR"), "/../docs/flow-model.md");
         let text = std::fs::read_to_string(document).expect("docs/flow-model.md");

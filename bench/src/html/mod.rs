@@ -7,31 +7,32 @@
 
 mod chart;
 
-use crate::load::beside::BesideReport;
-use crate::load::floor::FloorReport;
+use crate::load::baseline::BaselineReport;
+use crate::load::isolation::IsolationReport;
 use crate::load::report::LoadReport;
 use crate::load::sweep::SweepReport;
-use chart::{Axis, Chart, Mark, Scale, Series, escape};
+use crate::measure::latency::Summary;
+use crate::runner::{Document, Report};
+use anyhow::Result;
+use chart::{Axis, Chart, Mark, Scale, Series};
 use std::fmt::Write;
 
 const STYLE: &str = "body{font:14px sans-serif;max-width:900px;margin:2em auto;color:#222}\
-svg{width:100%;height:auto;font:11px sans-serif}pre{background:#f6f6f6;padding:1em;overflow-x:auto}\
+svg{width:100%;height:auto}pre{background:#f6f6f6;padding:1em;overflow-x:auto}\
 h2{margin-bottom:.2em}p{margin:.2em 0}";
 
 /// A report that can be shown as an HTML page.
-pub trait Page {
+pub trait Page: Report {
     /// Title of the page.
     fn title(&self) -> String;
     /// The runs of the report, each with a name.
     fn runs(&self) -> Vec<(String, &LoadReport)>;
     /// Points for the chart of throughput and latency.
     fn throughput(&self) -> Vec<Series>;
-    /// The report as text.
-    fn text(&self) -> String;
 }
 
 /// The whole page.
-pub fn page(report: &dyn Page) -> String {
+pub fn page(bench: &str, report: &impl Page) -> Result<String> {
     let runs = report.runs();
     let title = escape(&report.title());
     let mut out = format!(
@@ -59,25 +60,28 @@ pub fn page(report: &dyn Page) -> String {
             out,
             "<h2>{heading}</h2>\n<p>{}</p>\n{}",
             escape(note),
-            chart.svg()
+            chart.svg()?
         );
     }
     let _ = writeln!(
         out,
         "<h2>Report</h2>\n<pre>{}</pre>",
-        escape(&report.text())
+        escape(&Document::new(bench, report).to_string())
     );
     out.push_str("</body></html>\n");
-    out
+    Ok(out)
 }
 
-fn latency_axis() -> Axis {
-    Axis {
-        label: "latency",
-        scale: Scale::Log,
-        format: duration,
-    }
+fn escape(text: &str) -> String {
+    text.replace('&', "&amp;")
+        .replace('<', "&lt;")
+        .replace('>', "&gt;")
 }
+
+const LATENCY: Axis = Axis {
+    label: "latency",
+    format: duration,
+};
 
 /// `250 ns`, `1.5 µs`, `20 ms`.
 fn duration(ns: f64) -> String {
@@ -116,13 +120,12 @@ fn curve(runs: &[(String, &LoadReport)]) -> Chart {
             .collect(),
     });
     Chart {
-        title: "latency by percentile",
         x: Axis {
             label: "percentile",
-            scale: Scale::Log,
             format: percentile,
         },
-        y: latency_axis(),
+        x_scale: Scale::Log,
+        y: LATENCY,
         series: series.collect(),
     }
 }
@@ -131,7 +134,7 @@ fn curve(runs: &[(String, &LoadReport)]) -> Chart {
 fn over_time(runs: &[(String, &LoadReport)]) -> (Chart, String) {
     let mut series = Vec::new();
     if let Some((_, run)) = runs.first() {
-        type Pick = fn(&crate::measure::latency::Summary) -> u64;
+        type Pick = fn(&Summary) -> u64;
         let picks: [(&str, Pick); 3] = [("p50", |s| s.p50), ("p99", |s| s.p99), ("max", |s| s.max)];
         for (name, pick) in picks {
             let points = run
@@ -146,13 +149,12 @@ fn over_time(runs: &[(String, &LoadReport)]) -> (Chart, String) {
         }
     }
     let chart = Chart {
-        title: "latency over time",
         x: Axis {
-            label: "time since the measured span began",
-            scale: Scale::Linear,
+            label: "time since the start of the measurement",
             format: duration,
         },
-        y: latency_axis(),
+        x_scale: Scale::Linear,
+        y: LATENCY,
         series,
     };
     let name = runs.first().map(|(name, _)| name.clone());
@@ -161,13 +163,12 @@ fn over_time(runs: &[(String, &LoadReport)]) -> (Chart, String) {
 
 fn throughput(series: Vec<Series>) -> Chart {
     Chart {
-        title: "latency by throughput",
         x: Axis {
-            label: "answers a second",
-            scale: Scale::Linear,
+            label: "responses/s",
             format: number,
         },
-        y: latency_axis(),
+        x_scale: Scale::Linear,
+        y: LATENCY,
         series,
     }
 }
@@ -175,9 +176,9 @@ fn throughput(series: Vec<Series>) -> Chart {
 fn histogram(runs: &[(String, &LoadReport)]) -> Chart {
     let series = runs.first().map(|(name, run)| {
         // A bar ends where the next one begins, so one more point is needed for the last.
-        let ends = run.bars.last().map(|bar| (bar.to_ns as f64, 1.0));
+        let ends = run.buckets.last().map(|bar| (bar.to_ns as f64, 1.0));
         let points = run
-            .bars
+            .buckets
             .iter()
             .map(|bar| (bar.from_ns.max(1) as f64, bar.count as f64));
         Series {
@@ -187,14 +188,10 @@ fn histogram(runs: &[(String, &LoadReport)]) -> Chart {
         }
     });
     Chart {
-        title: "requests by latency",
-        x: Axis {
-            label: "latency",
-            ..latency_axis()
-        },
+        x: LATENCY,
+        x_scale: Scale::Log,
         y: Axis {
             label: "requests",
-            scale: Scale::Log,
             format: number,
         },
         series: series.into_iter().collect(),
@@ -212,7 +209,7 @@ fn dots(name: &str, points: impl Iterator<Item = (f64, f64)>, mark: Mark) -> Ser
 /// For each interval of a run: the rate of answers, and their latency.
 fn interval_dots(name: &str, run: &LoadReport) -> Vec<Series> {
     let rate = |count: u64, ns: u64| count as f64 * 1e9 / ns.max(1) as f64;
-    let of = |suffix: &str, pick: fn(&crate::measure::latency::Summary) -> u64| {
+    let of = |suffix: &str, pick: fn(&Summary) -> u64| {
         let points = run
             .intervals
             .iter()
@@ -234,34 +231,25 @@ impl Page for LoadReport {
     fn throughput(&self) -> Vec<Series> {
         interval_dots("interval", self)
     }
-
-    fn text(&self) -> String {
-        self.to_string()
-    }
 }
 
-impl Page for FloorReport {
+impl Page for BaselineReport {
     fn title(&self) -> String {
-        format!("Venue against floor, {} rounds", self.venue.len())
+        format!("Venue against baseline, {} rounds", self.venue.len())
     }
 
     fn runs(&self) -> Vec<(String, &LoadReport)> {
-        let half = self.half.as_ref().map_or(&[][..], |half| &half.runs);
         named("venue", &self.venue)
-            .chain(named("floor", &self.floor))
-            .chain(named("venue at half", half))
+            .chain(named("baseline", &self.baseline))
+            .chain(named("half load", self.half_runs()))
             .collect()
     }
 
     fn throughput(&self) -> Vec<Series> {
         vec![
             p99_by_rate("venue", &self.venue),
-            p99_by_rate("floor", &self.floor),
+            p99_by_rate("baseline", &self.baseline),
         ]
-    }
-
-    fn text(&self) -> String {
-        self.to_string()
     }
 }
 
@@ -283,26 +271,25 @@ fn p99_by_rate(name: &str, runs: &[LoadReport]) -> Series {
     dots(&format!("{name} p99"), points, Mark::Dots)
 }
 
-impl Page for BesideReport {
+impl Page for IsolationReport {
     fn title(&self) -> String {
-        format!("Beside neighbours and alone, {} rounds", self.beside.len())
+        format!(
+            "With neighbours and alone, {} rounds",
+            self.with_neighbours.len()
+        )
     }
 
     fn runs(&self) -> Vec<(String, &LoadReport)> {
-        named("beside", &self.beside)
+        named("with neighbours", &self.with_neighbours)
             .chain(named("alone", &self.alone))
             .collect()
     }
 
     fn throughput(&self) -> Vec<Series> {
         vec![
-            p99_by_rate("beside", &self.beside),
+            p99_by_rate("with neighbours", &self.with_neighbours),
             p99_by_rate("alone", &self.alone),
         ]
-    }
-
-    fn text(&self) -> String {
-        self.to_string()
     }
 }
 
@@ -334,10 +321,6 @@ impl Page for SweepReport {
             of("p99", |r| r.all.p99),
             of("p99.9", |r| r.all.p99_9),
         ]
-    }
-
-    fn text(&self) -> String {
-        self.to_string()
     }
 }
 
@@ -371,16 +354,11 @@ mod tests {
 
     #[test]
     fn a_chart_of_anything_is_well_formed_and_stays_inside() {
-        let axis = |scale| Axis {
+        let axis = Axis {
             label: "a & <b>",
-            scale,
             format: duration,
         };
-        for (x, y) in [
-            (Scale::Linear, Scale::Log),
-            (Scale::Log, Scale::Linear),
-            (Scale::Log, Scale::Log),
-        ] {
+        for x_scale in [Scale::Linear, Scale::Log] {
             for points in [
                 vec![],
                 vec![(5.0, 5.0)],
@@ -392,12 +370,12 @@ mod tests {
                     points: points.clone(),
                 });
                 let chart = Chart {
-                    title: "t",
-                    x: axis(x),
-                    y: axis(y),
+                    x: axis,
+                    x_scale,
+                    y: axis,
                     series: series.to_vec(),
                 };
-                let svg = chart.svg();
+                let svg = chart.svg().unwrap();
                 assert_well_formed(&svg);
                 assert!(!svg.contains("NaN") && !svg.contains("inf"), "{svg}");
             }

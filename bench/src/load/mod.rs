@@ -11,19 +11,19 @@
 //! intervals latency over time
 //! server    the venue's counters beside      threads  what its threads cost the kernel
 //! report    figures, their setting, and whether they are valid
-//! floor     a venue against the echo server, interleaved
-//! beside    a session alone and beside its neighbours, interleaved
+//! baseline  a venue against the echo server, interleaved
+//! isolation a session alone and with noisy neighbours, interleaved
 //! sweep     one rate after another, up to the knee
 //! ```
 //! Latency runs from the time at which a request was *due*. So a stalled venue or a stalled generator cannot hide its
 //! queue (no coordinated omission). The generator also measures how late it sends, and calls a run invalid if that may
 //! have changed the figures.
 
-pub mod beside;
+pub mod baseline;
 mod entry;
-pub mod floor;
 mod idle;
 pub mod intervals;
+pub mod isolation;
 pub mod neighbours;
 pub mod recorder;
 pub mod report;

@@ -11,8 +11,11 @@ use super::threads::{OwnThreads, VenueThreads};
 use crate::measure::hash::ResultHash;
 use crate::measure::hgrm::write_hgrm;
 use crate::measure::hlog::write_hlog;
-use crate::measure::latency::{Bar, CurvePoint, Latency, SUMMARY_HEADING, Summary};
+use crate::measure::latency::{Bucket, CurvePoint, Latency, Summary};
 use crate::measure::setting::Setting;
+use crate::measure::stats::per_second;
+use crate::runner::Report;
+use crate::runner::table::Table;
 use lockstep_net::DriverStats;
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -35,8 +38,6 @@ pub const SLOW_NS: [u64; 6] = [50_000, 100_000, 200_000, 500_000, 1_000_000, 5_0
 /// Results of a run. Latencies are in ns, from the time at which a request was due to its answer.
 #[derive(Clone, Debug, Serialize)]
 pub struct LoadReport {
-    /// `load`: what kind of report this is.
-    pub bench: &'static str,
     pub setting: Setting,
     pub pace: Pace,
     /// Only for an open loop.
@@ -74,7 +75,7 @@ pub struct LoadReport {
     pub slower: [u64; SLOW_NS.len()],
     /// Percentiles of all kinds of requests together.
     pub curve: Vec<CurvePoint>,
-    pub bars: Vec<Bar>,
+    pub buckets: Vec<Bucket>,
     pub intervals: Vec<IntervalSummary>,
 }
 
@@ -117,12 +118,11 @@ impl LoadReport {
         fingerprints
             .into_iter()
             .for_each(|fingerprint| request_hash.number(fingerprint));
-        let (curve, bars) = (all.curve(), all.bars());
+        let (curve, buckets) = (all.curve(), all.buckets());
         let slower = SLOW_NS.map(|ns| all.count_above(ns));
         let (all, lateness) = (all.summary(), recorder.lateness().summary());
         let duration_ns = ns(options.duration);
         Self {
-            bench: "load",
             setting,
             pace: options.pace,
             profile: options.profile,
@@ -148,7 +148,7 @@ impl LoadReport {
             own_threads,
             slower,
             curve,
-            bars,
+            buckets,
             intervals: recorder.intervals().summaries(),
         }
     }
@@ -156,6 +156,30 @@ impl LoadReport {
     pub fn is_valid(&self) -> bool {
         self.invalid.is_empty()
     }
+}
+
+/// Prints the runs of one side of an interleaved comparison.
+pub(super) fn write_runs(
+    f: &mut fmt::Formatter<'_>,
+    side: &str,
+    runs: &[LoadReport],
+) -> fmt::Result {
+    for (round, run) in (1..).zip(runs) {
+        let Setting { policy, layout, .. } = &run.setting;
+        writeln!(
+            f,
+            "--- {side}, round {round} · policy {policy} · {layout}\n{run}"
+        )?;
+    }
+    Ok(())
+}
+
+/// Why the runs of one side are invalid.
+pub(super) fn invalid_runs(side: &str, runs: &[LoadReport]) -> Vec<String> {
+    let invalid = (1..).zip(runs).filter(|(_, run)| !run.is_valid());
+    invalid
+        .map(|(round, run)| format!("{side}, round {round}: {}", run.invalid.join(", ")))
+        .collect()
 }
 
 impl LoadOutcome {
@@ -228,18 +252,22 @@ fn invalid(pace: Pace, counts: &Counts, all: &Summary, lateness: &Summary) -> Ve
     why
 }
 
-fn per_second(count: u64, duration_ns: u64) -> u64 {
-    let scaled = u128::from(count) * 1_000_000_000 / u128::from(duration_ns.max(1));
-    u64::try_from(scaled).unwrap_or(u64::MAX)
-}
-
 fn ns(duration: Duration) -> u64 {
     u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX)
 }
 
+impl Report for LoadReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn invalid_reasons(&self) -> Vec<String> {
+        self.invalid.clone()
+    }
+}
+
 impl fmt::Display for LoadReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         match self.pace {
             Pace::Rate { per_s } => {
                 write!(f, "open loop, {per_s} requests/s, {}", self.profile)?;
@@ -261,12 +289,12 @@ impl fmt::Display for LoadReport {
             self.warm_up_ns / 1_000_000,
             self.seed
         )?;
-        writeln!(f, "{SUMMARY_HEADING}")?;
-        for (class, summary) in &self.classes {
-            writeln!(f, "{}", summary.row(class.name()))?;
-        }
-        writeln!(f, "{}", self.all.row("all"))?;
-        writeln!(f, "{}", self.lateness.row("own lateness"))?;
+        let classes = self
+            .classes
+            .iter()
+            .map(|(class, summary)| (class.name(), summary));
+        let totals = [("all", &self.all), ("send delay", &self.lateness)];
+        write!(f, "{}", Table::latencies(classes.chain(totals)))?;
         writeln!(
             f,
             "{sent} sent, {answered} answered, {} /s · {stalls} stalls · {} driver calls · request hash {}",
@@ -279,15 +307,12 @@ impl fmt::Display for LoadReport {
             writeln!(f, "{server}")?;
         }
         if let Some(threads) = &self.venue_threads {
-            writeln!(f, "venue's {threads}")?;
+            writeln!(f, "\nthe venue\n{threads}")?;
         }
         if let Some(threads) = &self.own_threads {
-            writeln!(f, "own {}", OwnThreads(threads))?;
+            write!(f, "\nthe load generator\n{}", OwnThreads(threads))?;
         }
-        match self.invalid.as_slice() {
-            [] => write!(f, "valid"),
-            reasons => write!(f, "INVALID: {}", reasons.join("; ")),
-        }
+        Ok(())
     }
 }
 
@@ -333,6 +358,5 @@ mod tests {
             invalid(PACE, &Counts::default(), &Summary::default(), &summary(0)),
             ["nothing was measured"]
         );
-        assert_eq!(per_second(500, 250_000_000), 2_000);
     }
 }

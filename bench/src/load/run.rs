@@ -188,16 +188,16 @@ impl LoadOptions {
 
 /// Runs the load on the calling thread, and returns the report.
 pub fn run(options: &LoadOptions) -> Result<LoadOutcome, LoadError> {
-    run_beside(options, &NeighbourOptions::default())
+    run_with_neighbours(options, &NeighbourOptions::default())
 }
 
 /// Like `run`, with neighbours of the measured sessions.
-pub fn run_beside(
+pub fn run_with_neighbours(
     options: &LoadOptions,
-    beside: &NeighbourOptions,
+    neighbours: &NeighbourOptions,
 ) -> Result<LoadOutcome, LoadError> {
     options.check()?;
-    if !beside.is_empty() {
+    if !neighbours.is_empty() {
         neighbours::check(options)?;
     }
     if let Some(core) = options.core {
@@ -213,8 +213,8 @@ pub fn run_beside(
     if !options.idle_logins.is_empty() {
         load.idle = Some(IdleSessions::enter(options)?);
     }
-    if !beside.is_empty() {
-        load.neighbours = Some(Neighbours::enter(options, beside)?);
+    if !neighbours.is_empty() {
+        load.neighbours = Some(Neighbours::enter(options, neighbours)?);
     }
     let watch = options.counters.as_deref().map(ServerWatch::start);
     load.server = watch.transpose().map_err(LoadError::Counters)?;

@@ -4,6 +4,7 @@
 //! separate thread for it shared the core of the load and determined its p99 (100 interruptions a second, 20 to 130 µs
 //! each).
 
+use crate::runner::table::{Table, cells};
 use lockstep_runtime::counters::{CounterId, CounterPlace, CounterValue, CountersView};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -206,10 +207,11 @@ impl fmt::Display for ServerReport {
             self.engine_depth.max,
             self.looks
         )?;
+        let mut table = Table::new(["counter", "increase"]);
         for (label, rose) in &self.rose {
-            write!(f, "\n  {rose:>12}  {label}")?;
+            table.row(cells![label, rose]);
         }
-        Ok(())
+        write!(f, "\n{table}")
     }
 }
 

@@ -7,6 +7,9 @@
 use super::report::LoadReport;
 use super::run::{LoadOptions, Pace};
 use crate::measure::latency::us;
+use crate::measure::setting::Setting;
+use crate::runner::table::{Table, cells};
+use crate::runner::{Report, progress};
 use serde::Serialize;
 use std::fmt;
 use std::str::FromStr;
@@ -82,8 +85,6 @@ pub struct Step {
 /// A whole sweep.
 #[derive(Clone, Debug, Serialize)]
 pub struct SweepReport {
-    /// `sweep`: what kind of report this is.
-    pub bench: &'static str,
     pub range: Range,
     /// Highest rate with which the venue kept up; 0 if there was none.
     pub knee_per_s: u64,
@@ -92,17 +93,10 @@ pub struct SweepReport {
     pub steps: Vec<Step>,
 }
 
-impl SweepReport {
-    /// Returns whether the venue kept up with any rate. Otherwise the sweep shows nothing.
-    pub fn is_valid(&self) -> bool {
-        self.knee_per_s > 0
-    }
-}
-
 /// Compares a run with the lowest p99 of the runs before it.
 pub fn judge(report: &LoadReport, offered_per_s: u64, p99_min_ns: u64) -> Option<Behind> {
-    let floor = u128::from(offered_per_s) * u128::from(ANSWERED_PER_MILLE_MIN) / 1000;
-    if u128::from(report.answered_per_s) < floor || report.counts.unanswered > 0 {
+    let answered_min = u128::from(offered_per_s) * u128::from(ANSWERED_PER_MILLE_MIN) / 1000;
+    if u128::from(report.answered_per_s) < answered_min || report.counts.unanswered > 0 {
         Some(Behind::Answers)
     } else if report.all.p99 > p99_min_ns.saturating_mul(P99_FACTOR_MAX) {
         Some(Behind::Latency)
@@ -113,16 +107,15 @@ pub fn judge(report: &LoadReport, offered_per_s: u64, p99_min_ns: u64) -> Option
     }
 }
 
-/// Runs `options` with one rate after another. `progress` gets each step.
+/// Runs `options` with one rate after another.
 pub fn sweep<E>(
     options: &LoadOptions,
     range: Range,
     run: &mut dyn FnMut(&LoadOptions) -> Result<LoadReport, E>,
-    progress: &mut dyn FnMut(&Step),
 ) -> Result<SweepReport, E> {
     let mut steps: Vec<Step> = Vec::new();
     let (mut knee_per_s, mut p99_min_ns) = (0, u64::MAX);
-    for offered_per_s in range.rates() {
+    for offered_per_s in progress::track("rates", range.rates().into_iter()) {
         let pace = Pace::Rate {
             per_s: offered_per_s,
         };
@@ -135,20 +128,17 @@ pub fn sweep<E>(
             knee_per_s = offered_per_s;
             p99_min_ns = p99_min_ns.min(report.all.p99);
         }
-        let step = Step {
+        steps.push(Step {
             offered_per_s,
             behind,
             report,
-        };
-        progress(&step);
-        steps.push(step);
+        });
         let is_over = |steps: &[Step]| steps.iter().all(|step| step.behind.is_some());
         if steps.len() > STEPS_BEHIND_MAX && is_over(&steps[steps.len() - STEPS_BEHIND_MAX..]) {
             break;
         }
     }
     Ok(SweepReport {
-        bench: "sweep",
         range,
         knee_per_s,
         is_knee_found: steps.last().is_some_and(|step| step.behind.is_some()),
@@ -156,42 +146,56 @@ pub fn sweep<E>(
     })
 }
 
+impl Report for SweepReport {
+    fn setting(&self) -> Option<&Setting> {
+        self.steps.first()?.report.setting()
+    }
+
+    fn invalid_reasons(&self) -> Vec<String> {
+        Vec::from_iter(
+            (self.knee_per_s == 0).then(|| "the server sustained none of the rates".to_owned()),
+        )
+    }
+}
+
 impl fmt::Display for SweepReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(step) = self.steps.first() {
-            writeln!(f, "{}", step.report.setting)?;
-            let sessions = step.report.sessions;
-            writeln!(f, "{sessions} session(s), {}", step.report.profile)?;
+        if let Some(Step { report, .. }) = self.steps.first() {
+            writeln!(f, "{} session(s), {}", report.sessions, report.profile)?;
         }
-        writeln!(
-            f,
-            "{:>12} {:>12} {:>10} {:>10} {:>10} {:>10}  µs",
-            "offered/s", "answered/s", "p50", "p99", "p99.9", "max"
-        )?;
+        let mut table = Table::new([
+            "offered/s",
+            "answered/s",
+            "p50 µs",
+            "p99",
+            "p99.9",
+            "max",
+            "",
+        ]);
         for step in &self.steps {
             let all = &step.report.all;
             let note = match step.behind {
                 None => String::new(),
-                Some(Behind::Answers) => "not all was answered in time".to_owned(),
-                Some(Behind::Latency) => "p99 has run away".to_owned(),
+                Some(Behind::Answers) => "responses lag".to_owned(),
+                Some(Behind::Latency) => format!("p99 is over {P99_FACTOR_MAX} times its minimum"),
                 Some(Behind::Invalid) => format!("invalid: {}", step.report.invalid.join("; ")),
             };
-            writeln!(
-                f,
-                "{:>12} {:>12} {:>10} {:>10} {:>10} {:>10}  {note}",
+            table.row(cells![
                 step.offered_per_s,
                 step.report.answered_per_s,
                 us(all.p50),
                 us(all.p99),
                 us(all.p99_9),
                 us(all.max),
-            )?;
+                note
+            ]);
         }
-        match (self.knee_per_s, self.is_knee_found) {
-            (0, _) => write!(f, "INVALID: no rate was kept up with"),
-            (knee, true) => write!(f, "knee: {knee} requests/s"),
-            (knee, false) => write!(f, "no knee up to {knee} requests/s"),
-        }
+        let knee = if self.is_knee_found {
+            "knee:"
+        } else {
+            "no knee up to"
+        };
+        writeln!(f, "{table}{knee} {} requests/s", self.knee_per_s)
     }
 }
 

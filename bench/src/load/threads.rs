@@ -8,6 +8,7 @@
 //! thread yields while a write is in flight (policy `durable`). Allocations come from the venue's counters, which
 //! change once a second, so some may be from the last second before the run.
 
+use crate::runner::table::{Table, cells};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use serde::Serialize;
 use std::fmt;
@@ -47,7 +48,7 @@ pub struct VenueThreads {
 
 /// What `/proc` shows about a thread at one time.
 #[derive(Clone, PartialEq, Eq, Debug)]
-struct Seen {
+struct ThreadSample {
     thread: u32,
     name: String,
     cores: String,
@@ -69,7 +70,7 @@ struct Schedule {
 
 #[derive(Clone, Debug)]
 struct Look {
-    threads: Vec<Seen>,
+    threads: Vec<ThreadSample>,
     allocations: Option<u64>,
 }
 
@@ -128,7 +129,7 @@ impl ThreadWatch {
         let (before, after) = (self.before.as_ref()?, self.after.as_ref()?);
         let was = |thread: u32| before.threads.iter().find(|seen| seen.thread == thread);
         let threads = after.threads.iter().map(|now| {
-            let new = Seen::new(now.thread);
+            let new = ThreadSample::new(now.thread);
             let was = was(now.thread).unwrap_or(&new);
             let (then, schedule) = (was.schedule, now.schedule);
             ThreadCost {
@@ -187,7 +188,7 @@ impl fmt::Display for OwnThreads<'_> {
     }
 }
 
-impl Seen {
+impl ThreadSample {
     /// A thread that has done nothing yet.
     fn new(thread: u32) -> Self {
         Self {
@@ -216,7 +217,7 @@ impl Schedule {
     }
 }
 
-fn threads_of(process: u32) -> io::Result<Vec<Seen>> {
+fn threads_of(process: u32) -> io::Result<Vec<ThreadSample>> {
     let mut threads = Vec::new();
     for entry in fs::read_dir(format!("/proc/{process}/task"))? {
         let entry = entry?;
@@ -238,7 +239,7 @@ fn threads_of(process: u32) -> io::Result<Vec<Seen>> {
 }
 
 /// `None` if the files do not have the format in proc(5).
-fn parse(thread: u32, status: &str, stat: &str, schedule: &str) -> Option<Seen> {
+fn parse(thread: u32, status: &str, stat: &str, schedule: &str) -> Option<ThreadSample> {
     let field = |name: &str| {
         let line = status.lines().find_map(|line| line.strip_prefix(name))?;
         Some(line.strip_prefix(':')?.trim())
@@ -247,7 +248,7 @@ fn parse(thread: u32, status: &str, stat: &str, schedule: &str) -> Option<Seen> 
     // The name is in parentheses and may contain anything. The fields after it begin with the state.
     let behind: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
     let number = |index: usize| behind.get(index)?.parse().ok();
-    Some(Seen {
+    Some(ThreadSample {
         thread,
         name: field("Name")?.to_owned(),
         cores: field("Cpus_allowed_list")?.to_owned(),
@@ -264,50 +265,50 @@ fn write_pinned<'a>(
     f: &mut fmt::Formatter<'_>,
     threads: impl Iterator<Item = &'a ThreadCost>,
 ) -> fmt::Result {
-    write!(
-        f,
-        "pinned threads               voluntary involuntary  minor  major  waited µs"
-    )?;
     let mut threads = threads.peekable();
     if threads.peek().is_none() {
-        write!(f, "\n  none: no thread of that process is pinned")?;
+        return writeln!(f, "no thread is pinned");
     }
-    for cost in threads {
-        write!(
-            f,
-            "\n  {:<16} core {:<4}{:>10}{:>12}{:>7}{:>7}{:>11}",
-            cost.name,
-            cost.cores,
-            cost.voluntary_switches,
-            cost.involuntary_switches,
-            cost.minor_faults,
-            cost.major_faults,
-            cost.waited_ns / 1000
-        )?;
+    let mut table = Table::new([
+        "pinned thread",
+        "core",
+        "voluntary switches",
+        "involuntary",
+        "minor faults",
+        "major",
+        "run queue µs",
+    ]);
+    for it in threads {
+        table.row(cells![
+            it.name,
+            it.cores,
+            it.voluntary_switches,
+            it.involuntary_switches,
+            it.minor_faults,
+            it.major_faults,
+            it.waited_ns / 1000
+        ]);
     }
-    Ok(())
+    write!(f, "{table}")
 }
 
 impl fmt::Display for VenueThreads {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write_pinned(f, self.pinned_agents())?;
-        write!(
-            f,
-            "\nhelper threads, which interrupt their core     times    total µs"
-        )?;
-        for helper in self.helpers() {
-            let (name, core) = (&helper.name, helper.core);
-            let (runs, ran_us) = (helper.runs, helper.ran_ns / 1000);
-            write!(f, "\n  {name:<16} core {core:<4}{runs:>24}{ran_us:>12}")?;
+        let mut table = Table::new(["worker thread", "core", "runs", "total µs"]);
+        for it in self.helpers() {
+            table.row(cells![it.name, it.core, it.runs, it.ran_ns / 1000]);
         }
         if self.helpers().is_empty() {
-            write!(f, "\n  none ran")?;
+            writeln!(f, "no worker thread ran")?;
+        } else {
+            write!(f, "{table}")?;
         }
         match self.allocations {
-            Some(count) => write!(f, "\nheap allocations of the process: {count}"),
+            Some(count) => write!(f, "heap allocations of the process: {count}"),
             None => write!(
                 f,
-                "\nheap allocations: not counted (--counters names the file)"
+                "heap allocations: not counted (--counters names the file)"
             ),
         }
     }
@@ -360,9 +361,7 @@ mod tests {
         assert!(mine.voluntary_switches >= 20, "{report:?}");
         let is_counted = Path::new("/proc/self/schedstat").exists();
         assert_eq!(mine.runs >= 20, is_counted, "{report:?}");
-        let is_named = report
-            .to_string()
-            .contains(&format!("\n  {:<16} core", mine.name));
+        let is_named = report.to_string().contains(&format!("\n{}  ", mine.name));
         assert!(is_named || !is_counted, "{report}");
         // With huge pages there are fewer faults.
         assert!(mine.minor_faults >= 8, "{report:?}");

@@ -3,6 +3,7 @@
 use super::levels::{Determined, Level};
 use super::plan::Event;
 use crate::measure::hash::ResultHash;
+use crate::runner::table::{Table, cells};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -115,19 +116,19 @@ impl<C: Counts> fmt::Display for Report<C> {
         lines.extend(self.plan.plan_lines());
         lines.push(line("requests sent", self.requests, &answers));
         lines.push(line("time", self.elapsed_ns / 1_000_000, "ms"));
+        let mut table = Table::new(["", "count", ""]);
         for (name, count, note) in lines {
-            let text = format!("  {name:<34}{count:>10}  {note}");
-            writeln!(f, "{}", text.trim_end())?;
+            table.row(cells![name, count, note]);
         }
-        write!(f, "  {:<34}{}", "result hash", self.compared.hash)?;
+        write!(f, "{table}result hash {}", self.compared.hash)?;
         for Mismatch { row, what } in &self.mismatches {
-            write!(f, "\n  mismatch: {} {row}: {what}", C::ROW)?;
+            write!(f, "\nmismatch: {} {row}: {what}", C::ROW)?;
         }
         match self.ended {
             Ended::Complete => Ok(()),
-            Ended::GaveUp => write!(f, "\n  gave up: too many mismatches"),
+            Ended::GaveUp => write!(f, "\ngave up: too many mismatches"),
             Ended::Silent { row } => {
-                write!(f, "\n  the venue stopped answering at {} {row}", C::ROW)
+                write!(f, "\nthe venue stopped answering at {} {row}", C::ROW)
             }
         }
     }

@@ -82,23 +82,23 @@ impl Latency {
     }
 
     /// Number of values by latency, in classes of equal length on a logarithmic scale.
-    pub fn bars(&self) -> Vec<Bar> {
+    pub fn buckets(&self) -> Vec<Bucket> {
         let mut from_ns = 0;
-        let mut bars = Vec::new();
-        for step in self.histogram.iter_log(BAR_NS_MIN, BAR_FACTOR) {
+        let mut buckets = Vec::new();
+        for step in self.histogram.iter_log(BUCKET_NS_MIN, BUCKET_FACTOR) {
             let to_ns = step.value_iterated_to();
-            bars.push(Bar {
+            buckets.push(Bucket {
                 from_ns,
                 to_ns,
                 count: step.count_since_last_iteration(),
             });
             from_ns = to_ns + 1;
         }
-        let first = bars
+        let first = buckets
             .iter()
             .position(|bar| bar.count > 0)
-            .unwrap_or(bars.len());
-        bars.split_off(first)
+            .unwrap_or(buckets.len());
+        buckets.split_off(first)
     }
 
     pub fn summary(&self) -> Summary {
@@ -129,15 +129,15 @@ pub struct CurvePoint {
 
 /// One bar of a histogram, including both ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
-pub struct Bar {
+pub struct Bucket {
     pub from_ns: u64,
     pub to_ns: u64,
     pub count: u64,
 }
 
-/// End of the first bar, and ratio between the ends of two neighbouring bars.
-const BAR_NS_MIN: u64 = 500;
-const BAR_FACTOR: f64 = 1.2;
+/// End of the first bar, and ratio between the ends of two neighbouring buckets.
+const BUCKET_NS_MIN: u64 = 500;
+const BUCKET_FACTOR: f64 = 1.2;
 
 /// Percentiles, ns. All zero if nothing was recorded.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default, Serialize)]
@@ -158,26 +158,6 @@ pub struct Summary {
 /// Nanoseconds as µs with two decimal places.
 pub fn us(ns: u64) -> String {
     format!("{}.{:02}", ns / 1000, ns % 1000 / 10)
-}
-
-/// Heading of `Summary::row`.
-pub const SUMMARY_HEADING: &str = "              µs     count       min       p50       p90       p99     p99.9    p99.99       max";
-
-impl Summary {
-    /// One line of a table, in µs.
-    pub fn row(&self, name: &str) -> String {
-        format!(
-            "{name:<16} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9} {:>9}",
-            self.count,
-            us(self.min),
-            us(self.p50),
-            us(self.p90),
-            us(self.p99),
-            us(self.p99_9),
-            us(self.p99_99),
-            us(self.max),
-        )
-    }
 }
 
 #[cfg(test)]
@@ -227,13 +207,14 @@ mod tests {
             "{curve:?}"
         );
         assert_eq!(curve.last().map(|point| point.one_in), Some(100_000));
-        let bars = latency.bars();
-        assert_eq!(bars.iter().map(|bar| bar.count).sum::<u64>(), 100_000);
+        let buckets = latency.buckets();
+        assert_eq!(buckets.iter().map(|bar| bar.count).sum::<u64>(), 100_000);
         assert!(
-            bars.windows(2)
+            buckets
+                .windows(2)
                 .all(|pair| pair[0].to_ns + 1 == pair[1].from_ns)
         );
-        assert!(Latency::new().curve().is_empty() && Latency::new().bars().is_empty());
+        assert!(Latency::new().curve().is_empty() && Latency::new().buckets().is_empty());
     }
 
     #[test]

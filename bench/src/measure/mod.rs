@@ -7,12 +7,7 @@ pub mod hgrm;
 pub mod hlog;
 pub mod latency;
 pub mod setting;
+pub mod stats;
 pub mod thread;
 pub mod thread_time;
 pub mod ticks;
-
-/// The median; of an even number the upper one. Panics if there is none.
-pub fn median<T: Copy + PartialOrd>(mut values: Vec<T>) -> T {
-    values.sort_by(|a, b| a.partial_cmp(b).unwrap_or(std::cmp::Ordering::Equal));
-    values[values.len() / 2]
-}

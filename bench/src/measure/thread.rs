@@ -64,6 +64,18 @@ pub fn pin(core: usize) -> Result<(), PinError> {
     Err(PinError { core, cores })
 }
 
+/// Runs `work` on a new thread, so that its pinning and network namespace end with it.
+pub fn in_own_thread<T: Send>(work: impl FnOnce() -> T + Send) -> T {
+    std::thread::scope(|scope| join(scope.spawn(work)))
+}
+
+/// Waits for a thread and propagates its panic.
+pub fn join<T>(thread: std::thread::ScopedJoinHandle<'_, T>) -> T {
+    thread
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+}
+
 /// `core 1`, for reports.
 pub fn place(core: Option<usize>) -> String {
     core.map_or("unpinned".to_owned(), |core| format!("core {core}"))

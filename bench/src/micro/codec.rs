@@ -4,7 +4,9 @@ use super::{MicroReport, Row};
 use crate::measure::clock::Clock;
 use crate::measure::hash::ResultHash;
 use crate::measure::setting::Setting;
-use crate::measure::thread::{Idle, PinError, describe, pin};
+use crate::measure::thread::{Idle, describe, pin};
+use crate::runner::progress;
+use anyhow::Result;
 use clap::Args;
 use lockstep_client::request::{LimitOrder, encode_cancel, encode_enter, encode_replace};
 use lockstep_record::event::{CancelReason, Canceled, Delivery, Event, Executed, UserRef};
@@ -22,20 +24,18 @@ const OUT_LENGTH: usize = 512;
 #[derive(Clone, Debug, Args)]
 pub struct CodecArgs {
     /// Number of operations in a round.
-    #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1 << 36))]
+    #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1 << 36))]
     pub operations: u64,
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
     /// Pin to this core.
-    #[arg(long)]
+    #[arg(long, value_name = "CORE")]
     pub core: Option<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// Measures all rows in turns, round by round.
-pub fn run(arguments: &CodecArgs) -> Result<MicroReport, PinError> {
+pub fn run(arguments: &CodecArgs) -> Result<MicroReport> {
     if let Some(core) = arguments.core {
         pin(core)?;
     }
@@ -53,7 +53,7 @@ pub fn run(arguments: &CodecArgs) -> Result<MicroReport, PinError> {
     let numbers = 0..MESSAGES as u32;
     let executed: Vec<Executed> = numbers.clone().map(executed).collect();
     let canceled: Vec<Canceled> = numbers.map(canceled).collect();
-    for _ in 0..arguments.rounds {
+    for _ in progress::track("rounds", 0..arguments.rounds) {
         time(&mut rows[0], |at, out| copy(&packets[at], out));
         time(&mut rows[1], |at, out| decode(&packets[at], out));
         time(&mut rows[2], |at, _| check(records[at].bytes()));
@@ -64,11 +64,7 @@ pub fn run(arguments: &CodecArgs) -> Result<MicroReport, PinError> {
             encode_sequenced(&delivery(at), &Event::Canceled(&canceled[at]), out)
         });
     }
-    Ok(MicroReport {
-        bench: "codec",
-        setting,
-        rows,
-    })
+    Ok(MicroReport { setting, rows })
 }
 
 /// Measures one round. `operation(number of the message, output)` returns the length of its output.
@@ -215,7 +211,6 @@ mod tests {
             operations: 1_000,
             rounds: 2,
             core: None,
-            json: false,
         };
         let report = run(&arguments).expect("no core asked for");
         assert_eq!(report.rows.len(), 5);

@@ -7,6 +7,9 @@ pub mod ring;
 
 use crate::measure::hash::ResultHash;
 use crate::measure::setting::Setting;
+use crate::measure::stats::percentile;
+use crate::runner::Report;
+use crate::runner::table::{Table, cells, decimal};
 use serde::Serialize;
 use std::fmt;
 
@@ -48,43 +51,44 @@ impl Row {
         self.result_hash = hash;
         let per = u128::from(elapsed_ns) * 1_000 / u128::from(self.operations.max(1));
         self.rounds_ps.push(u64::try_from(per).unwrap_or(u64::MAX));
-        let mut sorted = self.rounds_ps.clone();
-        sorted.sort_unstable();
-        self.median_ps = sorted[sorted.len() / 2];
-        self.best_ps = sorted[0];
-        self.worst_ps = sorted[sorted.len() - 1];
+        [self.best_ps, self.median_ps, self.worst_ps] =
+            [0, 50, 100].map(|percent| percentile(self.rounds_ps.iter().copied(), percent));
     }
 }
 
 #[derive(Clone, Debug, Serialize)]
 pub struct MicroReport {
-    /// `ring` or `codec`.
-    pub bench: &'static str,
     pub setting: Setting,
     pub rows: Vec<Row>,
 }
 
+impl Report for MicroReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+}
+
 impl fmt::Display for MicroReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
-        write!(
-            f,
-            "{:<36} {:>11} {:>9} {:>9} {:>9}  result",
-            "operation", "operations", "median ns", "best", "worst"
-        )?;
-        let ns = |ps: u64| format!("{}.{:02}", ps / 1000, ps % 1000 / 10);
+        let mut table = Table::new([
+            "operation",
+            "count",
+            "median ns",
+            "best",
+            "worst",
+            "result hash",
+        ]);
+        let ns = |ps: u64| decimal(ps as f64 / 1e3);
         for row in &self.rows {
-            write!(
-                f,
-                "\n{:<36} {:>11} {:>9} {:>9} {:>9}  {}",
+            table.row(cells![
                 row.name,
                 row.operations,
                 ns(row.median_ps),
                 ns(row.best_ps),
                 ns(row.worst_ps),
                 row.result_hash
-            )?;
+            ]);
         }
-        Ok(())
+        table.fmt(f)
     }
 }

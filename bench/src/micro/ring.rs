@@ -1,12 +1,14 @@
 //! `bench ring`: measures one hand-off through a ring, on one thread and between two cores.
 //!
-//! The floor for two cores is a single cache line that they pass to each other.
+//! The baseline for two cores is a single cache line that they pass to each other.
 
 use super::{MicroReport, Row};
 use crate::measure::clock::Clock;
 use crate::measure::hash::ResultHash;
 use crate::measure::setting::Setting;
 use crate::measure::thread::{PinError, pin};
+use crate::runner::progress;
+use anyhow::Result;
 use clap::Args;
 use crossbeam_utils::CachePadded;
 use lockstep_runtime::ring::{self, Consumer, Producer};
@@ -14,43 +16,32 @@ use std::hint::{black_box, spin_loop};
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread::yield_now;
-use thiserror::Error;
 
 const RING_BYTES: usize = 1 << 20;
 /// Size of a frame's payload: about that of an order's record.
 const PAYLOAD_BYTES: usize = 72;
 const TAG: u32 = 1;
 
-#[derive(Debug, Error)]
-pub enum RingBenchError {
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error("cannot make a ring: {0}")]
-    Ring(#[from] io::Error),
-}
-
 #[derive(Clone, Debug, Args)]
 pub struct RingArgs {
     /// Number of operations in a round. The hand-offs between cores use a tenth of it.
-    #[arg(long, default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1 << 36))]
+    #[arg(long, value_name = "N", default_value_t = 5_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1 << 36))]
     pub operations: u64,
-    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
+    /// Number of rounds
+    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=1000))]
     pub rounds: u32,
     /// Cores of the two threads. Without them the threads are not pinned and yield, which measures the scheduler.
     #[arg(long, num_args = 2, value_names = ["CORE", "CORE"])]
     pub cores: Vec<usize>,
-    /// Print one JSON object instead of the table.
-    #[arg(long)]
-    pub json: bool,
 }
 
 /// How a thread waits and where it runs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Place {
+pub(crate) struct Placement {
     core: Option<usize>,
 }
 
-impl Place {
+impl Placement {
     /// The places of two threads: on the given cores, or not pinned.
     pub(crate) fn two(cores: &[usize]) -> [Self; 2] {
         [0, 1].map(|at| Self {
@@ -72,8 +63,8 @@ impl Place {
     }
 }
 
-pub fn run(arguments: &RingArgs) -> Result<MicroReport, RingBenchError> {
-    let [here, there] = Place::two(&arguments.cores);
+pub fn run(arguments: &RingArgs) -> Result<MicroReport> {
+    let [here, there] = Placement::two(&arguments.cores);
     here.enter()?;
     let layout = match arguments.cores[..] {
         [a, b] => format!("cores {a} and {b} spin"),
@@ -87,7 +78,7 @@ pub fn run(arguments: &RingArgs) -> Result<MicroReport, RingBenchError> {
         Row::new("frame to the other core", hand_offs),
         Row::new("stream of frames to the other core", arguments.operations),
     ];
-    for _ in 0..arguments.rounds {
+    for _ in progress::track("rounds", 0..arguments.rounds) {
         baseline(&mut rows[0]);
         one_thread(&mut rows[1])?;
         cache_line(&mut rows[2], here, there)?;
@@ -95,7 +86,6 @@ pub fn run(arguments: &RingArgs) -> Result<MicroReport, RingBenchError> {
         stream(&mut rows[4], here, there)?;
     }
     Ok(MicroReport {
-        bench: "ring",
         setting: Setting::new("none", "none", &layout),
         rows,
     })
@@ -163,7 +153,7 @@ fn one_thread(row: &mut Row) -> io::Result<()> {
 /// Runs `first` here and measures it, and `second` on the other thread, which adds up what it gets. Both begin only
 /// when both are on their cores. After an error there, `first` does not wait.
 fn both(
-    there: Place,
+    there: Placement,
     first: impl FnOnce(),
     second: impl FnOnce() -> u64 + Send,
 ) -> Result<(u64, u64), PinError> {
@@ -193,7 +183,7 @@ fn both(
 }
 
 /// The lowest possible cost of a hand-off: half of a round trip with one cache line in each direction.
-fn cache_line(row: &mut Row, here: Place, there: Place) -> Result<(), PinError> {
+fn cache_line(row: &mut Row, here: Placement, there: Placement) -> Result<(), PinError> {
     let ping = CachePadded::new(AtomicU64::new(0));
     let pong = CachePadded::new(AtomicU64::new(0));
     let count = row.operations / 2;
@@ -222,7 +212,7 @@ fn cache_line(row: &mut Row, here: Place, there: Place) -> Result<(), PinError> 
 }
 
 /// Half of a round trip over two rings: the cost of a hand-off in a split layout.
-fn hand_off(row: &mut Row, here: Place, there: Place) -> Result<(), RingBenchError> {
+fn hand_off(row: &mut Row, here: Placement, there: Placement) -> Result<()> {
     let (mut ping, mut ping_end) = pair()?;
     let (mut pong, mut pong_end) = pair()?;
     let count = row.operations / 2;
@@ -248,14 +238,14 @@ fn hand_off(row: &mut Row, here: Place, there: Place) -> Result<(), RingBenchErr
 
 /// Cost of one hand-off between two cores (or threads that are not pinned) in picoseconds, measured over `count` of
 /// them.
-pub(crate) fn hand_off_ps([here, there]: [Place; 2], count: u64) -> Result<u64, RingBenchError> {
+pub(crate) fn hand_off_ps([here, there]: [Placement; 2], count: u64) -> Result<u64> {
     let mut row = Row::new("frame to the other core", count);
     hand_off(&mut row, here, there)?;
     Ok(row.median_ps)
 }
 
 /// Transfers as many frames as one side can write and the other can read.
-fn stream(row: &mut Row, here: Place, there: Place) -> Result<(), RingBenchError> {
+fn stream(row: &mut Row, here: Placement, there: Placement) -> Result<()> {
     let (mut producer, mut consumer) = pair()?;
     let count = row.operations;
     let first = || (0..count).for_each(|number| push(&mut producer, number, here));
@@ -272,7 +262,7 @@ fn stream(row: &mut Row, here: Place, there: Place) -> Result<(), RingBenchError
 }
 
 #[inline]
-fn push(producer: &mut Producer, number: u64, place: Place) {
+fn push(producer: &mut Producer, number: u64, place: Placement) {
     let payload = frame(number);
     while !producer.push(TAG, &payload) {
         place.wait();
@@ -280,7 +270,7 @@ fn push(producer: &mut Producer, number: u64, place: Place) {
 }
 
 #[inline]
-fn pop(consumer: &mut Consumer, place: Place) -> u64 {
+fn pop(consumer: &mut Consumer, place: Placement) -> u64 {
     loop {
         if let Some(number) = take(consumer) {
             consumer.publish();
@@ -301,7 +291,6 @@ mod tests {
             operations: 2_000,
             rounds: 2,
             cores: Vec::new(),
-            json: false,
         };
         let report = run(&arguments).expect("no core asked for");
         let hashes: Vec<_> = report.rows.iter().map(|row| row.result_hash).collect();
@@ -316,7 +305,6 @@ mod tests {
             operations: 1_000,
             rounds: 1,
             cores: vec![0, 100_000],
-            json: false,
         };
         let error = run(&arguments).expect_err("no such core");
         assert!(error.to_string().contains("100000"), "{error}");

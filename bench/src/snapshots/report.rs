@@ -1,10 +1,12 @@
 //! The results of `bench snapshots`.
 
-use super::{ARMS, Arm, Round, SnapshotsArgs, Stalls, Taker};
-use crate::measure::latency::{Latency, SUMMARY_HEADING, Summary};
-use crate::measure::median;
+use super::{ARMS, Arm, Round, SnapshotsArgs, Snapshotter, Stalls};
+use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
+use crate::measure::stats::median;
 use crate::measure::thread::place;
+use crate::runner::Report;
+use crate::runner::table::{Table, cells, decimal, list};
 use serde::Serialize;
 use std::fmt;
 
@@ -28,7 +30,7 @@ pub struct ArmReport {
 #[derive(Clone, Debug, Serialize)]
 pub struct QuantileRow {
     pub quantile: &'static str,
-    pub nothing_ns: u64,
+    pub idle_ns: u64,
     pub loop_ns: u64,
     pub snapshots_ns: u64,
     pub loop_ratio: f64,
@@ -46,7 +48,7 @@ pub struct SnapshotsReport {
     pub snapshots: u64,
     pub snapshot_bytes: u64,
     pub rows: Vec<QuantileRow>,
-    pub nothing: ArmReport,
+    pub idle: ArmReport,
     pub busy_loop: ArmReport,
     pub with_snapshots: ArmReport,
 }
@@ -68,14 +70,14 @@ fn row(rounds: &[Vec<Round>; ARMS.len()], (quantile, ppm): (&'static str, u32)) 
         .zip(&nothing)
         .map(|(with, nothing)| ratio(*with, *nothing))
         .collect();
-    let (nothing_ns, loop_ns, snapshots_ns) = (median(nothing), median(looping), median(with));
+    let (idle_ns, loop_ns, snapshots_ns) = (median(nothing), median(looping), median(with));
     QuantileRow {
         quantile,
-        nothing_ns,
+        idle_ns,
         loop_ns,
         snapshots_ns,
-        loop_ratio: ratio(loop_ns, nothing_ns),
-        snapshots_ratio: ratio(snapshots_ns, nothing_ns),
+        loop_ratio: ratio(loop_ns, idle_ns),
+        snapshots_ratio: ratio(snapshots_ns, idle_ns),
         ratios,
     }
 }
@@ -85,9 +87,8 @@ fn arm(rounds: &[Round]) -> ArmReport {
     for round in rounds {
         all.add(&round.latency);
     }
-    let median_of = |field: fn(&Stalls) -> u64| {
-        median(rounds.iter().map(|round| field(&round.stalls)).collect())
-    };
+    let median_of =
+        |field: fn(&Stalls) -> u64| median(rounds.iter().map(|round| field(&round.stalls)));
     ArmReport {
         latency: all.summary(),
         stalls: Stalls {
@@ -101,75 +102,80 @@ fn arm(rounds: &[Round]) -> ArmReport {
 pub(super) fn report(
     arguments: &SnapshotsArgs,
     rounds: &[Vec<Round>; ARMS.len()],
-    taker: &Taker,
+    snapshotter: &Snapshotter,
 ) -> SnapshotsReport {
     let layout = format!(
         "agents fused on {}, snapshots on {}",
         place(arguments.core),
-        place(arguments.snapshot_core)
+        place(arguments.worker_core)
     );
     SnapshotsReport {
         setting: Setting::new("none", "local", &layout),
         commands: arguments.commands,
         live_orders: arguments.live_orders,
-        snapshots: taker.taken,
-        snapshot_bytes: taker.bytes,
+        snapshots: snapshotter.taken,
+        snapshot_bytes: snapshotter.bytes,
         rows: QUANTILES.map(|quantile| row(rounds, quantile)).to_vec(),
-        nothing: arm(of(rounds, Arm::Nothing)),
+        idle: arm(of(rounds, Arm::Idle)),
         busy_loop: arm(of(rounds, Arm::Loop)),
         with_snapshots: arm(of(rounds, Arm::Snapshots)),
     }
 }
 
+impl Report for SnapshotsReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+}
+
 impl fmt::Display for SnapshotsReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         writeln!(
             f,
             "{} commands a round, about {} live orders; {} snapshots, the last of {} bytes",
             self.commands, self.live_orders, self.snapshots, self.snapshot_bytes
         )?;
-        writeln!(
-            f,
-            "{:<12} {:>11} {:>11} {:>6} {:>12} {:>6}  snapshots : nothing, each turn",
-            "ring to ring", "nothing ns", "loop ns", "ratio", "snapshots ns", "ratio"
-        )?;
+        let mut quantiles = Table::new([
+            "ring to ring",
+            "idle ns",
+            "loop ns",
+            "ratio",
+            "snapshots ns",
+            "ratio",
+            "ratio by round",
+        ]);
         for row in &self.rows {
-            let turns: Vec<String> = row.ratios.iter().map(|r| format!("{r:.2}")).collect();
-            writeln!(
-                f,
-                "{:<12} {:>11} {:>11} {:>6.2} {:>12} {:>6.2}  {}",
+            let ratios = list(row.ratios.iter().copied().map(decimal));
+            quantiles.row(cells![
                 row.quantile,
-                row.nothing_ns,
+                row.idle_ns,
                 row.loop_ns,
-                row.loop_ratio,
+                decimal(row.loop_ratio),
                 row.snapshots_ns,
-                row.snapshots_ratio,
-                turns.join(" ")
-            )?;
+                decimal(row.snapshots_ratio),
+                ratios
+            ]);
         }
-        writeln!(f, "all rounds of a kind together\n{SUMMARY_HEADING}")?;
         let arms = [
-            ("nothing", &self.nothing),
+            ("idle", &self.idle),
             ("loop", &self.busy_loop),
             ("snapshots", &self.with_snapshots),
         ];
-        for (name, arm) in arms {
-            writeln!(f, "{}", arm.latency.row(name))?;
+        let latencies = Table::latencies(arms.map(|(name, arm)| (name, &arm.latency)));
+        let mut stalls = Table::new([
+            "median round",
+            "run queue µs",
+            "involuntary switches",
+            "steal ms",
+        ]);
+        for (name, ArmReport { stalls: it, .. }) in arms {
+            stalls.row(cells![
+                name,
+                it.waited_ns / 1000,
+                it.involuntary_switches,
+                it.stolen_ms
+            ]);
         }
-        write!(
-            f,
-            "what the host took from the measured thread, median round"
-        )?;
-        for (name, arm) in arms {
-            write!(
-                f,
-                "\n{name:<12} waited {} µs, {} involuntary switches, {} ms stolen from the core",
-                arm.stalls.waited_ns / 1000,
-                arm.stalls.involuntary_switches,
-                arm.stalls.stolen_ms
-            )?;
-        }
-        Ok(())
+        write!(f, "{quantiles}\n{latencies}\n{stalls}")
     }
 }

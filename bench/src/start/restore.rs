@@ -3,42 +3,37 @@
 //! A log is made, and a venue copies it as `archive.live` says. Then the data folder is deleted, and the steps of docs/disaster.md are
 //! timed: restore, verify, start.
 
-use super::{StartError, call, of_file, venue};
+use super::{call, venue};
 use crate::measure::setting::Setting;
+use crate::runner::options::DirArgs;
+use crate::runner::{Report, file_error, progress};
+use anyhow::{Result, bail};
 use clap::Args;
 use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_testkit::venue::{VenueDir, VenueProcess};
 use serde::Serialize;
 use std::fmt;
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 const LIVE_COPY: &str = "\n[archive]\ndirectory = \"copy\"\nlive = true\n";
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, Args)]
-pub struct RestoreArguments {
+pub struct RestoreArgs {
     /// Records in the log
-    #[arg(long, default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 10_000_000, value_parser = clap::value_parser!(u64).range(1_000..=1_000_000_000))]
     records: u64,
     /// Approximate number of live orders
-    #[arg(long, default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
+    #[arg(long, value_name = "N", default_value_t = 100_000, value_parser = clap::value_parser!(u32).range(100..=1_000_000))]
     live_orders: u32,
-    /// A folder for the venue and its copy; it must not exist [default: bench-TIME in the build's target folder, or here]
-    #[arg(long, value_name = "DIR")]
-    dir: Option<PathBuf>,
-    /// Keep the folder
-    #[arg(long)]
-    keep: bool,
-    /// Print one JSON object instead of the table
-    #[arg(long)]
-    pub json: bool,
+    #[command(flatten)]
+    dir: DirArgs,
 }
 
 #[derive(Debug, Serialize)]
-pub struct Report {
-    bench: &'static str,
+pub struct RestoreReport {
     setting: Setting,
     records: u64,
     /// Of the copy.
@@ -50,29 +45,35 @@ pub struct Report {
     records_per_s: u64,
 }
 
-pub fn run(arguments: &RestoreArguments) -> Result<Report, StartError> {
-    let this = std::env::current_exe().map_err(of_file(Path::new("this program")))?;
-    let path = lockstep_testkit::venue::create_run_dir(arguments.dir.as_deref(), "bench")?;
-    eprintln!("everything is in {}", path.display());
+pub fn run(arguments: &RestoreArgs) -> Result<RestoreReport> {
+    arguments.dir.with(|dir| measure(arguments, dir))
+}
+
+fn measure(arguments: &RestoreArgs, path: &Path) -> Result<RestoreReport> {
+    let binary = std::env::current_exe()?;
     let (data, copy) = (path.join("data"), path.join("copy"));
     let [of_data, of_copy] = [&data, &copy].map(|folder| folder.display().to_string());
     let (records, orders) = (
         arguments.records.to_string(),
         arguments.live_orders.to_string(),
     );
-    let make = ["bench", "replay", "--rounds", "1", "--folder", &of_data];
+    progress::status("writing the journal and its backup".to_owned());
+    let make = [
+        "bench", "replay", "--rounds", "1", "--keep", "--dir", &of_data,
+    ];
     let size = ["--records", &records, "--live-orders", &orders];
-    call(&this, &[&make[..], &size].concat())?;
-    let folder = venue(&path)?;
+    call(&binary, &[&make[..], &size].concat())?;
+    let folder = venue(path)?;
     let config = folder.config();
-    let text = fs::read_to_string(&config).map_err(of_file(&config))?;
-    fs::write(&config, text + LIVE_COPY).map_err(of_file(&config))?;
-    let applied = copy_all(&this, &folder)?;
-    fs::remove_dir_all(&data).map_err(of_file(&data))?;
+    let text = fs::read_to_string(&config).map_err(file_error(&config))?;
+    fs::write(&config, text + LIVE_COPY).map_err(file_error(&config))?;
+    let applied = copy_all(&binary, &folder)?;
+    fs::remove_dir_all(&data).map_err(file_error(&data))?;
 
+    progress::status("restoring".to_owned());
     let timed = |command: &[&str]| {
         let begun = Instant::now();
-        call(&this, command).map(|()| begun.elapsed())
+        call(&binary, command).map(|()| begun.elapsed())
     };
     let restore = timed(&[
         "journal",
@@ -84,20 +85,16 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, StartError> {
     ])?;
     let verify = timed(&["journal", "verify", &of_data])?;
     let begun = Instant::now();
-    let process = start(&this, &folder)?;
+    let process = start(&binary, &folder)?;
     let start = begun.elapsed();
     let restored = read_counter(&folder.counters(), CounterId::AppliedSequence).unwrap_or(0);
     process.stop()?;
     if restored < applied {
-        return Err(StartError::Lost { restored, applied });
+        bail!("the restored venue ends at record {restored}, but its backup had {applied}");
     }
     let bytes = size_of_folder(&copy);
-    if !arguments.keep {
-        fs::remove_dir_all(&path).map_err(of_file(&path))?;
-    }
     let all = restore + verify + start;
-    Ok(Report {
-        bench: "restore",
+    Ok(RestoreReport {
         setting: Setting::new("auto", "local", "one thread, parked"),
         records: applied,
         bytes,
@@ -108,16 +105,16 @@ pub fn run(arguments: &RestoreArguments) -> Result<Report, StartError> {
     })
 }
 
-fn start(program: &Path, folder: &VenueDir) -> Result<VenueProcess, StartError> {
+fn start(binary: &Path, folder: &VenueDir) -> Result<VenueProcess> {
     // The log's orders are of a past day.
-    let mut process = VenueProcess::spawn(program, folder, &["--accept-clock"])?;
+    let mut process = VenueProcess::spawn(binary, folder, &["--accept-clock"])?;
     process.wait_listening()?;
     Ok(process)
 }
 
 /// Runs the venue until its copy has everything. Returns its last record.
-fn copy_all(program: &Path, folder: &VenueDir) -> Result<u64, StartError> {
-    let mut process = start(program, folder)?;
+fn copy_all(binary: &Path, folder: &VenueDir) -> Result<u64> {
+    let mut process = start(binary, folder)?;
     let counter = |id| read_counter(&folder.counters(), id).unwrap_or(0);
     let applied = counter(CounterId::AppliedSequence);
     while counter(CounterId::CopiedSequence) < applied && process.is_running()? {
@@ -136,12 +133,17 @@ fn size_of_folder(folder: &Path) -> u64 {
     entries.map(size).sum()
 }
 
-impl fmt::Display for Report {
+impl Report for RestoreReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+}
+
+impl fmt::Display for RestoreReport {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        writeln!(f, "{}", self.setting)?;
         writeln!(
             f,
-            "{} records from a cold copy of {} MB: restore {} ms, verify {} ms, start {} ms; {} records/s in all",
+            "{} records from a backup of {} MB: restore {} ms, verify {} ms, start {} ms; {} records/s in all",
             self.records,
             self.bytes / 1_000_000,
             self.restore_ms,

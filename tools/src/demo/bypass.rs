@@ -10,7 +10,7 @@ use crate::table::Table;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{CarriersView, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
-use lockstep_bench::measure::median;
+use lockstep_bench::measure::stats::median;
 use lockstep_net::{PacketLoss, VirtualWire};
 use lockstep_runtime::signals;
 use lockstep_testkit::flow::Flow;
@@ -118,7 +118,7 @@ impl Demo {
             ("p99.9", |summary| summary.p99_9),
         ];
         for (name, figure) in figures {
-            let of = |rounds: &[Summary]| median(rounds.iter().map(figure).collect());
+            let of = |rounds: &[Summary]| median(rounds.iter().map(figure));
             let (kernel, bypass) = (of(&kernel), of(&bypass));
             table.row(row(name, kernel, bypass));
         }

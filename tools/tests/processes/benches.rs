@@ -16,7 +16,7 @@ fn bench(arguments: &[&str]) -> Value {
     let output = command.output_in_time().expect("the bench ends");
     let report = serde_json::from_slice::<Value>(&output.stdout);
     let report = report.unwrap_or_else(|error| panic!("{error}: {output:?}"));
-    let code = if report["is_good"] == false {
+    let code = if report["verdict"] == "target_missed" {
         TARGET_MISSED
     } else {
         0
@@ -31,12 +31,12 @@ fn bench(arguments: &[&str]) -> Value {
 fn a_standby_that_lacks_records_gets_them_while_clients_trade() {
     let few = ["--records", "5000", "--rounds", "1"];
     // Story: with `--cores` no node started, because each of its threads had the same core.
-    let light = ["--rate", "100", "--load-ms", "100", "--cores", "0", "0"];
+    let light = ["--rate", "100", "--duration", "100ms", "--cores", "0", "0"];
     let report = bench(&[&["catch-up"][..], &few, &light].concat());
     let round = &report["rounds"][0];
     assert!(round["records"].as_u64() >= Some(4_000), "{report}");
-    assert!(round["alone_p99_ns"].as_u64() > Some(0), "{report}");
-    assert_eq!(report["is_good"], false, "{report}");
+    assert!(round["before_p99_ns"].as_u64() > Some(0), "{report}");
+    assert_eq!(report["verdict"], "target_missed", "{report}");
 }
 
 #[test]

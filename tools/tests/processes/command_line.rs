@@ -251,7 +251,7 @@ fn a_load_that_the_venue_refuses_ends_and_says_why() {
     let login = format!("{}:{}", VenueDir::user(1), fixture.folder.password);
     let address = venue.address.to_string();
     let bench = |symbol: &str| {
-        let fixed = ["bench", "order", "--warm-up", "0", "--duration", "0.2"];
+        let fixed = ["bench", "order", "--warm-up", "0s", "--duration", "200ms"];
         let rest = ["--idle", "park", "--rate", "2000", "--symbol", symbol];
         let named = ["--address", &address, "--login", &login];
         run(&[&fixed[..], &rest, &named].concat())

@@ -1,11 +1,12 @@
 //! What a record costs the leader of three nodes on its consensus thread: from the batch in the log buffer, over the messages
 //! to two followers and their answers, to the commit. The links are in memory, and so are the disks.
 
-use super::member::{Member, config};
-use super::{GroupBenchError, LIVE_ORDERS};
-use crate::bed;
+use super::node::{Node, config};
+use super::{LEADER_CHANGED, LIVE_ORDERS, NO_LEADER};
 use crate::engine::stream::Stream;
-use crate::measure::median;
+use crate::harness;
+use crate::measure::stats::median;
+use anyhow::{Result, bail};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_net::MemoryNetwork;
 use lockstep_order_entry::MemoryHost;
@@ -22,8 +23,8 @@ const BATCH_RECORDS: usize = 100;
 const STEP: Duration = Duration::from_micros(100);
 /// 2026-12-17, 10:00 UTC.
 const BEGIN_NS: u64 = 1_797_501_600_000_000_000;
-/// Steps until a new group must have a leader.
-const PATIENCE: usize = 100_000;
+/// Steps until a new cluster must have a leader.
+const TIMEOUT: usize = 100_000;
 
 #[derive(Clone, Debug, Serialize)]
 pub struct Work {
@@ -36,23 +37,23 @@ pub struct Work {
 struct Trio {
     network: MemoryNetwork,
     machines: Vec<Arc<MachineByHand>>,
-    members: Vec<Member<MemoryStorage>>,
+    nodes: Vec<Node<MemoryStorage>>,
     now: Duration,
     /// Time that the leader's consensus took in each step, in ns.
     spent_ns: Vec<u64>,
 }
 
-pub(super) fn measure(folder: &Path, batches: u32) -> Result<Work, GroupBenchError> {
+pub(super) fn measure(folder: &Path, batches: u32) -> Result<Work> {
     let records = batches as usize * BATCH_RECORDS;
-    let stream = bed::commands(records as u32, LIVE_ORDERS, 1)?;
+    let stream = harness::commands(records as u32, LIVE_ORDERS, 1)?;
     let mut trio = Trio::new(folder)?;
     let leader = trio.await_leader()?;
     let filling = stream.filling;
     trio.run(leader, &stream, 0, filling)?;
     trio.spent_ns.clear();
-    let before = trio.members[leader].buffer.published_index();
+    let before = trio.nodes[leader].buffer.published_index();
     trio.run(leader, &stream, filling, stream.records.len())?;
-    let batches = trio.members[leader].buffer.published_index() - before;
+    let batches = trio.nodes[leader].buffer.published_index() - before;
     // There is one batch in each step. The median leaves out the steps in which the host took the core away.
     let ns_per_batch = median(trio.spent_ns) as f64;
     Ok(Work {
@@ -68,29 +69,29 @@ fn host(at: usize) -> IpAddr {
 }
 
 impl Trio {
-    fn new(folder: &Path) -> Result<Self, GroupBenchError> {
+    fn new(folder: &Path) -> Result<Self> {
         let network = MemoryNetwork::new(1);
-        let members: Vec<_> = (0..NODES).map(|at| SocketAddr::new(host(at), 9)).collect();
+        let nodes: Vec<_> = (0..NODES).map(|at| SocketAddr::new(host(at), 9)).collect();
         let mut trio = Self {
             network,
             machines: Vec::new(),
-            members: Vec::new(),
+            nodes: Vec::new(),
             now: Duration::ZERO,
             spent_ns: Vec::new(),
         };
         for at in 0..NODES {
             let folder = folder.join(format!("work-{}", at + 1));
             std::fs::create_dir(&folder)?;
-            let config = config(&folder, at + 1, &members, "replicated")?;
+            let config = config(&folder, at + 1, &nodes, "replicated")?;
             let machine = Arc::new(MachineByHand::new(at as u64 + 1, BEGIN_NS, &folder));
             let network = MemoryHost {
                 network: trio.network.clone(),
                 address: host(at),
             };
             let disk = MemoryStorage::new();
-            let member = Member::new(&config, &disk, network, Arc::clone(&machine) as _, &folder)?;
+            let node = Node::new(&config, &disk, network, Arc::clone(&machine) as _, &folder)?;
             trio.machines.push(machine);
-            trio.members.push(member);
+            trio.nodes.push(node);
         }
         Ok(trio)
     }
@@ -103,51 +104,45 @@ impl Trio {
             .for_each(|machine| machine.advance(STEP));
     }
 
-    fn await_leader(&mut self) -> Result<usize, GroupBenchError> {
-        for _ in 0..PATIENCE {
-            if let Some(leader) = self.members.iter().position(Member::leads) {
+    fn await_leader(&mut self) -> Result<usize> {
+        for _ in 0..TIMEOUT {
+            if let Some(leader) = self.nodes.iter().position(Node::leads) {
                 return Ok(leader);
             }
             self.pass();
-            for member in &mut self.members {
-                member.cycle()?;
-                member.help();
+            for node in &mut self.nodes {
+                node.cycle()?;
+                node.run_workers();
             }
         }
-        Err(GroupBenchError::NoLeader)
+        bail!(NO_LEADER)
     }
 
-    /// Sends the records `from..to` through the group.
-    fn run(
-        &mut self,
-        leader: usize,
-        stream: &Stream,
-        from: usize,
-        to: usize,
-    ) -> Result<(), GroupBenchError> {
+    /// Sends the records `from..to` through the cluster.
+    fn run(&mut self, leader: usize, stream: &Stream, from: usize, to: usize) -> Result<()> {
         let mut next = from;
-        while next < to || !self.members[leader].is_committed() {
+        while next < to || !self.nodes[leader].is_committed() {
             self.pass();
             for at in 0..NODES {
-                let member = &mut self.members[at];
+                let node = &mut self.nodes[at];
                 if at == leader {
                     let until = (next + BATCH_RECORDS).min(to);
-                    while next < until && member.ends.push(stream.records.range(next, 1)) {
+                    while next < until && node.ends.push(stream.records.range(next, 1)) {
                         next += 1;
                     }
-                    let now = member.now();
-                    member.sequencer.do_work(now)?;
+                    let now = node.now();
+                    node.sequencer.do_work(now)?;
                     let begun = Instant::now();
-                    member.consensus.do_work(now)?;
+                    node.consensus.do_work(now)?;
                     self.spent_ns.push(begun.elapsed().as_nanos() as u64);
-                    member.store_and_apply(now)?;
+                    node.store_and_apply(now)?;
                 } else {
-                    member.cycle()?;
+                    node.cycle()?;
                 }
-                member.help();
+                node.run_workers();
             }
-            if !self.members[leader].leads() {
-                return Err(GroupBenchError::LeaderChanged);
+            if !self.nodes[leader].leads() {
+                bail!(LEADER_CHANGED);
             }
         }
         Ok(())

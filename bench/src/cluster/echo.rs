@@ -1,4 +1,4 @@
-//! An echo between two nodes over the same network driver as that of a group: as many bytes there and back as for one batch.
+//! An echo between two nodes over the same network driver as that of a cluster: as many bytes there and back as for one batch.
 
 use lockstep_net::{CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId, NetError};
 use std::io;

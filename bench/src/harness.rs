@@ -4,8 +4,9 @@ pub(crate) mod load;
 
 use crate::engine::EngineArgs;
 use crate::engine::stream::{Stream, make};
-use crate::measure::thread::{PinError, pin};
+use crate::measure::thread::pin;
 use crate::measure::thread_time::thread_time_ns;
+use anyhow::{Result, anyhow};
 use lockstep_api::config::{Config, SnapshotConfig};
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::LogBuffer;
@@ -23,16 +24,14 @@ use lockstep_runtime::platform::ThisMachine;
 use lockstep_runtime::ring::{Consumer, Producer};
 use lockstep_storage::recovery::{Finish, Recovered, recover};
 use lockstep_storage::snapshot::SnapshotAgent;
-use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Instant;
-use thiserror::Error;
 
-/// The agent that takes snapshots of a bed, and their folder.
-pub(crate) struct Follower {
+/// The agent that takes snapshots of a harness, and their folder.
+pub(crate) struct SnapshotParts {
     pub agent: SnapshotAgent<DirectStorage>,
     pub storage: DirectStorage,
     /// Index of the newest snapshot.
@@ -40,20 +39,6 @@ pub(crate) struct Follower {
 }
 
 const RING_BYTES: usize = 1 << 20;
-
-#[derive(Debug, Error)]
-pub enum BedError {
-    #[error("{0}")]
-    Node(#[from] Fatal),
-    #[error("configuration: {0}")]
-    Config(String),
-    #[error(transparent)]
-    Pin(#[from] PinError),
-    #[error(transparent)]
-    Io(#[from] io::Error),
-    #[error("a thread of the bench panicked")]
-    Thread,
-}
 
 /// The two ends, where a real node has its gateway: records go in, messages come out.
 pub(crate) struct Ends {
@@ -63,38 +48,39 @@ pub(crate) struct Ends {
 }
 
 /// Sequencer, consensus, journal and engine. They belong to the thread that runs them first.
-pub(crate) struct Works {
-    agents: Vec<Box<dyn Agent>>,
+pub(crate) struct Agents {
+    /// The agents before the engine, in the order of the data flow.
+    upstream: Vec<Box<dyn Agent>>,
     engine: EngineAgent,
     begun: Instant,
-    /// Must be dropped before the journal's lock, so that nothing is created in the folder of the next bed.
+    /// Must be dropped before the journal's lock, so that nothing is created in the folder of the next harness.
     preparer: Preparer,
     finish: Finish,
     buffer: Arc<LogBuffer>,
 }
 
 /// The helper that creates segments. Dropping it waits for its end. Story: a helper that was left running after a
-/// failed round removed the next bed's unfinished segment.
+/// failed round removed the next harness's unfinished segment.
 struct Preparer {
     thread: Option<JoinHandle<()>>,
     done: Arc<AtomicBool>,
 }
 
-pub(crate) struct Bed {
+pub(crate) struct Harness {
     pub ends: Ends,
-    pub works: Works,
+    pub agents: Agents,
 }
 
-fn config(directory: &Path) -> Result<Config, BedError> {
+fn config(directory: &Path) -> Result<Config> {
     let text = format!(
         "[data]\ndirectory = {directory:?}\n[network]\nlisten = \"127.0.0.1:0\"\n\
          ingress_ring_bytes = {RING_BYTES}\negress_ring_bytes = {RING_BYTES}\n\
          [acknowledge]\npolicy = \"local\"\n[day]\nopening = \"operator\"\nafter_outage = \"trade\"\n"
     );
-    Config::parse(&text).map_err(BedError::Config)
+    Config::parse(&text).map_err(|error| anyhow!("configuration: {error}"))
 }
 
-/// Commands for a bed: a hundred sessions, about `live_orders` resting orders, one record in each batch.
+/// Commands for a harness: a hundred sessions, about `live_orders` resting orders, one record in each batch.
 pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream, ApplyError> {
     make(&EngineArgs {
         commands: count,
@@ -107,50 +93,27 @@ pub(crate) fn commands(count: u32, live_orders: u32, seed: u64) -> Result<Stream
         seed,
         protections: false,
         core: None,
-        json: false,
     })
 }
 
-/// Runs a measurement on its own thread, which may be pinned. It gets the new folder `name` in `folder`, which is
-/// removed afterwards.
-pub(crate) fn in_new_folder<T, E>(
-    folder: &Path,
-    name: &str,
-    measure: impl FnOnce(&Path) -> Result<T, E> + Send,
-) -> Result<T, E>
-where
-    T: Send,
-    E: From<io::Error> + From<BedError> + Send,
-{
-    let directory = folder.join(name);
-    std::fs::create_dir(&directory)?;
-    let result = std::thread::scope(|scope| {
-        let measured = scope.spawn(|| measure(&directory));
-        measured.join().map_err(|_| BedError::Thread)?
-    });
-    // The measurement is valid even if the files cannot be removed.
-    let _ = std::fs::remove_dir_all(&directory);
-    result
-}
-
-impl Bed {
-    /// Creates a bed without snapshots, and keeps the calling thread on `core`, and the thread that prepares segments on
-    /// `helper_core`.
+impl Harness {
+    /// Creates a harness without snapshots, and keeps the calling thread on `core`, and the thread that prepares segments on
+    /// `worker_core`.
     pub fn pinned(
         directory: &Path,
         core: Option<usize>,
-        helper_core: Option<usize>,
-    ) -> Result<Self, BedError> {
+        worker_core: Option<usize>,
+    ) -> Result<Self> {
         // The helper begins on the core of the thread that starts it.
-        helper_core.map(pin).transpose()?;
-        let (bed, _) = Self::create(directory, u64::MAX)?;
+        worker_core.map(pin).transpose()?;
+        let (harness, _) = Self::create(directory, u64::MAX)?;
         core.map(pin).transpose()?;
-        Ok(bed)
+        Ok(harness)
     }
 
-    /// Creates a bed in the folder `directory`. Also returns the agent for its snapshots, which need not run. A snapshot
+    /// Creates a harness in the folder `directory`. Also returns the agent for its snapshots, which need not run. A snapshot
     /// is due after `every_records` records.
-    pub fn create(directory: &Path, every_records: u64) -> Result<(Self, Follower), BedError> {
+    pub fn create(directory: &Path, every_records: u64) -> Result<(Self, SnapshotParts)> {
         let config = config(directory)?;
         format_journal(&config, None)?;
         let Recovered {
@@ -189,51 +152,53 @@ impl Bed {
             Arc::default(),
             &counters,
         );
-        let follower = Follower {
+        let snapshot_parts = SnapshotParts {
             agent,
             storage,
             newest: counters.counter(CounterId::SnapshotIndex),
         };
-        let agents: Vec<Box<dyn Agent>> = vec![
+        let upstream: Vec<Box<dyn Agent>> = vec![
             Box::new(path.sequencer),
             Box::new(path.consensus.take(path.alone)),
             Box::new(path.journal),
         ];
         let ends = Ends::new(path.ends);
-        let works = Works {
-            agents,
+        let agents = Agents {
+            upstream,
             engine: path.engine,
             begun: Instant::now(),
             finish,
             buffer,
             preparer,
         };
-        let mut bed = Self { ends, works };
+        let mut harness = Self { ends, agents };
         // Only a leader accepts records.
-        while bed.ends.status.leading().is_none() {
-            bed.works.cycle()?;
+        while harness.ends.status.leading().is_none() {
+            harness.agents.cycle()?;
         }
-        Ok((bed, follower))
+        Ok((harness, snapshot_parts))
     }
 
     /// Moves one record from ring to ring, with everything on this thread.
     #[inline(always)]
     pub fn pass(&mut self, record: &[u8]) -> Result<(), Fatal> {
         while !self.ends.push(record) {
-            self.works.cycle()?;
+            self.agents.cycle()?;
         }
-        while !self.works.cycle()? {}
+        while !self.agents.cycle()? {}
         Ok(())
     }
 }
 
 impl Preparer {
-    fn stop(&mut self) -> Result<(), BedError> {
+    fn stop(&mut self) -> Result<()> {
         self.done.store(true, Ordering::Release);
         match self.thread.take() {
             Some(thread) => {
                 thread.thread().unpark();
-                thread.join().map_err(|_| BedError::Thread)
+                thread
+                    .join()
+                    .map_err(|_| anyhow!("the thread that preallocates segments panicked"))
             }
             None => Ok(()),
         }
@@ -274,7 +239,7 @@ impl Ends {
     }
 
     /// Reads the messages, because a full ring would stop everything. Returns their number and their bytes.
-    pub fn hear(&mut self) -> (u64, u64) {
+    pub fn drain(&mut self) -> (u64, u64) {
         let (mut messages, mut bytes) = (0, 0);
         while let Some(frame) = self.egress.peek() {
             messages += 1;
@@ -286,14 +251,14 @@ impl Ends {
     }
 }
 
-impl Works {
+impl Agents {
     /// Runs one duty cycle of each agent. Returns whether a batch was applied.
     #[inline(always)]
     pub fn cycle(&mut self) -> Result<bool, Fatal> {
         let now = Now {
             monotonic_ns: self.begun.elapsed().as_nanos() as u64,
         };
-        for agent in &mut self.agents {
+        for agent in &mut self.upstream {
             agent.do_work(now)?;
         }
         Ok(self.engine.do_work(now)? != 0)
@@ -304,7 +269,7 @@ impl Works {
         let now = Now {
             monotonic_ns: self.begun.elapsed().as_nanos() as u64,
         };
-        for agent in &mut self.agents {
+        for agent in &mut self.upstream {
             agent.do_work(now)?;
         }
         let before = thread_time_ns();
@@ -318,7 +283,7 @@ impl Works {
     }
 
     /// Writes everything to disk, and removes what is in memory's file system.
-    pub fn finish(mut self) -> Result<(), BedError> {
+    pub fn finish(mut self) -> Result<()> {
         while self.buffer.durable_position() != self.buffer.published_position() {
             self.cycle()?;
         }

@@ -1,9 +1,9 @@
-//! Puts records into a bed at a fixed rate, however long it takes to answer, while an operator changes its features.
+//! Puts records into a harness at a fixed rate, however long it takes to answer, while an operator changes its features.
 //!
-//! The time of a record runs from the moment at which it was due until its answers are in the egress ring. So if the bed
+//! The time of a record runs from the moment at which it was due until its answers are in the egress ring. So if the harness
 //! stands still, every record that was due in this time shows it.
 
-use super::Bed;
+use super::Harness;
 use crate::engine::stream::Stream;
 use crate::measure::clock::Clock;
 use lockstep_api::config::definition::record;
@@ -15,9 +15,9 @@ use std::collections::VecDeque;
 /// Stands for the due time of an operator's record, which is not measured.
 const NOT_MEASURED: u64 = u64::MAX;
 
-/// A bed with full books, and the records that it gets.
+/// A harness with full books, and the records that it gets.
 pub(crate) struct Load<'a> {
-    bed: Bed,
+    harness: Harness,
     stream: &'a Stream,
     clock: Clock,
     /// The next record of the stream.
@@ -36,15 +36,15 @@ pub(crate) struct Load<'a> {
 }
 
 impl<'a> Load<'a> {
-    /// Fills the books of a new bed, as fast as possible.
-    pub fn new(mut bed: Bed, stream: &'a Stream) -> Result<Self, Fatal> {
+    /// Fills the books of a new harness, as fast as possible.
+    pub fn new(mut harness: Harness, stream: &'a Stream) -> Result<Self, Fatal> {
         for at in 0..stream.filling {
-            bed.pass(stream.records.range(at, 1))?;
-            bed.ends.hear();
+            harness.pass(stream.records.range(at, 1))?;
+            harness.ends.drain();
         }
         Ok(Self {
-            applied: bed.ends.applied(),
-            bed,
+            applied: harness.ends.applied(),
+            harness,
             stream,
             clock: Clock::start(),
             next: stream.filling,
@@ -67,7 +67,7 @@ impl<'a> Load<'a> {
     }
 
     pub fn machine(&self) -> &StateMachine {
-        self.bed.works.machine()
+        self.harness.agents.machine()
     }
 
     /// Activates a feature for the whole venue, before the next record of a client.
@@ -91,15 +91,15 @@ impl<'a> Load<'a> {
     #[inline]
     pub fn cycle(&mut self, heard: &mut impl FnMut(u64, u64)) -> Result<Option<u64>, Fatal> {
         self.send();
-        let works = &mut self.bed.works;
+        let agents = &mut self.harness.agents;
         let took = match self.is_timed {
-            true => works.timed_cycle()?,
-            false => works.cycle()?.then_some(0),
+            true => agents.timed_cycle()?,
+            false => agents.cycle()?.then_some(0),
         };
-        let applied = self.bed.ends.applied();
+        let applied = self.harness.ends.applied();
         if applied != self.applied {
             let now_ns = self.now_ns();
-            self.bed.ends.hear();
+            self.harness.ends.drain();
             let count = (applied - self.applied) as usize;
             for due_ns in self.sent.drain(..count) {
                 if due_ns != NOT_MEASURED {
@@ -114,7 +114,7 @@ impl<'a> Load<'a> {
     #[inline]
     fn send(&mut self) {
         while let Some(command) = self.commands.front()
-            && self.bed.ends.push(command)
+            && self.harness.ends.push(command)
         {
             self.commands.pop_front();
             self.sent.push_back(NOT_MEASURED);
@@ -124,7 +124,11 @@ impl<'a> Load<'a> {
         };
         let now_ns = self.now_ns();
         while self.due_ns <= now_ns && self.next < self.stream.records.len() {
-            if !self.bed.ends.push(self.stream.records.range(self.next, 1)) {
+            if !self
+                .harness
+                .ends
+                .push(self.stream.records.range(self.next, 1))
+            {
                 break;
             }
             self.sent.push_back(self.due_ns);
@@ -138,8 +142,8 @@ impl<'a> Load<'a> {
         !self.sent.is_empty() || !self.commands.is_empty()
     }
 
-    /// Writes the log to disk, and ends the bed.
-    pub fn finish(self) -> Result<(), super::BedError> {
-        self.bed.works.finish()
+    /// Writes the log to disk, and ends the harness.
+    pub fn finish(self) -> anyhow::Result<()> {
+        self.harness.agents.finish()
     }
 }

@@ -1,18 +1,17 @@
 //! Runs the node's snapshot agent on a thread of its own.
 
-use super::SnapshotsBenchError;
-use crate::bed::Follower;
+use crate::harness::SnapshotParts;
+use anyhow::{Result, bail};
 use lockstep_journal::snapshot;
-use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
+use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::Counter;
 use lockstep_storage::snapshot::SnapshotAgent;
-use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 /// The snapshot agent, which the bench calls step by step.
-pub(super) struct Taker {
+pub(super) struct Snapshotter {
     agent: SnapshotAgent<DirectStorage>,
     /// Index of the newest snapshot: as reported by the agent, and as last seen here.
     newest: Counter,
@@ -24,13 +23,13 @@ pub(super) struct Taker {
     pub bytes: u64,
 }
 
-impl Taker {
-    pub fn new(follower: Follower) -> Self {
-        let Follower {
+impl Snapshotter {
+    pub fn new(snapshot_parts: SnapshotParts) -> Self {
+        let SnapshotParts {
             agent,
             storage,
             newest,
-        } = follower;
+        } = snapshot_parts;
         Self {
             agent,
             newest,
@@ -48,7 +47,7 @@ impl Taker {
     }
 
     /// Lets the agent read everything that was written since the last call. In a node it does this all the time.
-    pub fn catch_up(&mut self) -> Result<(), SnapshotsBenchError> {
+    pub fn catch_up(&mut self) -> Result<()> {
         // The agent looks at the log only from time to time, so it must be idle for at least this long.
         let looks = Duration::from_millis(120);
         let mut idle_since = Instant::now();
@@ -63,7 +62,7 @@ impl Taker {
     }
 
     /// Takes one snapshot after another until `over` is true.
-    pub fn take_until(&mut self, over: &AtomicBool) -> Result<(), SnapshotsBenchError> {
+    pub fn take_until(&mut self, over: &AtomicBool) -> Result<()> {
         let before = self.taken;
         while !over.load(Ordering::Acquire) {
             let now = self.now();
@@ -77,14 +76,13 @@ impl Taker {
             }
         }
         if self.taken == before {
-            return Err(SnapshotsBenchError::NoSnapshot);
+            bail!("a round ended before its first snapshot was complete: increase --commands");
         }
         Ok(())
     }
 
-    fn remove_older(&mut self) -> Result<(), SnapshotsBenchError> {
-        let other = |error: StorageError| io::Error::other(error);
-        let mut indices = snapshot::list(&self.storage).map_err(other)?;
+    fn remove_older(&mut self) -> Result<()> {
+        let mut indices = snapshot::list(&self.storage)?;
         let Some(newest) = indices.pop() else {
             return Ok(());
         };
@@ -92,7 +90,7 @@ impl Taker {
         self.bytes = std::fs::metadata(self.storage.folder().join(name))?.len();
         for index in indices {
             let name = snapshot::snapshot_name(index);
-            self.storage.delete(&name).map_err(other)?;
+            self.storage.delete(&name)?;
         }
         Ok(())
     }

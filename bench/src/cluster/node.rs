@@ -1,7 +1,7 @@
-//! A member of a group without gateway and operator: records go in at one end, messages come out at the other.
+//! A node of a cluster without gateway and operator: records go in at one end, messages come out at the other.
 
-use super::GroupBenchError;
-use crate::bed::{BedError, Ends};
+use crate::harness::Ends;
+use anyhow::{Result, anyhow, bail};
 use lockstep_api::config::{Config, JOURNAL_FOLDER};
 use lockstep_cluster::{ClusterTime, LinkCounters, OperatorRequests, reports};
 use lockstep_journal::LogBuffer;
@@ -30,15 +30,15 @@ use std::sync::Arc;
 
 const KEY: &[u8] = b"the key of a measurement";
 
-/// The configuration of member `node`, from 1. `members`: where nodes connect to each other.
+/// The configuration of node `node`, from 1. `nodes`: where nodes connect to each other.
 pub(super) fn config(
     directory: &Path,
     node: usize,
-    members: &[SocketAddr],
+    nodes: &[SocketAddr],
     policy: &str,
-) -> Result<Config, BedError> {
+) -> Result<Config> {
     let mut list = String::new();
-    for (at, address) in members.iter().enumerate() {
+    for (at, address) in nodes.iter().enumerate() {
         // Writing to a string cannot fail.
         let _ = write!(
             list,
@@ -55,11 +55,11 @@ pub(super) fn config(
          [cluster]\nnode = {node}\nkey_file = \"none\"\nheartbeat = \"300ms\"\nelection_timeout = \"3s\"\n\
          members = [{list}]\n"
     );
-    Config::parse(&text).map_err(BedError::Config)
+    Config::parse(&text).map_err(|error| anyhow!("configuration: {error}"))
 }
 
 /// See the module. The caller runs its agents.
-pub(super) struct Member<S: Storage> {
+pub(super) struct Node<S: Storage> {
     pub sequencer: Box<dyn Agent>,
     pub consensus: Box<dyn Agent>,
     pub journal: Box<dyn Agent>,
@@ -74,8 +74,8 @@ pub(super) struct Member<S: Storage> {
     _finish: Finish<S>,
 }
 
-impl<S: Storage> Member<S> {
-    /// Starts a member with a new journal on the empty disk `data`. Call it on the thread that will run the agents. `folder`
+impl<S: Storage> Node<S> {
+    /// Starts a node with a new journal on the empty disk `data`. Call it on the thread that will run the agents. `folder`
     /// gets the file of the counters.
     pub fn new<N: Network + 'static>(
         config: &Config,
@@ -83,7 +83,7 @@ impl<S: Storage> Member<S> {
         network: N,
         platform: SharedPlatform,
         folder: &Path,
-    ) -> Result<Self, GroupBenchError> {
+    ) -> Result<Self> {
         let key = SealKey::new(KEY);
         let key = key.map_err(|e| Fatal::new(ExitCode::Configuration, e.to_string()))?;
         let mut options = FormatOptions::new_cluster(0)?;
@@ -109,7 +109,7 @@ impl<S: Storage> Member<S> {
         let machine = recovered.machine;
         let path = OrderPath::new(config, machine, log, 1, None, &platform, &counters)?;
         let Some((log, digests)) = path.member else {
-            return Err(BedError::Config("no member of a group".to_owned()).into());
+            bail!("the configuration has no [cluster] section");
         };
         let with_others = WithOthers {
             logged_members: Vec::new(),
@@ -134,7 +134,7 @@ impl<S: Storage> Member<S> {
         } = path.log;
         let mut helpers = built.helpers;
         helpers.push(Box::new(SegmentHelper::new(preparer, None)));
-        let mut member = Self {
+        let mut node = Self {
             sequencer: Box::new(path.sequencer),
             consensus: (built.agent)()?,
             journal: Box::new(path.journal),
@@ -147,8 +147,8 @@ impl<S: Storage> Member<S> {
             _finish: recovered.finish,
         };
         // Later the helpers would use the disk that is measured.
-        while member.help() {}
-        Ok(member)
+        while node.run_workers() {}
+        Ok(node)
     }
 
     pub fn now(&self) -> Now {
@@ -159,7 +159,7 @@ impl<S: Storage> Member<S> {
 
     /// Lets the helpers write votes and prepare segments. It may take as long as the disk does. Returns whether they have more
     /// to do.
-    pub fn help(&mut self) -> bool {
+    pub fn run_workers(&mut self) -> bool {
         let now = self.now();
         let mut has_more = false;
         for helper in &mut self.helpers {
@@ -180,7 +180,7 @@ impl<S: Storage> Member<S> {
     #[inline]
     pub fn store_and_apply(&mut self, now: Now) -> Result<usize, Fatal> {
         let work = self.journal.do_work(now)? + self.engine.do_work(now)?;
-        self.ends.hear();
+        self.ends.drain();
         Ok(work)
     }
 
@@ -188,16 +188,16 @@ impl<S: Storage> Member<S> {
         self.ends.status.leading().is_some()
     }
 
-    /// Whether the group has stored everything that is in this log.
+    /// Whether the cluster has stored everything that is in this log.
     #[inline]
     pub fn is_committed(&self) -> bool {
         self.buffer.commit_position() == self.buffer.published_position()
     }
 }
 
-impl<S: Storage> Drop for Member<S> {
+impl<S: Storage> Drop for Node<S> {
     fn drop(&mut self) {
-        // The log is in memory, and this member is never started again.
+        // The log is in memory, and this node is never started again.
         let _ = std::fs::remove_file(self.buffer.path());
     }
 }

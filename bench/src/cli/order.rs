@@ -1,0 +1,125 @@
+//! `bench order` and `bench echo`: the same load on a venue and on the echo server.
+
+use super::args::{EchoArgs, LoadArgs, OrderArgs, parse_login};
+use crate::html::{Page, page};
+use crate::load::baseline::{Turn, against_baseline, run_baseline};
+use crate::load::isolation::run_rounds;
+use crate::load::report::LoadOutcome;
+use crate::load::run::{LoadOptions, run as run_load, run_with_neighbours};
+use crate::load::sweep::sweep;
+use crate::runner::{Output, Verdict, file_error, progress};
+use anyhow::{Result, anyhow, ensure};
+use lockstep_runtime::signals;
+use std::io;
+use std::net::SocketAddr;
+
+pub(super) fn order(args: &OrderArgs, out: &mut Output<'_>) -> Result<Verdict> {
+    let pattern_error = |error| anyhow!("--login-pattern: {error}");
+    let senders = args.senders().map_err(pattern_error)?;
+    let idle = args.idle().map_err(pattern_error)?;
+    let mut options = args.load.options(args.address, senders, idle);
+    options.policy.clone_from(&args.policy);
+    options.server_layout.clone_from(&args.server_layout);
+    options.counters.clone_from(&args.counters);
+    options.venue_pid = args.venue_pid;
+    if let Some(range) = args.load.sweep {
+        ensure!(
+            args.baseline_rounds == 0,
+            "--sweep measures one server: omit --baseline-rounds"
+        );
+        let report = sweep(&options, range, &mut |options| {
+            run_load(options).map(|outcome| outcome.report)
+        })?;
+        return finish("order-sweep", &report, &args.load, out);
+    }
+    if args.baseline_rounds > 0 {
+        let sessions = options.logins.len() + options.idle_logins.len();
+        let echo = args.server.options(args.load.driver, sessions);
+        let mut turn = |turn| signal_venue(args.venue_pid, turn);
+        let mut report = against_baseline(&options, &echo, args.baseline_rounds, &mut turn)?;
+        if args.half_rounds > 0 {
+            report.add_half(&options, args.half_rounds)?;
+        }
+        return finish("order-baseline", &report, &args.load, out);
+    }
+    let neighbours = args.neighbours().map_err(pattern_error)?;
+    if args.neighbours.neighbour_rounds > 0 {
+        let report = run_rounds(&options, &neighbours, args.neighbours.neighbour_rounds)?;
+        return finish("order-neighbours", &report, &args.load, out);
+    }
+    announce(&options);
+    finish_single(
+        "order",
+        &run_with_neighbours(&options, &neighbours)?,
+        &args.load,
+        out,
+    )
+}
+
+pub(super) fn echo(args: &EchoArgs, out: &mut Output<'_>) -> Result<Verdict> {
+    let login = |number: usize| {
+        parse_login(&format!("E{number}:ECHO")).unwrap_or_else(|_| unreachable!("legal"))
+    };
+    let (sessions, idle) = (args.sessions.min(99_999), args.idle_sessions.min(99_999));
+    let logins = (0..sessions).map(login).collect();
+    let idle_logins = (sessions..sessions + idle).map(login).collect();
+    let nowhere = SocketAddr::from(([127, 0, 0, 1], 0));
+    let options = args.load.options(nowhere, logins, idle_logins);
+    let server = args.server.options(args.load.driver, sessions + idle);
+    if let Some(range) = args.load.sweep {
+        // Each step has its own server: a server for few connections may not have noticed yet that those of the
+        // previous step are closed.
+        let report = sweep(&options, range, &mut |options| {
+            run_baseline(options, &server).map(|outcome| outcome.report)
+        })?;
+        return finish("echo-sweep", &report, &args.load, out);
+    }
+    announce(&options);
+    finish_single("echo", &run_baseline(&options, &server)?, &args.load, out)
+}
+
+fn announce(options: &LoadOptions) {
+    progress::status(format!(
+        "measuring for {:?} after a warm-up of {:?}",
+        options.duration, options.warm_up
+    ));
+}
+
+/// Writes the raw histograms, which only a single run has, and then the report.
+fn finish_single(
+    name: &str,
+    outcome: &LoadOutcome,
+    args: &LoadArgs,
+    out: &mut Output<'_>,
+) -> Result<Verdict> {
+    if let Some(prefix) = &args.hgrm {
+        outcome
+            .write_hgrm_files(prefix)
+            .map_err(file_error(prefix))?;
+    }
+    if let Some(path) = &args.hlog {
+        outcome.write_hlog_file(path).map_err(file_error(path))?;
+    }
+    finish(name, &outcome.report, args, out)
+}
+
+fn finish(
+    name: &str,
+    report: &impl Page,
+    args: &LoadArgs,
+    out: &mut Output<'_>,
+) -> Result<Verdict> {
+    if let Some(path) = &args.html {
+        std::fs::write(path, page(name, report)?).map_err(file_error(path))?;
+    }
+    out.report(name, report)
+}
+
+/// Stops the venue while the echo server is measured, and continues it afterwards.
+pub(super) fn signal_venue(venue: Option<u32>, turn: Turn) -> io::Result<()> {
+    match (venue, turn) {
+        (None, _) => Ok(()),
+        (Some(process), Turn::Venue) => signals::thaw(process),
+        (Some(process), Turn::Baseline) => signals::freeze(process),
+    }
+}

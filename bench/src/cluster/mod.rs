@@ -1,0 +1,421 @@
+//! `bench cluster`: what replication costs.
+//!
+//! *Stored by a majority*: two nodes run on a core each. The thread of the leader makes one batch after another and takes
+//! the time until the cluster has stored it; there are no clients. Interleaved with that, the same threads send as many bytes
+//! there and back over the same kind of connection, and both make raw synchronous writes at the same moment. (The nodes share
+//! one disk, which takes longer for two writes than for one. On two machines each has its own.)
+//!
+//! *The leader's work* (`work.rs`): what a record costs the leader of three on its consensus thread.
+//!
+//! Two machines cannot be measured here: the network is this machine's loopback, and both nodes share its disk.
+
+mod echo;
+mod node;
+mod work;
+
+use crate::engine::stream::Stream;
+use crate::harness::{self};
+use crate::journal::Raw;
+use crate::measure::latency::{Latency, Summary};
+use crate::measure::setting::Setting;
+use crate::measure::thread::{in_own_thread, join};
+use crate::micro::ring::Placement;
+use crate::runner::options::DirArgs;
+use crate::runner::table::Table;
+use crate::runner::{Report, Target, file_error, progress};
+use anyhow::{Result, anyhow, bail};
+use clap::Args;
+use echo::Echo;
+use lockstep_cluster::frame::HEAD_LENGTH;
+use lockstep_cluster::limits;
+use lockstep_journal::storage::DirectStorage;
+use lockstep_order_entry::{Network, Sockets};
+use lockstep_runtime::platform::ThisMachine;
+use lockstep_testkit::cluster::free_addresses;
+use node::{Node, config};
+use serde::Serialize;
+use std::fmt;
+use std::net::SocketAddr;
+use std::path::Path;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+use work::Work;
+
+/// Batches, and then as many echoes, in one turn.
+const ROUND: u32 = 100;
+/// Raw writes in one turn.
+const ROUND_WRITES: u32 = 25;
+/// Bytes of a raw write.
+const WRITE_LENGTH: usize = 4096;
+/// Turns that are not counted.
+const WARM_UP: u32 = 3;
+const TIMEOUT: Duration = Duration::from_secs(20);
+/// How often the helpers of the other node have a turn.
+const WORKERS_EVERY: Duration = Duration::from_millis(1);
+/// A batch that takes longer may need the leader's helpers: for a vote, or for the next segment.
+const WORKERS_AFTER: Duration = Duration::from_millis(20);
+const LIVE_ORDERS: u32 = 1_000;
+const NO_LEADER: &str = "the nodes elected no leader";
+const LEADER_CHANGED: &str = "the leader changed during the measurement: repeat it on an idle host";
+
+#[derive(Clone, Debug, Args)]
+pub struct ClusterArgs {
+    #[command(flatten)]
+    pub dir: DirArgs,
+    /// Batches for each policy.
+    #[arg(long, value_name = "N", default_value_t = 5_000, value_parser = clap::value_parser!(u32).range(500..=100_000))]
+    pub batches: u32,
+    /// Cores of the two nodes, which spin. Without them the threads are not pinned and yield.
+    #[arg(long, num_args = 2, value_names = ["CORE", "CORE"])]
+    pub cores: Vec<usize>,
+}
+
+/// Times of one policy, in ns.
+#[derive(Clone, Debug, Serialize)]
+pub struct CommitLatency {
+    pub policy: &'static str,
+    /// Bytes of a batch with its frame.
+    pub bytes: usize,
+    pub cluster: Summary,
+    pub echo: Summary,
+    pub raw_write: Summary,
+    /// The limits for `cluster`, derived from the two baselines.
+    pub p50_target_ns: u64,
+    pub p99_target_ns: Option<u64>,
+}
+
+#[derive(Clone, Debug, Serialize)]
+pub struct ClusterReport {
+    pub setting: Setting,
+    pub commit_latency: Vec<CommitLatency>,
+    pub work: Work,
+}
+
+pub fn run(arguments: &ClusterArgs) -> Result<ClusterReport> {
+    arguments.dir.with(|dir| run_in(arguments, dir))
+}
+
+fn run_in(arguments: &ClusterArgs, dir: &Path) -> Result<ClusterReport> {
+    let layout = match arguments.cores[..] {
+        [a, b] => format!("two nodes, cores {a} and {b} spin"),
+        _ => "two nodes, unpinned yield".to_owned(),
+    };
+    let rounds = arguments.batches.div_ceil(ROUND) + WARM_UP;
+    let stream = harness::commands(rounds * ROUND, LIVE_ORDERS, 1)?;
+    let mut commit_latency = Vec::new();
+    let subdir = |name| {
+        let path = dir.join(name);
+        std::fs::create_dir(&path).map_err(file_error(&path))?;
+        anyhow::Ok(path)
+    };
+    for policy in progress::track("policies", ["replicated", "durable"].into_iter()) {
+        let dir = subdir(policy)?;
+        commit_latency.push(in_own_thread(|| {
+            measure(arguments, &stream, policy, rounds, &dir)
+        })?);
+    }
+    let work = work::measure(&subdir("work")?, arguments.batches)?;
+    Ok(ClusterReport {
+        setting: Setting::new("auto", "replicated and durable", &layout),
+        commit_latency,
+        work,
+    })
+}
+
+/// What the node that does not lead does now.
+const FOLLOW: u8 = 0;
+const ECHO: u8 = 1;
+const WRITE: u8 = 2;
+const END: u8 = 3;
+
+/// What both threads know.
+struct Shared {
+    mode: AtomicU8,
+    /// Raw writes that the leader has begun, and those that the other node has done.
+    writes_begun: AtomicU32,
+    writes_done: AtomicU32,
+    /// Where the echo of each node listens.
+    echoes: [OnceLock<SocketAddr>; 2],
+}
+
+struct Times {
+    cluster: Latency,
+    echo: Latency,
+    raw_write_ns: Vec<u64>,
+}
+
+fn measure(
+    arguments: &ClusterArgs,
+    stream: &Stream,
+    policy: &'static str,
+    rounds: u32,
+    folder: &Path,
+) -> Result<CommitLatency> {
+    let addresses: Vec<_> = free_addresses(2)?;
+    let places = Placement::two(&arguments.cores);
+    // The longest batch of one record.
+    let lengths =
+        (stream.filling..stream.records.len()).map(|at| stream.records.range(at, 1).len());
+    let record = lengths.max().unwrap_or_default() as u64;
+    let bytes = HEAD_LENGTH + lockstep_journal::batch_length(record) as usize;
+    let shared = Shared {
+        mode: AtomicU8::new(FOLLOW),
+        writes_begun: AtomicU32::new(0),
+        writes_done: AtomicU32::new(0),
+        echoes: Default::default(),
+    };
+    let work = |at: usize| -> Result<Option<Times>> {
+        places[at].enter()?;
+        let folder = folder.join(format!("node-{}", at + 1));
+        let config = config(&folder, at + 1, &addresses, policy)?;
+        let disk = DirectStorage::create(&folder)?;
+        let sockets = Sockets::new(&config.network);
+        let driver = sockets.for_nodes().driver(&limits(1))?;
+        let node = Node::new(&config, &disk, sockets, ThisMachine::shared(), &folder)?;
+        let echo = Echo::new(driver, bytes, HEAD_LENGTH)?;
+        let raw = Raw::create(&folder.join("raw"), 1 << 20)?;
+        let mut side = MeasuringSide {
+            at,
+            node,
+            echo,
+            raw,
+            shared: &shared,
+            place: places[at],
+        };
+        side.run(stream, rounds)
+    };
+    // The other one must not wait for a side that has ended.
+    let side = |at| {
+        let result = work(at);
+        if !matches!(result, Ok(None)) {
+            shared.mode.store(END, Ordering::Release);
+        }
+        result
+    };
+    let (one, two) = std::thread::scope(|scope| {
+        let other = scope.spawn(|| side(1));
+        (side(0), join(other))
+    });
+    let times = one?.or(two?).ok_or_else(|| anyhow!(NO_LEADER))?;
+    Ok(CommitLatency::new(policy, bytes, &times))
+}
+
+struct MeasuringSide<'a, D> {
+    at: usize,
+    node: Node<DirectStorage>,
+    echo: Echo<D>,
+    raw: Raw,
+    shared: &'a Shared,
+    place: Placement,
+}
+
+impl<D: lockstep_net::Driver> MeasuringSide<'_, D> {
+    /// The leader measures, and the other one does its part.
+    fn run(&mut self, stream: &Stream, rounds: u32) -> Result<Option<Times>> {
+        // Each side runs once.
+        let _ = self.shared.echoes[self.at].set(self.echo.address);
+        let begun = Instant::now();
+        let mut workers_ran = begun;
+        loop {
+            match self.shared.mode.load(Ordering::Acquire) {
+                FOLLOW if self.node.leads() => return self.lead(stream, rounds).map(Some),
+                FOLLOW => {
+                    if self.node.cycle()? == 0 {
+                        self.place.wait();
+                    }
+                    if workers_ran.elapsed() > WORKERS_EVERY {
+                        self.node.run_workers();
+                        workers_ran = Instant::now();
+                    }
+                    if self.node.ends.status.leader() == 0 && begun.elapsed() > TIMEOUT {
+                        bail!(NO_LEADER);
+                    }
+                }
+                ECHO => self.echo.poll(),
+                WRITE => {
+                    let done = self.shared.writes_done.load(Ordering::Relaxed);
+                    if self.shared.writes_begun.load(Ordering::Acquire) != done {
+                        self.raw.singles(WRITE_LENGTH, 1, &mut Vec::new())?;
+                        self.shared.writes_done.store(done + 1, Ordering::Release);
+                    }
+                }
+                _ => return Ok(None),
+            }
+        }
+    }
+
+    fn lead(&mut self, stream: &Stream, rounds: u32) -> Result<Times> {
+        let mut times = Times {
+            cluster: Latency::new(),
+            echo: Latency::new(),
+            raw_write_ns: Vec::new(),
+        };
+        for at in 0..stream.filling {
+            self.store(stream.records.range(at, 1))?;
+        }
+        let other = self.shared.echoes[1 - self.at].get();
+        let other = *other.ok_or_else(|| anyhow!(NO_LEADER))?;
+        self.shared.mode.store(ECHO, Ordering::Release);
+        self.echo.connect(other)?;
+        let begun = Instant::now();
+        while !self.echo.is_connected() {
+            self.echo.poll();
+            if begun.elapsed() > TIMEOUT {
+                bail!(NO_LEADER);
+            }
+        }
+        let mut next = stream.filling;
+        for round in 0..rounds {
+            if round == WARM_UP {
+                times.cluster.clear();
+                times.echo.clear();
+                times.raw_write_ns.clear();
+            }
+            self.shared.mode.store(FOLLOW, Ordering::Release);
+            for _ in 0..ROUND {
+                let took = self.store(stream.records.range(next, 1))?;
+                times.cluster.record(took.as_nanos() as u64);
+                next += 1;
+            }
+            self.shared.mode.store(WRITE, Ordering::Release);
+            for _ in 0..ROUND_WRITES {
+                times.raw_write_ns.push(self.write_with_the_other()?);
+            }
+            self.shared.mode.store(ECHO, Ordering::Release);
+            for _ in 0..ROUND {
+                let (begun, answers) = (Instant::now(), self.echo.answers());
+                self.echo.ask();
+                while self.echo.answers() == answers {
+                    self.echo.poll();
+                    if !self.echo.is_connected() {
+                        bail!(LEADER_CHANGED);
+                    }
+                }
+                times.echo.record(begun.elapsed().as_nanos() as u64);
+            }
+        }
+        Ok(times)
+    }
+
+    /// Both nodes write at the same moment. Returns the time until both writes are done, in ns.
+    fn write_with_the_other(&mut self) -> Result<u64> {
+        let begun = Instant::now();
+        let number = self.shared.writes_begun.fetch_add(1, Ordering::AcqRel) + 1;
+        self.raw.singles(WRITE_LENGTH, 1, &mut Vec::new())?;
+        while self.shared.writes_done.load(Ordering::Acquire) != number {
+            if self.shared.mode.load(Ordering::Relaxed) == END {
+                bail!(LEADER_CHANGED);
+            }
+            std::hint::spin_loop();
+        }
+        Ok(begun.elapsed().as_nanos() as u64)
+    }
+
+    /// Puts one record into a batch of its own. Returns how long it took until the cluster had stored it.
+    fn store(&mut self, record: &[u8]) -> Result<Duration> {
+        let node = &mut self.node;
+        while !node.ends.push(record) {
+            node.cycle()?;
+        }
+        let before = node.buffer.published_index();
+        let begun = Instant::now();
+        while !node.is_committed() || node.buffer.published_index() == before {
+            let now = node.now();
+            node.sequencer.do_work(now)?;
+            node.consensus.do_work(now)?;
+            node.journal.do_work(now)?;
+            if !node.leads() {
+                bail!(LEADER_CHANGED);
+            }
+            if begun.elapsed() > WORKERS_AFTER {
+                node.run_workers();
+            }
+            if self.shared.mode.load(Ordering::Relaxed) == END {
+                bail!(LEADER_CHANGED);
+            }
+        }
+        let took = begun.elapsed();
+        while node.cycle()? > 0 {}
+        node.run_workers();
+        Ok(took)
+    }
+}
+
+impl CommitLatency {
+    fn new(policy: &'static str, bytes: usize, times: &Times) -> Self {
+        let mut raw = Latency::new();
+        times.raw_write_ns.iter().for_each(|ns| raw.record(*ns));
+        let (cluster, echo, raw_write) =
+            (times.cluster.summary(), times.echo.summary(), raw.summary());
+        let (p50_target_ns, p99_target_ns) = match policy {
+            "durable" => (raw_write.p50 * 115 / 100 + echo.p50 * 3 / 2, None),
+            _ => (echo.p50 * 3 / 2, Some(echo.p99 * 2)),
+        };
+        Self {
+            policy,
+            bytes,
+            p50_target_ns,
+            p99_target_ns,
+            cluster,
+            echo,
+            raw_write,
+        }
+    }
+}
+
+/// Highest cost of a record on the leader's consensus thread, at a million records a second.
+const RECORD_NS_MAX: f64 = 150.0;
+
+impl Report for ClusterReport {
+    fn setting(&self) -> Option<&Setting> {
+        Some(&self.setting)
+    }
+
+    fn targets(&self) -> Vec<Target> {
+        let mut targets = Vec::new();
+        for it in &self.commit_latency {
+            let mut add = |percentile, ns: u64, limit_ns: u64| {
+                let name = format!("{}, {percentile}, µs", it.policy);
+                targets.push(Target::at_most(
+                    &name,
+                    ns as f64 / 1e3,
+                    limit_ns as f64 / 1e3,
+                ));
+            };
+            add("p50", it.cluster.p50, it.p50_target_ns);
+            if let Some(limit_ns) = it.p99_target_ns {
+                add("p99", it.cluster.p99, limit_ns);
+            }
+        }
+        targets.push(Target::at_most(
+            "consensus, ns per record",
+            self.work.ns_per_record,
+            RECORD_NS_MAX,
+        ));
+        targets
+    }
+}
+
+impl fmt::Display for ClusterReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for it in &self.commit_latency {
+            writeln!(
+                f,
+                "commit latency, policy {}, {} bytes",
+                it.policy, it.bytes
+            )?;
+            let rows = [
+                ("cluster", &it.cluster),
+                ("echo", &it.echo),
+                ("raw write", &it.raw_write),
+            ];
+            writeln!(f, "{}", Table::latencies(rows))?;
+        }
+        writeln!(
+            f,
+            "the leader's consensus agent with two followers: {:.0} ns per batch of {} records",
+            self.work.ns_per_batch, self.work.records_per_batch
+        )
+    }
+}

@@ -1,0 +1,217 @@
+//! What all benches share: the report format, the verdict and its exit code, options, tables and progress.
+//!
+//! A bench is a function from its options to a [`Report`]. It never prints the report or chooses an exit code itself.
+
+pub mod options;
+pub mod progress;
+pub mod table;
+
+use crate::measure::setting::Setting;
+use anyhow::{Result, anyhow};
+use clap::Args;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use serde::Serialize;
+use std::fmt::{self, Display};
+use std::io::{self, Write};
+use std::path::{Path, PathBuf};
+use table::{Table, cells};
+
+/// The figures of one run. `Display` prints only the figures; the runner adds the header and the verdict.
+pub trait Report: Serialize + Display {
+    /// The conditions of the measurement. `None` if nothing was timed.
+    fn setting(&self) -> Option<&Setting>;
+
+    /// Why the figures must not be used. Empty for a valid run.
+    fn invalid_reasons(&self) -> Vec<String> {
+        Vec::new()
+    }
+
+    /// The limits that the figures should meet.
+    fn targets(&self) -> Vec<Target> {
+        Vec::new()
+    }
+
+    /// An invalid run is invalid whatever its targets say.
+    fn verdict(&self) -> Verdict {
+        if !self.invalid_reasons().is_empty() {
+            Verdict::Invalid
+        } else if self.targets().iter().all(|target| target.is_met) {
+            Verdict::Ok
+        } else {
+            Verdict::TargetMissed
+        }
+    }
+}
+
+/// The outcome of a bench that ran to its end.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Verdict {
+    /// The figures are valid and meet all targets.
+    Ok,
+    /// The figures are valid and miss a target. This depends on the host and its load, so tests accept it.
+    TargetMissed,
+    /// The figures must not be used.
+    Invalid,
+}
+
+/// A figure and the limit that it should meet.
+#[derive(Clone, PartialEq, Debug, Serialize)]
+pub struct Target {
+    /// Includes the unit.
+    name: String,
+    /// `None` if the run did not produce this figure, which counts as a miss.
+    measured: Option<f64>,
+    comparison: &'static str,
+    limit: f64,
+    is_met: bool,
+}
+
+impl Target {
+    pub fn at_most(name: &str, measured: impl Into<Option<f64>>, limit: f64) -> Self {
+        let measured = measured.into();
+        Self {
+            name: name.to_owned(),
+            measured,
+            comparison: "<=",
+            limit,
+            is_met: measured.is_some_and(|measured| measured <= limit),
+        }
+    }
+
+    pub fn at_least(name: &str, measured: f64, limit: f64) -> Self {
+        Self {
+            comparison: ">=",
+            is_met: measured >= limit,
+            ..Self::at_most(name, measured, limit)
+        }
+    }
+}
+
+/// Where and how the report is written.
+#[derive(Clone, Debug, Args)]
+pub struct OutputArgs {
+    /// Print the report as one JSON object
+    #[arg(long, global = true)]
+    json: bool,
+    /// Write the report to this file instead of standard output
+    #[arg(long, global = true, value_name = "PATH")]
+    out: Option<PathBuf>,
+}
+
+/// Writes the output of one bench command.
+pub(crate) struct Output<'a> {
+    pub args: &'a OutputArgs,
+    pub stdout: &'a mut dyn Write,
+}
+
+impl Output<'_> {
+    /// Writes the report of the bench `name` and returns its verdict.
+    pub fn report(&mut self, name: &str, report: &impl Report) -> Result<Verdict> {
+        let document = Document::new(name, report);
+        let text = if self.args.json {
+            serde_json::to_string_pretty(&document)? + "\n"
+        } else {
+            document.to_string()
+        };
+        self.write(&text)?;
+        Ok(document.verdict)
+    }
+
+    /// Writes the command's whole output. A closed pipe is not an error.
+    pub fn write(&mut self, text: &str) -> Result<()> {
+        progress::clear();
+        if let Some(path) = &self.args.out {
+            return std::fs::write(path, text).map_err(file_error(path));
+        }
+        match self.stdout.write_all(text.as_bytes()) {
+            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
+                Err(anyhow!("cannot write standard output: {error}"))
+            }
+            _ => Ok(()),
+        }
+    }
+}
+
+/// A report with the header and the verdict that every bench prints.
+#[derive(Serialize)]
+pub(crate) struct Document<'a, R> {
+    bench: &'a str,
+    verdict: Verdict,
+    invalid_reasons: Vec<String>,
+    targets: Vec<Target>,
+    #[serde(flatten)]
+    report: &'a R,
+}
+
+impl<'a, R: Report> Document<'a, R> {
+    pub fn new(bench: &'a str, report: &'a R) -> Self {
+        Self {
+            bench,
+            verdict: report.verdict(),
+            invalid_reasons: report.invalid_reasons(),
+            targets: report.targets(),
+            report,
+        }
+    }
+}
+
+impl<R: Report> Display for Document<'_, R> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "bench {}", self.bench)?;
+        if let Some(setting) = self.report.setting() {
+            writeln!(f, "{setting}")?;
+        }
+        writeln!(f, "\n{}\n", self.report.to_string().trim_end())?;
+        if !self.targets.is_empty() {
+            let number = |value: f64| (value * 100.0).round() / 100.0;
+            let mut table = Table::new(["target", "measured", "", "limit", ""]);
+            for target in &self.targets {
+                let measured = target
+                    .measured
+                    .map_or("-".to_owned(), |value| number(value).to_string());
+                let outcome = if target.is_met { "met" } else { "MISSED" };
+                table.row(cells![
+                    target.name,
+                    measured,
+                    target.comparison,
+                    number(target.limit),
+                    outcome
+                ]);
+            }
+            writeln!(f, "{table}")?;
+        }
+        match self.verdict {
+            Verdict::Ok => writeln!(f, "verdict: ok"),
+            Verdict::TargetMissed => writeln!(f, "verdict: TARGET MISSED"),
+            Verdict::Invalid => {
+                writeln!(f, "verdict: INVALID: {}", self.invalid_reasons.join("; "))
+            }
+        }
+    }
+}
+
+/// Maps the outcome of any bench to its exit code (docs/bench.md).
+pub(crate) fn exit_status(outcome: Result<Verdict>) -> Result<(), Fatal> {
+    let (code, message) = match outcome {
+        Ok(Verdict::Ok) => return Ok(()),
+        Ok(Verdict::TargetMissed) => (
+            ExitCode::TargetMissed,
+            "a target was missed; see the report".to_owned(),
+        ),
+        Ok(Verdict::Invalid) => (
+            ExitCode::CheckFailed,
+            "invalid run; see the report".to_owned(),
+        ),
+        Err(error) => (ExitCode::CheckFailed, error.to_string()),
+    };
+    Err(Fatal::new(code, format!("bench: {message}")))
+}
+
+/// Adds the path to an I/O error.
+pub(crate) fn file_error(path: &Path) -> impl Fn(io::Error) -> anyhow::Error {
+    move |error| anyhow!("{}: {error}", path.display())
+}
+
+#[cfg(test)]
+mod tests;

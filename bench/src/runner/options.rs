@@ -1,0 +1,108 @@
+//! Options and value parsers that several benches use.
+
+use anyhow::{Result, anyhow};
+use bytesize::ByteSize;
+use clap::Args;
+use lockstep_runtime::notation;
+use lockstep_testkit::venue::create_run_dir;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+/// The longest value of any duration option.
+pub(crate) const DAY: Duration = Duration::from_secs(86_400);
+
+/// Where a bench keeps its files.
+#[derive(Clone, Debug, Args)]
+pub struct DirArgs {
+    /// New directory for the bench's files, on the disk to measure [default: bench-TIME in the build's target
+    /// directory, or lockstep-bench-TIME here]
+    #[arg(long, value_name = "DIR")]
+    dir: Option<PathBuf>,
+    /// Keep the directory after a successful run
+    #[arg(long)]
+    keep: bool,
+}
+
+impl DirArgs {
+    /// Creates the directory and calls `bench` with it. After an error the directory stays, with the nodes' logs.
+    pub(crate) fn with<T>(&self, bench: impl FnOnce(&Path) -> Result<T>) -> Result<T> {
+        let dir = create_run_dir(self.dir.as_deref(), "bench")?;
+        let report = bench(&dir).map_err(|error| {
+            // This succeeds only if the bench has written nothing.
+            if std::fs::remove_dir(&dir).is_ok() {
+                error
+            } else {
+                anyhow!("{error} (the files of this run are in {})", dir.display())
+            }
+        })?;
+        if !self.keep {
+            // The figures are valid even if the files cannot be removed.
+            let _ = std::fs::remove_dir_all(&dir);
+        }
+        Ok(report)
+    }
+
+    /// A directory below `parent`, which is empty again after the run.
+    #[cfg(test)]
+    pub(crate) fn below(parent: &Path) -> Self {
+        Self {
+            dir: Some(parent.join("bench")),
+            keep: false,
+        }
+    }
+}
+
+/// Parses a duration such as `2s` or `1m30s` that must be within `range`.
+pub(crate) fn duration_in(
+    range: RangeInclusive<Duration>,
+) -> impl Fn(&str) -> Result<Duration, String> + Clone {
+    move |text| {
+        let ns = notation::parse_duration(text).map_err(|error| error.to_string())?;
+        let [min, max] =
+            [range.start(), range.end()].map(|limit| notation::duration(limit.as_nanos() as u64));
+        let duration = Some(Duration::from_nanos(ns)).filter(|duration| range.contains(duration));
+        duration.ok_or_else(|| format!("choose a duration from {min} to {max}"))
+    }
+}
+
+/// Parses a size such as `64MiB` that must be within `range`, in bytes.
+pub(crate) fn size_in(range: RangeInclusive<u64>) -> impl Fn(&str) -> Result<u64, String> + Clone {
+    move |text| {
+        let ByteSize(bytes) = text.parse()?;
+        let (min, max) = (ByteSize(*range.start()), ByteSize(*range.end()));
+        range
+            .contains(&bytes)
+            .then_some(bytes)
+            .ok_or_else(|| format!("choose a size from {min} to {max}"))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_directory_stays_only_on_request_or_after_an_error() {
+        for (keep, fails, stays) in [
+            (false, false, false),
+            (true, false, true),
+            (false, true, true),
+        ] {
+            let parent = tempfile::tempdir().unwrap();
+            let args = DirArgs {
+                keep,
+                ..DirArgs::below(parent.path())
+            };
+            let result = args.with(|dir| {
+                std::fs::write(dir.join("serve.log"), "")?;
+                anyhow::ensure!(!fails, "failed");
+                Ok(())
+            });
+            assert_eq!(result.is_err(), fails);
+            assert_eq!(parent.path().join("bench/serve.log").exists(), stays);
+            // An existing directory is refused, so that the clean-up never removes the user's files.
+            assert_eq!(args.with(|_| Ok(())).is_err(), stays);
+        }
+    }
+}

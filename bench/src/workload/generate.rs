@@ -514,6 +514,8 @@ impl Generator {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::book::drive::Trades;
+    use lockstep_core::book::{BookBounds, LiveOrder, OrderBook, OrderKey};
     use sha2::{Digest, Sha256};
 
     fn sha256(records: &[WorkRecord]) -> String {
@@ -557,6 +559,93 @@ mod tests {
             (live, live_quantity)
         );
         assert_eq!((made.bid, made.ask), (Some(bid), Some(ask)));
+    }
+
+    /// Plays a stream through the engine's order book, and compares each result and the final depth with the reference book.
+    fn check_order_book(operations: usize, seed: u64, published: TradeHash, live: u32) {
+        let mut generator = Generator::new(seed, StreamShape::default());
+        let mut book = OrderBook::new(BookBounds {
+            orders_max: 12_000,
+            levels_max: 600,
+        });
+        let mut trades = Trades::default();
+        for done in 0..operations {
+            let record = generator.next_record();
+            let key = OrderKey {
+                owner: 1,
+                number: record.id as u32,
+            };
+            let (side, tick, quantity) = (record.side, record.price as u32, record.quantity);
+            match record.operation {
+                Operation::Add => assert_eq!(
+                    book.add(key, side, tick, quantity, &mut trades),
+                    Ok(quantity)
+                ),
+                Operation::Aggress => {
+                    assert!(book.add(key, side, tick, quantity, &mut trades).unwrap() < quantity)
+                }
+                Operation::Replace => assert_eq!(
+                    book.replace(key, key, tick, quantity, &mut trades),
+                    Ok(quantity)
+                ),
+                Operation::Cancel => {
+                    let order = Some(LiveOrder {
+                        side,
+                        tick,
+                        quantity,
+                    });
+                    assert_eq!(
+                        (book.order(key), book.cancel(key), book.order(key)),
+                        (order, order, None)
+                    );
+                }
+            }
+            if done % 10_000 == 0 {
+                book.check_invariants().unwrap();
+            }
+        }
+        assert_eq!((trades.0, generator.trades()), (published, published));
+        assert_eq!(book.len(), live);
+        let reference = &generator.book;
+        for side in [Side::Buy, Side::Sell] {
+            let total = |ids: &VecDeque<u64>| {
+                ids.iter()
+                    .map(|id| u64::from(reference.order(*id).quantity))
+                    .sum::<u64>()
+            };
+            let levels = reference.side(side).iter();
+            let mut expected: Vec<_> = levels.map(|(price, ids)| (*price, total(ids))).collect();
+            if side == Side::Buy {
+                expected.reverse();
+            }
+            let depth = book
+                .depth(side)
+                .map(|(tick, quantity, _)| (i64::from(tick), quantity));
+            assert_eq!(depth.collect::<Vec<_>>(), expected);
+        }
+        book.check_invariants().unwrap();
+    }
+
+    /// The expected figures are those that the C++ generator printed.
+    #[test]
+    fn the_order_book_agrees_with_the_reference_book() {
+        let published = |trades, quantity, hash| TradeHash {
+            trades,
+            quantity,
+            hash,
+        };
+        check_order_book(
+            200_000,
+            SEED_DEFAULT,
+            published(21_280, 663_464, 0x40c6_824d_4872_a1c7),
+            10_013,
+        );
+        check_order_book(
+            100_000,
+            42,
+            published(10_362, 314_415, 0xe42a_e735_4983_10d3),
+            9_993,
+        );
     }
 
     #[test]

@@ -8,6 +8,7 @@ mod common;
 
 mod attribution;
 mod auctions;
+mod book;
 mod confirmation;
 mod days;
 mod definitions;
@@ -32,4 +33,3 @@ mod supervision;
 mod sweep;
 mod timeline;
 mod views;
-mod workload;

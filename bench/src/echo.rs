@@ -31,9 +31,9 @@ use std::time::Duration;
 use thiserror::Error;
 
 /// Length of the longest answer, with its packet header.
-const ANSWER_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + Replaced::FIXED_LENGTH;
+const RESPONSE_LENGTH_MAX: usize = FRAME_HEADER_LENGTH + Replaced::FIXED_LENGTH;
 /// Length of all answers to one request.
-const ANSWERS_LENGTH_MAX: usize = 3 * ANSWER_LENGTH_MAX;
+const ANSWERS_LENGTH_MAX: usize = 3 * RESPONSE_LENGTH_MAX;
 const LISTEN_BACKLOG: u32 = 1024;
 /// How long a parked server sleeps before it checks whether it must stop.
 const PARK_MAX: Duration = Duration::from_millis(20);
@@ -149,14 +149,14 @@ fn serve(mut driver: AnyDriver, idle: Idle, stop: &AtomicBool) {
 /// An answer with its packet header, in which only the order number is missing.
 #[derive(Clone, Copy, Debug)]
 struct Template {
-    bytes: [u8; ANSWER_LENGTH_MAX],
+    bytes: [u8; RESPONSE_LENGTH_MAX],
     length: usize,
     user_ref_at: usize,
 }
 
 impl Template {
     fn new(user_ref_at: usize, encode: impl FnOnce(&mut [u8]) -> usize) -> Self {
-        let mut bytes = [0; ANSWER_LENGTH_MAX];
+        let mut bytes = [0; RESPONSE_LENGTH_MAX];
         let payload = encode(&mut bytes[FRAME_HEADER_LENGTH..]);
         let length = encode_sequenced_header(payload, &mut bytes);
         Self {

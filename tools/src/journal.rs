@@ -30,7 +30,7 @@ mod segment_table;
 pub mod snapshots;
 mod start;
 mod stream_hash;
-pub mod time;
+
 mod trace;
 mod verdict;
 mod verify;

@@ -40,6 +40,12 @@ impl Table {
     }
 }
 
+impl<Row: IntoIterator<Item: Display>> Extend<Row> for Table {
+    fn extend<I: IntoIterator<Item = Row>>(&mut self, rows: I) {
+        self.rows.extend(rows.into_iter().map(cells));
+    }
+}
+
 fn cells(row: impl IntoIterator<Item = impl Display>) -> Vec<String> {
     row.into_iter()
         .map(|cell| escaped(&cell.to_string()).into_owned())

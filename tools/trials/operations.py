@@ -153,7 +153,7 @@ class Operator:
         for node, _, _ in expected:
             while True:
                 view = self.group.view(node)
-                found = view and {(member["node"], member["votes"], member["standby"]) for member in view["members"]}
+                found = view and {(member["node"], member["voter"], member["standby"]) for member in view["members"]}
                 if found == expected:
                     break
                 assert time.monotonic() < until, f"after cluster {words} node {node} has {found}, not {expected}\n{self.group.tails()}"

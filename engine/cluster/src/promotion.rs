@@ -103,7 +103,7 @@ pub enum PromotionRefused {
     )]
     NotFilled,
     #[error(
-        "say how the other nodes were cut off (`--cut-off \"…\"`). If one of them still serves clients, both sites acknowledge orders, \
+        "say how the other nodes were cut off (`--fenced-by \"…\"`). If one of them still serves clients, both sites acknowledge orders, \
          and those of one site are lost"
     )]
     NoFence,

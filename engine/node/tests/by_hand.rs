@@ -1,7 +1,7 @@
 //! Whole nodes on one thread: the code that `serve` runs, with storage and network in memory, and clocks that the test
 //! controls.
 
-use lockstep_api::admin::protocol::{Command, Outcome};
+use lockstep_api::admin::protocol::{Command, Outcome, Reply};
 use lockstep_api::config::{Config, HashCost, JOURNAL_FOLDER, hash_password};
 use lockstep_core::StateMachine;
 use lockstep_journal::folder::{self, FormatOptions};
@@ -404,10 +404,10 @@ fn trade_with_a_kill(turns: u64) -> Outcomes {
         answer = outcome.try_recv().ok();
         answer.is_some()
     });
-    let Some(Outcome::Ok(status)) = answer else {
+    let Some(Outcome::Ok(Reply::Status(status))) = answer else {
         panic!("{answer:?}");
     };
-    assert_eq!(status["sessions_connected"], 2);
+    assert_eq!(status.sessions_connected, 2);
 
     // The first node is killed. Nothing that it had acknowledged is lost, and the second node is not affected.
     venues[0].node = None;

@@ -24,8 +24,8 @@ fn restart_with_step(group: &mut Group, at: usize, by_ns: i64) {
     group.nodes[at].start();
 }
 
-fn ailments(group: &mut Group, at: usize) -> Vec<String> {
-    group.view(at).members.remove(at).ailments
+fn problems(group: &mut Group, at: usize) -> Vec<String> {
+    group.view(at).members.remove(at).problems
 }
 
 /// Asserts that the next batch of the leader at `at` has the true time.
@@ -48,7 +48,7 @@ fn the_only_electable_node_has_a_skewed_clock_and_continues_from_cluster_time() 
         let (skewed, other) = ((leader + 1) % 3, (leader + 2) % 3);
         restart_with_step(&mut group, skewed, skew_ns);
         group.run_for(LONG);
-        assert_eq!(ailments(&mut group, skewed), ["clock is wrong"]);
+        assert_eq!(problems(&mut group, skewed), ["clock skew"]);
         // Only the skewed node gets this batch, so only it can win.
         group.nodes[other].running = None;
         assert_true_time(&mut group, leader);
@@ -59,17 +59,17 @@ fn the_only_electable_node_has_a_skewed_clock_and_continues_from_cluster_time() 
         group.run("the skewed leader", |group| {
             group.nodes[skewed].status().unwrap().leading().is_some()
         });
-        assert_eq!(ailments(&mut group, skewed), ["clock is wrong"]);
+        assert_eq!(problems(&mut group, skewed), ["clock skew"]);
         group.run("the handover", |group| serves(group, other));
         assert_true_time(&mut group, other);
 
         // Neither a restart nor the loss of a peer clears the verdict. A correct clock does.
         restart_with_step(&mut group, skewed, 0);
         group.run_for(LONG);
-        assert_eq!(ailments(&mut group, skewed), ["clock is wrong"]);
+        assert_eq!(problems(&mut group, skewed), ["clock skew"]);
         step_clock(&group, skewed, -skew_ns);
         group.run_for(LONG);
-        assert!(ailments(&mut group, skewed).is_empty());
+        assert!(problems(&mut group, skewed).is_empty());
     }
 }
 
@@ -87,7 +87,7 @@ fn without_cluster_time_no_node_leads_until_a_quorum_of_clocks_agrees() {
         group.run_for(2 * LONG);
         for at in [0, 1] {
             assert_eq!(group.view(at).leader, None);
-            assert_eq!(ailments(&mut group, at), ["has no cluster time"]);
+            assert_eq!(problems(&mut group, at), ["no cluster time"]);
         }
         if is_corrected {
             step_clock(&group, 0, -skew_ns);
@@ -123,7 +123,7 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
         group.run_for(LONG);
         let mut promote = |accept_clock| {
             let asked = PromoteNode {
-                cut_off: "the power of site A is off".to_owned(),
+                fenced_by: "the power of site A is off".to_owned(),
                 accept_loss: AcceptedLoss::Unknown,
                 accept_clock,
                 ..PromoteNode::default()

@@ -171,12 +171,12 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
         ("leader", Some(view.node))
     );
     let is_well = |member: &MemberView| {
-        member.connected && member.ailments.is_empty() && member.behind == Some(0)
+        member.connected && member.problems.is_empty() && member.lag_batches == Some(0)
     };
     assert!(
         view.members[1..]
             .iter()
-            .all(|m| m.is_expendable == Some(true))
+            .all(|m| m.quorum_survives == Some(true))
     );
     let others = view
         .members
@@ -195,7 +195,7 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
     let expendable = view
         .members
         .iter()
-        .map(|member| member.is_expendable.unwrap());
+        .map(|member| member.quorum_survives.unwrap());
     let expected = (0..3).map(|at| at == down);
     assert!(expendable.eq(expected), "{view:?}");
     assert!(!view.members[down].connected);
@@ -216,7 +216,7 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
     let Outcome::Ok(told) = group.command(leader, to(other)) else {
         panic!("the leadership stayed");
     };
-    let told: TransferView = serde_json::from_value(told).unwrap();
+    let told: TransferView = told.try_into().unwrap();
     assert_eq!((told.from, told.to), (leader as u64 + 1, other as u64 + 1));
     let mut clients = group.log_in(clients.map(|client| client.told));
     assert_eq!(group.leader(), Some(other));
@@ -226,7 +226,7 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
     let Outcome::Ok(repeated) = group.command(other, to(other)) else {
         panic!("a transfer to the leader was refused");
     };
-    let repeated: TransferView = serde_json::from_value(repeated).unwrap();
+    let repeated: TransferView = repeated.try_into().unwrap();
     assert_eq!((repeated.from, repeated.to), (told.to, told.to));
     group.trade(&mut clients, 2);
 }

@@ -4,8 +4,8 @@ use super::group::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, Command, CutOffView, Outcome, PromoteNode, RemoveNode, ReplaceNode,
-    TransferLeadership,
+    AcceptedLoss, AddNode, ChangeState, Command, FencedView, Outcome, PromoteNode, RemoveNode,
+    ReplaceNode, TransferLeadership,
 };
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::counters::CounterId;
@@ -29,7 +29,7 @@ pub fn host(number: u8) -> IpAddr {
 }
 
 /// The operator of the node at `at` repeats a command until it is done.
-pub fn until_done(group: &mut Group, at: usize, asked: &Command, state: &str) {
+pub fn until_done(group: &mut Group, at: usize, asked: &Command, state: ChangeState) {
     for _ in 0..200 {
         leads(group, at);
         if step(group, at, asked).unwrap().state == state {
@@ -37,7 +37,7 @@ pub fn until_done(group: &mut Group, at: usize, asked: &Command, state: &str) {
         }
         group.run_for(Duration::from_millis(20));
     }
-    panic!("{asked:?}: never {state}");
+    panic!("{asked:?}: never {state:?}");
 }
 
 /// A further voter comes in. `at`: the leader. Returns the new node's place.
@@ -46,21 +46,23 @@ fn bring_in(group: &mut Group, at: usize, number: u8, members: &[u8]) -> usize {
         node: Some(number.into()),
         standby: false,
     });
-    until_done(group, at, &asked, "awaited");
+    until_done(group, at, &asked, ChangeState::AwaitingNode);
     group.add(number, members);
-    until_done(group, at, &asked, "done");
+    until_done(group, at, &asked, ChangeState::Done);
     group.nodes.len() - 1
 }
 
 fn remove(group: &mut Group, at: usize, node: u64) {
     let asked = Command::RemoveNode(RemoveNode { node });
-    until_done(group, at, &asked, "done");
+    until_done(group, at, &asked, ChangeState::Done);
 }
 
 /// Which nodes the status names as cut off, and whether they have heard.
 pub fn cut_off(group: &mut Group, at: usize) -> Vec<(u64, bool)> {
-    let view = group.view(at).cut_off;
-    view.iter().map(|known| (known.node, known.told)).collect()
+    let view = group.view(at).fenced;
+    view.iter()
+        .map(|known| (known.node, known.notified))
+        .collect()
 }
 
 /// The old nodes at `old` get their power back. None of them ever serves a client, and all end in time.
@@ -118,7 +120,7 @@ fn a_lost_site_is_told_although_all_whom_it_knew_were_exchanged() {
     let leader = group.await_leader();
     let told = |is_told| [1, 2, 3].map(|node| (node, is_told));
     assert_eq!(cut_off(group, leader), told(false));
-    let address = group.view(leader).cut_off[0].address.clone();
+    let address = group.view(leader).fenced[0].address.clone();
     assert_eq!(address.as_deref(), Some("10.0.0.1:9000"));
 
     // Story: an operator took node 3 off the list, because it would never come back. It did, and nobody told it.
@@ -128,13 +130,13 @@ fn a_lost_site_is_told_although_all_whom_it_knew_were_exchanged() {
     group.run("the news", |group| {
         cut_off(group, leader) == told(true)[..2]
     });
-    let told_by: Vec<CutOffView> = group.view(leader).cut_off;
+    let told_by: Vec<FencedView> = group.view(leader).fenced;
     let other = if leader == 4 { 5 } else { 4 };
     group.run("the news elsewhere", |group| {
-        let view = group.view(other).cut_off;
+        let view = group.view(other).fenced;
         view.iter()
-            .map(|v| v.told)
-            .eq(told_by.iter().map(|v| v.told))
+            .map(|v| v.notified)
+            .eq(told_by.iter().map(|v| v.notified))
     });
 
     // Nobody will ever start node 1 again. The other node hears that too, and a restart changes nothing.
@@ -155,10 +157,10 @@ fn the_nodes_of_two_lost_sites_are_told() {
     group.nodes[4].running = None;
     group.run_for(Duration::from_secs(2));
     let asked = Command::PromoteNode(PromoteNode {
-        cut_off: "node 5 burned".to_owned(),
+        fenced_by: "node 5 burned".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
-        only_check: false,
+        dry_run: false,
     });
     let promoted = group.command(5, asked);
     assert!(matches!(promoted, Outcome::Ok(_)), "{promoted:?}");
@@ -258,9 +260,9 @@ fn a_rejoined_machine_is_not_contacted_under_its_old_id() {
         node: Some(5),
         standby: true,
     });
-    until_done(group, STANDBY, &add, "awaited");
+    until_done(group, STANDBY, &add, ChangeState::AwaitingNode);
     group.add_at(5, 1, &[4, 5]);
-    until_done(group, STANDBY, &add, "done");
+    until_done(group, STANDBY, &add, ChangeState::Done);
     assert_no_refusals(group);
 }
 
@@ -277,8 +279,8 @@ fn a_replacement_at_the_same_address_is_not_contacted_under_the_old_id() {
         node: 1,
         by: Some(4),
     });
-    until_done(&mut group, leader, &replace, "awaited");
+    until_done(&mut group, leader, &replace, ChangeState::AwaitingNode);
     group.add_at(4, 1, &[2, 3, 4]);
-    until_done(&mut group, leader, &replace, "done");
+    until_done(&mut group, leader, &replace, ChangeState::Done);
     assert_no_refusals(&mut group);
 }

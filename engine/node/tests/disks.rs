@@ -32,8 +32,8 @@ fn lose_power_and_flip(node: &mut Node, after_end: usize) {
 }
 
 fn has_ailment(group: &mut Group, at: usize, name: &str) -> bool {
-    let ailments = &group.view(at).members[at].ailments;
-    ailments.iter().any(|ailment| ailment == name)
+    let problems = &group.view(at).members[at].problems;
+    problems.iter().any(|ailment| ailment == name)
 }
 
 /// Checks that no leader is elected and that the node says why, also after a restart.

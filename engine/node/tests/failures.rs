@@ -61,7 +61,7 @@ fn a_new_group_begins_when_every_node_has_met_every_other_one() {
     pass(&mut group, 2_000 * MS);
     assert_eq!(group.leader(), None);
     let view = group.view(0);
-    assert_eq!(view.members[0].ailments, ["has not met all"]);
+    assert_eq!(view.members[0].problems, ["bootstrapping"]);
     group.nodes[2].start();
     group.run("a leader", |group| group.leader().is_some());
     // From now on a majority is enough, also after a restart.
@@ -97,9 +97,9 @@ fn a_group_that_forgot_stands_still_until_an_operator_accepts_the_loss() {
     pass(&mut group, 4_000 * MS);
     assert_eq!(group.leader(), None);
     let view = group.view(0);
-    let forgot = |ailments: &Vec<String>| ailments.iter().any(|name| name == "may have forgotten");
+    let forgot = |problems: &Vec<String>| problems.iter().any(|name| name == "possible data loss");
     assert!(
-        view.members.iter().all(|member| forgot(&member.ailments)),
+        view.members.iter().all(|member| forgot(&member.problems)),
         "{view:?}"
     );
     let last = |at: usize| view.members[at].last.unwrap();

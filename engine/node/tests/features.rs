@@ -74,7 +74,7 @@ impl Venue {
         let command: Command = Request::parse(text.as_bytes()).expect(command).command;
         let told = self.node.commands.give(command, who);
         match self.run("an answer", |_| told.try_recv().ok()) {
-            Outcome::Ok(answer) => Ok(answer),
+            Outcome::Ok(reply) => Ok(serde_json::json!(reply)),
             Outcome::Error(problem) => Err(problem.message),
         }
     }
@@ -142,8 +142,8 @@ fn the_second_operator_is_told_who_was_first() {
     };
     let shown = venue.ask(ben, r#""show_feature_operators""#).unwrap();
     assert_eq!(shown["operators"], 2);
-    assert_eq!(shown["asked"]["what"], "finalise");
-    let record = shown["asked"]["record"].as_u64().unwrap();
+    assert_eq!(shown["pending"]["action"], "finalise");
+    let record = shown["pending"]["record"].as_u64().unwrap();
     has(&venue.told(ben, &confirm(record - 1)), &["another change"]);
     has(&venue.told(ann, &confirm(record)), &["another user"]);
     has(&venue.told(ben, &confirm(record)), &["is 400 for ever"]);
@@ -176,12 +176,12 @@ fn a_check_tries_every_live_order_and_names_those_that_a_revert_would_cancel() {
     });
     let migration = r#"{"check_feature":{"name":"reduced_percent_min","value":"10"}}"#;
     let checked = venue.ask(operator, migration).unwrap();
-    assert_eq!(checked["orders"]["tried"], 3, "{checked}");
-    assert_eq!(checked["orders"]["without_new_form"], 0, "{checked}");
+    assert_eq!(checked["orders"]["checked"], 3, "{checked}");
+    assert_eq!(checked["orders"]["unmigratable"], 0, "{checked}");
     assert_eq!(checked.get("refusal"), None, "{checked}");
     let show = r#"{"show_feature_orders":{"name":"professional_customers"}}"#;
     let orders = venue.ask(operator, show).unwrap();
-    assert_eq!(orders["without_old_form"], 2, "{orders}");
+    assert_eq!(orders["cancelled_by_revert"], 2, "{orders}");
     let row = &orders["rows"][0];
     assert_eq!(
         (&row["symbol"], &row["firm"]),
@@ -201,7 +201,7 @@ fn a_node_without_the_agent_says_that_no_order_was_tried() {
     let mut venue = Venue::new("");
     let migration = r#"{"check_feature":{"name":"reduced_percent_min","value":"10"}}"#;
     let checked = venue.ask("uid 1", migration).unwrap();
-    let why = checked["not_tried"].as_str().unwrap();
+    let why = checked["not_checked"].as_str().unwrap();
     assert!(why.contains("--journal"), "{why}");
 }
 
@@ -214,7 +214,7 @@ fn an_operator_is_told_to_which_value_a_change_goes_back() {
     let set = |value: &str, more: &str| {
         format!(r#"{{"activate_feature":{{"name":"price_max","value":"{value}"{more}}}}}"#)
     };
-    let guard = r#","guards":[{"counts":"rejects","most":3,"window_ns":1000}]"#;
+    let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
     let said = venue.told(ann, &set("130", guard));
     has(&said, &["is exceeded, it is 199999.99 again, as without"]);
     let said = venue.told(ann, &set("1000", guard));
@@ -240,7 +240,7 @@ fn an_operator_is_told_to_which_value_a_change_goes_back() {
 #[test]
 fn a_value_or_guard_that_cannot_be_meant_is_refused_or_warned_about() {
     let mut venue = Venue::new("");
-    let guard = r#","guards":[{"counts":"rejects","most":3,"window_ns":1000}]"#;
+    let guard = r#","guards":[{"counts":"rejects","threshold":3,"window_ns":1000}]"#;
     let reference = r#"{"set_reference_price":{"symbol":"AAAA","price":1000000}}"#;
     for (name, value, more, expected) in [
         ("price_max", "0.0001", "", "tick size exceeds this limit"),
@@ -290,8 +290,8 @@ fn a_revert_that_needs_two_operators_shows_the_value_that_it_restores() {
     let end = r#"{"revert_feature":{"name":"quantity_max","symbol":"AAAA","default":true}}"#;
     has(&venue.told(ann, end), &["no effect until", "needs two"]);
     let shown = venue.ask(ben, r#""show_feature_operators""#).unwrap();
-    assert_eq!(shown["asked"]["what"], "revert");
-    assert_eq!(shown["asked"]["feature"]["value"], "999999");
+    assert_eq!(shown["pending"]["action"], "revert");
+    assert_eq!(shown["pending"]["feature"]["value"], "999999");
     let confirm = r#"{"confirm_feature":{"name":"quantity_max"}}"#;
     has(
         &venue.told(ben, confirm),

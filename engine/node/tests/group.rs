@@ -371,7 +371,7 @@ impl Group {
         let request = format!(r#"{{"version":0,"command":{command}}}"#);
         let request = Request::parse(request.as_bytes()).unwrap();
         match self.command(at, request.command) {
-            Outcome::Ok(answer) => answer,
+            Outcome::Ok(reply) => serde_json::json!(reply),
             Outcome::Error(problem) => panic!("{command}: {problem:?}"),
         }
     }

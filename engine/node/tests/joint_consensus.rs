@@ -5,7 +5,7 @@ use super::policy::change_to;
 use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{Command, RemoveNode, ReplaceNode};
+use lockstep_api::admin::protocol::{ChangeState, Command, RemoveNode, ReplaceNode};
 use lockstep_api::config::{AgentName, JOURNAL_FOLDER};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Poison, write_poison};
@@ -60,7 +60,13 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
         by: Some(4),
     });
     group.run_for(LONG);
-    trade_until(&mut group, &mut clients, &mut trades, &replace, "awaited");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &replace,
+        ChangeState::AwaitingNode,
+    );
     group.add(
         4,
         &[group.nodes[leader].number, group.nodes[follower].number, 4],
@@ -69,7 +75,7 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
 
     group.nodes[follower].hanging_helper = Some(HARD_STATE_WRITER);
     let applied = group.nodes[follower].status().unwrap().applied_sequence();
-    let is_done = |_| step(&mut group, leader, &replace).unwrap().state == "done";
+    let is_done = |_| step(&mut group, leader, &replace).unwrap().state == ChangeState::Done;
     assert!((0..100).any(is_done));
     let node = &mut group.nodes[follower];
     assert_eq!(node.status().unwrap().applied_sequence(), applied);
@@ -183,7 +189,8 @@ fn a_command_is_done_only_when_the_leader_has_stored_the_change() {
     group.nodes[other].may_end = true;
     let node = group.nodes[other].number.into();
     let remove = Command::RemoveNode(RemoveNode { node });
-    let is_done = |group: &mut Group| step(group, leader, &remove).unwrap().state == "done";
+    let is_done =
+        |group: &mut Group| step(group, leader, &remove).unwrap().state == ChangeState::Done;
     group.nodes[leader].hanging_helper = Some(HARD_STATE_WRITER);
     assert!(!(0..20).any(|_| is_done(&mut group)));
     group.nodes[leader].hanging_helper = None;
@@ -209,7 +216,7 @@ fn the_last_voter_restarts_without_the_removed_node_as_soon_as_the_command_is_do
                 let (node, is_slow) = (&mut group.nodes[leader], poll % 8 != 7);
                 node.hanging = (is_slow && has_slow_journal).then_some(AgentName::Journal);
                 node.hanging_helper = (is_slow && !has_slow_journal).then_some(HARD_STATE_WRITER);
-                step(&mut group, leader, &remove).unwrap().state == "done"
+                step(&mut group, leader, &remove).unwrap().state == ChangeState::Done
             });
             assert!(is_done, "{policy}, {ending}");
             group.nodes[other].running = None;

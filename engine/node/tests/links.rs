@@ -339,7 +339,7 @@ fn unauthenticated_bytes_change_no_status() {
     group.run_for(Duration::from_millis(100));
     let link = |group: &mut Group| {
         let node = group.view(0).members.remove(2);
-        (node.connected, node.trouble, node.version)
+        (node.connected, node.error, node.version)
     };
     let before = link(&mut group);
     let changed = |at: usize, value: u8| {

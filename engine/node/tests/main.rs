@@ -1,7 +1,6 @@
 //! Tests the node from outside, run step by step, and compares its documents with its types.
 #![expect(clippy::disallowed_methods, reason = "tests may use the host")]
 
-mod admin_document;
 mod audit;
 mod by_hand;
 mod clocks;

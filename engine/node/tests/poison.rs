@@ -33,7 +33,7 @@ fn leading(group: &Group) -> Option<usize> {
 
 fn skip(group: &mut Group, at: usize, sequence: u64) -> Result<serde_json::Value, String> {
     match group.command(at, Command::SkipPoison(SkipPoison { sequence })) {
-        Outcome::Ok(answer) => Ok(answer),
+        Outcome::Ok(reply) => Ok(serde_json::json!(reply)),
         Outcome::Error(problem) => Err(problem.message),
     }
 }
@@ -75,9 +75,9 @@ fn a_record_that_aborts_every_node_is_taken_out_of_the_log_and_of_every_later_re
     assert_eq!(group.leader(), None);
     let leader = leading(&group).unwrap();
     let view = group.view(leader);
-    let ailments = &view.members[leader].ailments;
+    let problems = &view.members[leader].problems;
     assert!(
-        ailments.iter().any(|a| a.contains(&poison.to_string())),
+        problems.iter().any(|a| a.contains(&poison.to_string())),
         "{view:?}"
     );
     let refused = |group: &mut Group, at, sequence| skip(group, at, sequence).unwrap_err();
@@ -94,9 +94,9 @@ fn a_record_that_aborts_every_node_is_taken_out_of_the_log_and_of_every_later_re
 
     // The client that had sent it sends it again. Its session may enter nothing until an operator permits it.
     let [mut alice, bob] = group.log_in(clients.map(|client| client.told));
-    let session = group.tell(leader, r#"{"show_session":{"id":1}}"#);
+    let session = group.tell(leader, r#"{"show_session":{"session":1}}"#);
     assert_eq!(session["session"]["entry"], "disabled", "{session}");
-    let enable = r#"{"set_entry":{"scope":{"session":1},"entry":"enabled"}}"#;
+    let enable = r#"{"enable":{"session":1}}"#;
     group.tell(leader, enable);
     assert!(alice.hear().contains(&b'J'), "it was rejected");
     let mut clients = [alice, bob];

@@ -98,9 +98,9 @@ fn a_new_group_needs_one_policy() {
     assert_eq!(group.leader(), None);
     // A node reports only what it has found by connecting itself.
     group.run("the reason", |group| {
-        group.view(0).members[1].trouble.is_some()
+        group.view(0).members[1].error.is_some()
     });
     let view = group.view(0);
-    let trouble = view.members[1].trouble.as_ref().unwrap();
+    let trouble = view.members[1].error.as_ref().unwrap();
     assert!(trouble.contains("acknowledge.policy"), "{trouble}");
 }

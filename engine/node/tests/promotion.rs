@@ -3,7 +3,9 @@
 use super::cut_off::{cut_off, host, leads, serves, until_done};
 use super::group::Group;
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{AcceptedLoss, AddNode, Command, Outcome, PromoteNode};
+use lockstep_api::admin::protocol::{
+    AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode,
+};
 use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
@@ -16,10 +18,10 @@ const LONG: Duration = Duration::from_secs(2);
 /// An operator wants the node at `at` to go on alone, whatever is lost. Returns why it does not.
 fn promote(group: &mut Group, at: usize) -> Option<String> {
     let asked = Command::PromoteNode(PromoteNode {
-        cut_off: "the others are silent".to_owned(),
+        fenced_by: "the others are silent".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
-        only_check: false,
+        dry_run: false,
     });
     match group.command(at, asked) {
         Outcome::Ok(_) => None,
@@ -118,9 +120,9 @@ fn of_two_promoted_standbys_the_later_one_ends() {
             node: Some(5),
             standby: true,
         });
-        until_done(group, leader, &asked, "awaited");
+        until_done(group, leader, &asked, ChangeState::AwaitingNode);
         group.add(5, &[1, 2, 3, 4, 5]);
-        until_done(group, leader, &asked, "done");
+        until_done(group, leader, &asked, ChangeState::Done);
         group.agree();
         group.network.partition(&[host(4)], &[host(5)]);
         venue.lose_site();

@@ -6,8 +6,8 @@ use super::group::Group;
 use super::replacement::step;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
-    AcceptLoss, AcceptedLoss, AddNode, Command, GroupPolicy, Outcome, Problem, ProblemCode,
-    PromoteNode, PromotionView, RemoveNode, SwitchSite, SwitchView,
+    AcceptLoss, AcceptedLoss, AddNode, ChangeState, ClusterPolicy, Command, Outcome, Problem,
+    ProblemCode, PromoteNode, PromotionView, RemoveNode, SwitchSite, SwitchView,
 };
 use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
 use lockstep_journal::ClusterId;
@@ -30,7 +30,7 @@ pub fn switch_to(to: u64) -> Command {
 
 fn switch(group: &mut Group, at: usize, to: u64) -> Result<SwitchView, Problem> {
     match group.command(at, switch_to(to)) {
-        Outcome::Ok(view) => Ok(serde_json::from_value(view).unwrap()),
+        Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem),
     }
 }
@@ -41,12 +41,12 @@ pub fn promote(
     accept_loss: AcceptedLoss,
 ) -> Result<PromotionView, String> {
     let asked = Command::PromoteNode(PromoteNode {
-        cut_off: "a test".to_owned(),
+        fenced_by: "a test".to_owned(),
         accept_loss,
         ..PromoteNode::default()
     });
     match group.command(at, asked) {
-        Outcome::Ok(view) => Ok(serde_json::from_value(view).unwrap()),
+        Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem.message),
     }
 }
@@ -61,19 +61,24 @@ pub fn add_standby(node: Option<u64>) -> Command {
 /// Adds standby `number`, whose file names `members`.
 fn join(group: &mut Group, leader: usize, number: u8, members: &[u8]) {
     let asked = add_standby(Some(number.into()));
-    until_done(group, leader, &asked, "awaited");
+    until_done(group, leader, &asked, ChangeState::AwaitingNode);
     group.add(number, members);
-    until_done(group, leader, &asked, "done");
+    until_done(group, leader, &asked, ChangeState::Done);
 }
 
 /// Node 5 is added by mistake and removed. It never runs.
 fn waste_an_id(group: &mut Group, leader: usize) {
-    until_done(group, leader, &add_standby(Some(5)), "awaited");
+    until_done(
+        group,
+        leader,
+        &add_standby(Some(5)),
+        ChangeState::AwaitingNode,
+    );
     until_done(
         group,
         leader,
         &Command::RemoveNode(RemoveNode { node: 5 }),
-        "done",
+        ChangeState::Done,
     );
 }
 
@@ -314,7 +319,7 @@ fn a_switch_to_one_voter_makes_the_policy_durable() {
     assert_eq!(group.view(leader).policy, "replicated");
     assert_eq!(
         switch(&mut group, leader, 4).unwrap().policy,
-        GroupPolicy::Durable
+        ClusterPolicy::Durable
     );
     leads(&mut group, STANDBY);
     let mut clients = group.log_in_at(STANDBY, Default::default());

@@ -3,7 +3,9 @@
 use super::by_hand::{Client, formatted};
 use super::failures::stop_with_snapshot;
 use super::group::Group;
-use lockstep_api::admin::protocol::{AddNode, Command, JoinView, Outcome, RemoveNode, ReplaceNode};
+use lockstep_api::admin::protocol::{
+    AddNode, ChangeState, Command, MembershipChange, Outcome, RemoveNode, ReplaceNode,
+};
 use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -15,9 +17,9 @@ use std::time::Duration;
 const LONG: Duration = Duration::from_secs(2);
 
 /// Takes the next step, if the node leads.
-pub fn step(group: &mut Group, at: usize, asked: &Command) -> Result<JoinView, String> {
+pub fn step(group: &mut Group, at: usize, asked: &Command) -> Result<MembershipChange, String> {
     match group.command(at, asked.clone()) {
-        Outcome::Ok(view) => Ok(serde_json::from_value(view).unwrap()),
+        Outcome::Ok(view) => Ok(view.try_into().unwrap()),
         Outcome::Error(problem) => Err(problem.message),
     }
 }
@@ -29,17 +31,17 @@ pub fn trade_until(
     clients: &mut [Client; 2],
     trades: &mut u32,
     asked: &Command,
-    state: &str,
+    state: ChangeState,
 ) -> u64 {
     let mut asked = asked.clone();
     for _ in 0..100 {
         let leader = group.await_leader();
         let view = step(group, leader, &asked).unwrap();
         if let (
-            "proposed",
+            ChangeState::Proposed,
             Command::AddNode(AddNode { node: new, .. })
             | Command::ReplaceNode(ReplaceNode { by: new, .. }),
-        ) = (view.state.as_str(), &mut asked)
+        ) = (view.state, &mut asked)
         {
             *new = Some(view.node);
         }
@@ -49,7 +51,7 @@ pub fn trade_until(
         *trades += 1;
         group.trade(clients, *trades);
     }
-    panic!("never {state}");
+    panic!("never {state:?}");
 }
 
 #[track_caller]
@@ -81,13 +83,25 @@ fn a_new_node_takes_the_place_of_one_that_lost_its_disk_and_then_the_leader_may_
     let asked = Command::ReplaceNode(ReplaceNode { node, by: None });
     let refused = step(&mut group, other, &asked).unwrap_err();
     assert!(refused.contains("give the command there"), "{refused}");
-    let by = trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+    let by = trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::AwaitingNode,
+    );
     assert_eq!(by, 4, "a number is never used twice");
     let by = Some(by);
     let asked = Command::ReplaceNode(ReplaceNode { node, by });
     let members = members(&group, lost, 4);
     group.add(4, &members);
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "done");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::Done,
+    );
     group.agree();
 
     // The new node is one of the two that are left.
@@ -136,7 +150,13 @@ fn a_replacement_that_was_interrupted_goes_on() {
         node: group.nodes[lost].number.into(),
         by: Some(7),
     });
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::AwaitingNode,
+    );
     let members = members(&group, lost, 7);
     group.add(7, &members);
     (0..40).for_each(|_| group.step());
@@ -157,7 +177,13 @@ fn a_replacement_that_was_interrupted_goes_on() {
     }
     let mut clients = group.log_in(clients.map(|client| client.told));
     group.nodes[3].start();
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "done");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::Done,
+    );
     group.agree();
     group.nodes[other].running = None;
     let mut clients = group.log_in(clients.map(|client| client.told));
@@ -192,10 +218,22 @@ fn a_node_that_ran_alone_becomes_the_first_of_three_without_a_copy() {
             node: Some(number.into()),
             standby: false,
         });
-        trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+        trade_until(
+            &mut group,
+            &mut clients,
+            &mut trades,
+            &asked,
+            ChangeState::AwaitingNode,
+        );
         let members: Vec<_> = (1..=number).collect();
         group.add(number, &members);
-        trade_until(&mut group, &mut clients, &mut trades, &asked, "done");
+        trade_until(
+            &mut group,
+            &mut clients,
+            &mut trades,
+            &asked,
+            ChangeState::Done,
+        );
     }
     group.agree();
     group.nodes[0].running = None;
@@ -236,22 +274,22 @@ fn a_new_node_is_filled_from_the_archive() {
         node: group.nodes[lost].number.into(),
         by: Some(4),
     });
-    let until = |group: &mut Group, state: &str| {
+    let until = |group: &mut Group, state: ChangeState| {
         for _ in 0..200 {
             let leader = group.await_leader();
             let view = step(group, leader, &asked).unwrap();
-            assert_ne!(view.state, "stuck");
+            assert_ne!(view.state, ChangeState::Stuck);
             if view.state == state {
                 return;
             }
             group.run_for(Duration::from_millis(50));
         }
-        panic!("never {state}");
+        panic!("never {state:?}");
     };
-    until(&mut group, "awaited");
+    until(&mut group, ChangeState::AwaitingNode);
     let members = members(&group, lost, 4);
     group.add(4, &members);
-    until(&mut group, "done");
+    until(&mut group, ChangeState::Done);
     group.agree();
 }
 
@@ -274,7 +312,13 @@ fn a_group_shrinks_while_it_trades_and_never_below_what_it_needs() {
     for at in [last, other] {
         let asked = remove(&group, at);
         group.nodes[at].may_end = true;
-        trade_until(&mut group, &mut clients, &mut trades, &asked, "done");
+        trade_until(
+            &mut group,
+            &mut clients,
+            &mut trades,
+            &asked,
+            ChangeState::Done,
+        );
         group.run_for(LONG);
         hears_that_it_was_removed(&group, at);
     }
@@ -288,7 +332,13 @@ fn a_group_shrinks_while_it_trades_and_never_below_what_it_needs() {
     let refused = step(&mut group, leader, &asked).unwrap_err();
     assert!(refused.contains("stand still"), "{refused}");
     let asked = Command::AddNode(AddNode::default());
-    let by = trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+    let by = trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::AwaitingNode,
+    );
     assert_eq!(by, 6, "a number is never used twice");
 }
 
@@ -307,7 +357,13 @@ fn a_removed_node_with_the_lowest_number_hears_it_when_it_comes_back() {
     }
     group.nodes[0].running = None;
     let asked = Command::RemoveNode(RemoveNode { node: 1 });
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "done");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::Done,
+    );
     for at in 1..4 {
         let members = &mut group.nodes[at].config.cluster.members;
         members.retain(|member| member.node != 1);
@@ -341,13 +397,19 @@ fn a_further_node_gets_no_vote_while_it_could_stop_the_group() {
         node: Some(4),
         standby: false,
     });
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::AwaitingNode,
+    );
     group.add(4, &[1, 2, 3, 4]);
     let mut refused = None;
     for _ in 0..100 {
         group.run_for(Duration::from_millis(50));
         match step(&mut group, leader, &asked) {
-            Ok(view) => assert_ne!(view.state, "done"),
+            Ok(view) => assert_ne!(view.state, ChangeState::Done),
             Err(why) => refused = Some(why),
         }
         if refused.is_some() {
@@ -364,7 +426,13 @@ fn a_further_node_gets_no_vote_while_it_could_stop_the_group() {
     group.nodes[away].start();
     // Before the leader has heard of it, the command still says that it must be started.
     group.run_for(Duration::from_millis(100));
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "done");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::Done,
+    );
     group.agree();
 }
 
@@ -396,20 +464,44 @@ fn only_a_lost_node_is_replaced_and_repeated_commands_tell_the_truth() {
 
     group.nodes[lost].running = None;
     let asked = replace(old);
-    trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::AwaitingNode,
+    );
     // The number was a mistake, and nobody has ever met this node.
     let dismiss = Command::RemoveNode(RemoveNode { node: 4 });
-    trade_until(&mut group, &mut clients, &mut trades, &dismiss, "done");
-    let by = trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &dismiss,
+        ChangeState::Done,
+    );
+    let by = trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &asked,
+        ChangeState::AwaitingNode,
+    );
     assert_eq!(by, 5, "a removed node does not come back");
     let members = members(&group, lost, 5);
     group.add(5, &members);
     let by = Some(by);
     let go_on = Command::ReplaceNode(ReplaceNode { node: old, by });
-    trade_until(&mut group, &mut clients, &mut trades, &go_on, "done");
+    trade_until(
+        &mut group,
+        &mut clients,
+        &mut trades,
+        &go_on,
+        ChangeState::Done,
+    );
     let leader = group.await_leader();
     let again = step(&mut group, leader, &asked).unwrap();
-    assert_eq!((again.node, again.state.as_str()), (old, "done"));
+    assert_eq!((again.node, again.state), (old, ChangeState::Done));
     assert_eq!(group.view(leader).members.len(), 3, "no further node");
 }
 
@@ -436,7 +528,7 @@ fn a_request_without_a_node_id_proposes_one_and_changes_nothing() {
         Command::ReplaceNode(ReplaceNode { node, by: None }),
     ] {
         let view = step(&mut group, leader, &asked).unwrap();
-        assert_eq!((view.node, view.state.as_str()), (4, "proposed"));
+        assert_eq!((view.node, view.state), (4, ChangeState::Proposed));
         group.run_for(Duration::from_millis(100));
         assert_eq!(group.view(leader).members.len(), 3, "{asked:?}");
     }

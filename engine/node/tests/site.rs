@@ -5,7 +5,8 @@ use super::group::Group;
 use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, Command, Outcome, PromoteNode, PromotionView, RemoveNode, TransferView,
+    AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, PromotionView, RemoveNode,
+    TransferView,
 };
 use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
@@ -33,9 +34,21 @@ impl Venue {
             node: Some(4),
             standby: true,
         });
-        trade_until(&mut group, &mut clients, &mut trades, &asked, "awaited");
+        trade_until(
+            &mut group,
+            &mut clients,
+            &mut trades,
+            &asked,
+            ChangeState::AwaitingNode,
+        );
         group.add(4, &[1, 2, 3, 4]);
-        trade_until(&mut group, &mut clients, &mut trades, &asked, "done");
+        trade_until(
+            &mut group,
+            &mut clients,
+            &mut trades,
+            &asked,
+            ChangeState::Done,
+        );
         group.agree();
         Self {
             group,
@@ -62,12 +75,12 @@ impl Venue {
 
     pub fn promote(&mut self, cut_off: &str) -> Result<PromotionView, String> {
         let asked = Command::PromoteNode(PromoteNode {
-            cut_off: cut_off.to_owned(),
+            fenced_by: cut_off.to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             ..PromoteNode::default()
         });
         match self.group.command(STANDBY, asked) {
-            Outcome::Ok(view) => Ok(serde_json::from_value(view).unwrap()),
+            Outcome::Ok(view) => Ok(view.try_into().unwrap()),
             Outcome::Error(problem) => Err(problem.message),
         }
     }
@@ -86,15 +99,15 @@ fn a_standby_has_everything_and_delays_nobody() {
     let leader = venue.group.leader().unwrap();
     let view = venue.group.view(leader);
     let standby = &view.members[STANDBY];
-    assert!(standby.standby && !standby.votes, "{standby:?}");
-    assert_eq!((standby.lacks, standby.lacks_ms), (Some(0), Some(0)));
+    assert!(standby.standby && !standby.voter, "{standby:?}");
+    assert_eq!((standby.lag_records, standby.lag_ms), (Some(0), Some(0)));
     venue.group.run_for(Duration::from_millis(300));
     let ready = |at: usize| venue.group.nodes[at].counter(CounterId::StandbysReady);
     assert_eq!((ready(leader), ready(STANDBY)), (1, 1));
     let own = venue.group.view(STANDBY);
     assert_eq!(own.role, "learner");
     let outlook = own.promotion.unwrap();
-    assert_eq!((outlook.lacks, outlook.unapplied), (0, 0));
+    assert_eq!((outlook.lag_records, outlook.unapplied), (0, 0));
 
     // Story: the next voter was to come in, and the standby of the other site got the vote instead.
     let asked = Command::AddNode(AddNode::default());
@@ -104,7 +117,7 @@ fn a_standby_has_everything_and_delays_nobody() {
         &mut venue.clients,
         trades,
         &asked,
-        "awaited",
+        ChangeState::AwaitingNode,
     );
     assert_eq!(next, 5);
     let dismiss = Command::RemoveNode(RemoveNode { node: 5 });
@@ -113,7 +126,7 @@ fn a_standby_has_everything_and_delays_nobody() {
         &mut venue.clients,
         trades,
         &dismiss,
-        "done",
+        ChangeState::Done,
     );
 
     venue.group.nodes[STANDBY].running = None;
@@ -121,13 +134,16 @@ fn a_standby_has_everything_and_delays_nobody() {
     venue.group.run_for(LONG);
     let view = venue.group.view(leader);
     let standby = &view.members[STANDBY];
-    assert!(!standby.connected && standby.lacks > Some(0), "{standby:?}");
+    assert!(
+        !standby.connected && standby.lag_records > Some(0),
+        "{standby:?}"
+    );
     let asked = Command::AddNode(AddNode {
         node: Some(4),
         standby: true,
     });
     let filling = step(&mut venue.group, leader, &asked).unwrap();
-    assert_eq!(filling.state, "awaited", "it is away");
+    assert_eq!(filling.state, ChangeState::AwaitingNode, "it is away");
     venue.group.nodes[STANDBY].start();
     venue.group.agree();
 }
@@ -166,7 +182,7 @@ fn an_only_voter_that_has_forgotten_does_not_lead_while_standbys_know_more() {
     (1..=STANDBY).for_each(|at| venue.group.nodes[at].running = None);
     venue.group.run_for(LONG);
     let asked = Command::PromoteNode(PromoteNode {
-        cut_off: "it is stopped".to_owned(),
+        fenced_by: "it is stopped".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
@@ -204,7 +220,7 @@ fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
         &mut venue.clients,
         trades,
         &dismiss,
-        "done",
+        ChangeState::Done,
     );
     venue.group.run_for(Duration::from_millis(300));
     assert_eq!(counters(&venue), [0, 0, 0]);
@@ -218,9 +234,9 @@ fn a_standby_goes_on_alone_when_its_group_is_lost() {
     assert!(refused.contains("switch-site"), "{refused}");
     venue.lose_site();
     let refused = venue.promote("  ").unwrap_err();
-    assert!(refused.contains("--cut-off"), "{refused}");
+    assert!(refused.contains("--fenced-by"), "{refused}");
     let view = venue.promote("the power of site A is off").unwrap();
-    assert_eq!(view.lacks, 0);
+    assert_eq!(view.lag_records, 0);
     let gap = venue.await_standby();
     assert!(
         gap < Duration::from_millis(50),
@@ -268,7 +284,7 @@ fn a_new_node_is_filled_after_a_loss_although_the_leader_fails_meanwhile() {
             node: Some(number.into()),
             standby: true,
         });
-        let until = |group: &mut Group, state: &str| {
+        let until = |group: &mut Group, state: ChangeState| {
             for _ in 0..100 {
                 group.await_leader();
                 if step(group, STANDBY, &asked).unwrap().state == state {
@@ -276,15 +292,15 @@ fn a_new_node_is_filled_after_a_loss_although_the_leader_fails_meanwhile() {
                 }
                 group.run_for(Duration::from_millis(20));
             }
-            panic!("node {number} is never {state}");
+            panic!("node {number} is never {state:?}");
         };
-        until(group, "awaited");
+        until(group, ChangeState::AwaitingNode);
         group.add(number, &[4, number]);
         (0..steps).for_each(|_| group.step());
         group.nodes[STANDBY].running = None;
         group.run_for(Duration::from_millis(50));
         group.nodes[STANDBY].start();
-        until(group, "done");
+        until(group, ChangeState::Done);
     }
 }
 
@@ -298,7 +314,7 @@ fn nobody_hears_of_a_promotion_before_it_is_certain() {
     let standby = &mut venue.group.nodes[STANDBY];
     standby.hanging_helper = Some("votes");
     let asked = Command::PromoteNode(PromoteNode {
-        cut_off: "the others burned".to_owned(),
+        fenced_by: "the others burned".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
@@ -323,10 +339,10 @@ fn an_empty_node_never_goes_on_alone() {
     (0..2).for_each(|at| group.nodes[at].running = None);
     group.run_for(LONG);
     let asked = Command::PromoteNode(PromoteNode {
-        cut_off: "x".to_owned(),
+        fenced_by: "x".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         accept_clock: false,
-        only_check: false,
+        dry_run: false,
     });
     let Outcome::Error(refused) = group.command(2, asked) else {
         panic!("it went on alone");
@@ -354,10 +370,10 @@ fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
         venue.group.nodes[cut].start();
         venue.group.run_for(LONG);
         let asked = Command::PromoteNode(PromoteNode {
-            cut_off: "x".to_owned(),
+            fenced_by: "x".to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
-            only_check: false,
+            dry_run: false,
         });
         let node = venue.group.nodes[cut].running.as_ref().unwrap();
         let _ = node.commands.give(asked, "a test");
@@ -388,7 +404,7 @@ fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
     let moved = |venue: &mut Venue, at, to| match venue.group.command(at, switch_to(to)) {
-        Outcome::Ok(view) => serde_json::from_value::<TransferView>(view).unwrap(),
+        Outcome::Ok(view) => TransferView::try_from(view).unwrap(),
         Outcome::Error(problem) => panic!("{problem:?}"),
     };
     assert_eq!(moved(&mut venue, leader, 4).to, 4);
@@ -410,7 +426,7 @@ fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
     let votes = view
         .members
         .iter()
-        .map(|member| (member.votes, member.standby));
+        .map(|member| (member.voter, member.standby));
     assert!(votes.eq([(true, false), (true, false), (true, false), (false, true)]));
 }
 
@@ -422,11 +438,11 @@ fn a_promotion_that_is_cut_off_changes_nothing_or_everything() {
     let mut failed = 0;
     let last = (0..200).find(|steps| {
         let command = Command::PromoteNode(PromoteNode {
-            cut_off: "the power is off".to_owned(),
+            fenced_by: "the power is off".to_owned(),
             // After a power cut the node cannot know whether it has forgotten anything.
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: false,
-            only_check: false,
+            dry_run: false,
         });
         let node = venue.group.nodes[STANDBY].running.as_ref().unwrap();
         let _ = node.commands.give(command, "a test");
@@ -506,7 +522,7 @@ fn the_node_with_the_longest_log_is_the_one_that_goes_on() {
     venue.group.nodes[STANDBY].may_end = true;
     venue.group.tell(
         survivor,
-        r#"{"promote_node":{"cut_off":"they burned","accept_loss":"unknown"}}"#,
+        r#"{"promote_node":{"fenced_by":"they burned","accept_loss":"unknown"}}"#,
     );
     venue
         .group
@@ -519,7 +535,7 @@ fn the_node_with_the_longest_log_is_the_one_that_goes_on() {
 #[test]
 fn a_group_moves_only_to_standbys_that_can_take_over_and_says_so_before() {
     let refused = |group: &mut Group, at: usize| match group.command(at, switch_to(4)) {
-        Outcome::Ok(view) => panic!("it moved: {view}"),
+        Outcome::Ok(view) => panic!("it moved: {view:?}"),
         Outcome::Error(problem) => problem.message,
     };
     let mut group = Group::new();
@@ -547,9 +563,15 @@ fn a_group_moves_only_to_standbys_that_can_take_over_and_says_so_before() {
         standby: true,
     });
     let (group, clients) = (&mut venue.group, &mut venue.clients);
-    trade_until(group, clients, &mut venue.trades, &asked, "awaited");
+    trade_until(
+        group,
+        clients,
+        &mut venue.trades,
+        &asked,
+        ChangeState::AwaitingNode,
+    );
     group.add(5, &[1, 2, 3, 4, 5]);
-    trade_until(group, clients, &mut venue.trades, &asked, "done");
+    trade_until(group, clients, &mut venue.trades, &asked, ChangeState::Done);
     group.run_for(LONG);
     let why = group.view(leader).switch_refused.unwrap();
     assert!(why.contains("has never reached node"), "{why}");
@@ -583,7 +605,7 @@ fn a_standby_that_lags_says_what_its_promotion_would_lose() {
     let refused = promote(&mut venue.group, STANDBY, AcceptedLoss::Records(lacks)).unwrap_err();
     assert!(refused.contains("--accept-loss unknown"), "{refused}");
     let view = venue.promote("it burned").unwrap();
-    assert_eq!((view.lacks, view.loss_known), (lacks, false));
+    assert_eq!((view.lag_records, view.loss_known), (lacks, false));
     venue.await_standby();
 }
 

@@ -6,7 +6,8 @@ use super::group::Group;
 use super::recovery::{self, ACCEPT_ANY_LOSS, add_standby, restored, switch_to};
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, Command, MemberView, OpenDayOf, Outcome, PromoteNode, SwitchSite,
+    AcceptedLoss, ChangeState, Command, MemberView, OpenDay, Outcome, PromoteNode, Reply,
+    SwitchSite,
 };
 use lockstep_api::config::{AcknowledgePolicy, AgentName, ClusterConfig, JOURNAL_FOLDER};
 use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
@@ -73,7 +74,7 @@ fn order(group: &mut Group, client: &mut Client, user_ref: u32, side: u8) {
 
 fn promote() -> Command {
     Command::PromoteNode(PromoteNode {
-        cut_off: "it burned".to_owned(),
+        fenced_by: "it burned".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     })
@@ -245,7 +246,7 @@ fn a_power_loss_of_a_joining_node_keeps_the_session() {
     let mut group = Group::with(|config| config.acknowledge.policy = AcknowledgePolicy::Replicated);
     let old = session(&mut group);
     let (leader, add) = (group.await_leader(), add_standby(Some(4)));
-    until_done(&mut group, leader, &add, "awaited");
+    until_done(&mut group, leader, &add, ChangeState::AwaitingNode);
     group.add(4, &[1, 2, 3, 4]);
     group.nodes[STANDBY].running = None;
     group.nodes[STANDBY].config.acknowledge.policy = AcknowledgePolicy::Replicated;
@@ -258,7 +259,7 @@ fn a_power_loss_of_a_joining_node_keeps_the_session() {
     group.nodes[STANDBY].start();
     let stored = hard_state(&group, STANDBY);
     assert!(!stored.group.is_group() && stored.owed_index != 0);
-    until_done(&mut group, leader, &add, "done");
+    until_done(&mut group, leader, &add, ChangeState::Done);
     assert_eq!(session_after_failover(&mut group), old);
 }
 
@@ -359,8 +360,8 @@ fn an_interrupted_promotion_keeps_the_restriction() {
     group.nodes[0].start();
     let view = group.view(0);
     assert_eq!(view.members.len(), 3, "the promotion is undone");
-    let ailments = &view.members[0].ailments;
-    assert!(ailments.iter().any(|name| name == MemberView::DATA_LOSS));
+    let problems = &view.members[0].problems;
+    assert!(problems.iter().any(|name| name == MemberView::DATA_LOSS));
 }
 
 /// Story: a standby that had missed an election received the loss term of a `recover`. It was promoted into a lower term, so its next
@@ -488,7 +489,12 @@ fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
             assert!(names.insert(name(&alice)), "{names:?}");
             assert!(ids(&alice).into_iter().all(|id| numbers.insert(id)));
             group.tell(0, "\"close_day\"");
-            group.command(0, Command::OpenDayOf(OpenDayOf { date: 20_261_218 }));
+            group.command(
+                0,
+                Command::OpenDay(OpenDay {
+                    date: Some(20_261_218),
+                }),
+            );
         }
     }
 }
@@ -547,20 +553,19 @@ fn an_opening_shows_the_session_name_that_clients_get() {
     group.nodes[0].lose_power();
     group.nodes[0].start();
     group.run_for(LONG);
-    let next = || Command::OpenDayOf(OpenDayOf { date: 20_261_218 });
+    let next = || {
+        Command::OpenDay(OpenDay {
+            date: Some(20_261_218),
+        })
+    };
     for opening in [Command::ReopenDay, next()] {
-        let Outcome::Ok(answer) = group.command(0, opening) else {
+        let Outcome::Ok(Reply::Records(result)) = group.command(0, opening) else {
             panic!("the day was not opened");
         };
         let name = name(&log_in(&mut group, 0, "ALICE", (BLANK, 1)));
         assert_ne!(SessionName::parse(&name).unwrap().timeline, 0);
         let hex = hex::encode(name);
-        assert!(
-            answer["records"][1]["record"]
-                .as_str()
-                .unwrap()
-                .contains(&hex)
-        );
+        assert!(result.records[1].record.contains(&hex));
         group.tell(0, "\"close_day\"");
     }
     group.command(0, next());

@@ -5,8 +5,8 @@ use crate::random::Random;
 use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    Auction, Command, Entry, MassCancel, Outcome, Scope, SetEntry, SetGrace, SetLimits,
-    SetPosition, SetState, SetThrottle, StartAuction, State,
+    Auction, Command, MassCancel, Outcome, Scope, SetGrace, SetLimits, SetPosition, SetState,
+    SetThrottle, StartAuction, State,
 };
 use lockstep_api::config::{AllocationConfig, CollarActionConfig, Config};
 use lockstep_control::run::Commands;
@@ -81,35 +81,30 @@ impl Operator {
         match random.below(12) {
             0 => set_state(Some(symbol), State::Halted),
             1..=2 => set_state(None, State::Trading),
-            3 => set_entry(Scope::Session(session), Entry::Killed),
-            4..=5 => set_entry(Scope::Session(session), Entry::Enabled),
+            3 => Command::Kill(Scope::session(session)),
+            4..=5 => Command::Enable(Scope::session(session)),
             6 => Command::TakeSnapshot,
             7 => Command::MassCancel(MassCancel {
-                session: Some(session),
+                session: Some(session.into()),
                 ..MassCancel::default()
             }),
             8 => Command::SetGrace(SetGrace {
                 grace_ns: random.pick(&[1, 2, 5, 20]) * 1_000_000_000,
             }),
             9 => Command::SetThrottle(SetThrottle {
-                session,
+                session: session.into(),
                 messages_max: random.below(3) as u32 * 10,
                 window_ns: 1_000_000_000,
             }),
             10 => Command::SetPosition(SetPosition {
-                firm: 1 + random.below(2) as u32,
+                firm: (1 + random.below(2) as u32).into(),
                 symbol,
                 position: random.below(2_000) as i64 - 1_000,
             }),
             _ if random.happens(50) => Command::SetLimits(SetLimits {
-                scope: Scope::Session(session),
+                session: Some(session.into()),
                 order_quantity_max: Some(100 * (5 + random.below(10) as u32)),
-                order_notional_max: None,
-                open_orders_max: None,
-                open_notional_max: None,
-                long_max: None,
-                short_max: None,
-                gross_max: None,
+                ..SetLimits::default()
             }),
             _ => Command::StartAuction(StartAuction {
                 symbol,
@@ -140,16 +135,16 @@ impl Operator {
     pub fn calm_commands() -> Vec<Command> {
         let mut commands = vec![set_state(None, State::Trading)];
         for session in 1..=venue::MEMBERS {
-            commands.push(set_entry(Scope::Session(session), Entry::Enabled));
+            commands.push(Command::Enable(Scope::session(session)));
         }
         commands
     }
 }
 
 fn set_state(symbol: Option<String>, state: State) -> Command {
-    Command::SetState(SetState { symbol, state })
-}
-
-fn set_entry(scope: Scope, entry: Entry) -> Command {
-    Command::SetEntry(SetEntry { scope, entry })
+    Command::SetState(SetState {
+        state,
+        all: symbol.is_none(),
+        symbol,
+    })
 }

@@ -94,7 +94,7 @@ pub fn change_rules(world: &mut World, random: &mut Random) -> Command {
             })
         }
         4 => Command::SetProtocolLevel(SetProtocolLevel {
-            session: 1 + random.below(u64::from(venue::MEMBERS)) as u32,
+            session: (1 + random.below(u64::from(venue::MEMBERS)) as u32).into(),
             level: random.below(2) as u8,
         }),
         _ => {
@@ -108,7 +108,7 @@ pub fn change_rules(world: &mut World, random: &mut Random) -> Command {
             let guard = FeatureGuard {
                 counts: FeatureEvent::Rejects,
                 reason: None,
-                most: random.below(4) as u32,
+                threshold: random.below(4) as u32,
                 window_ns: 1_000_000_000,
                 firms: Some(1),
                 lifetime_ns: None,

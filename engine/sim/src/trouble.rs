@@ -6,7 +6,7 @@ use crate::release;
 use crate::rule::{Broken, Rule};
 use crate::scenario::{Scenario, Trouble};
 use crate::world::World;
-use lockstep_api::admin::protocol::{Command, OpenDayOf, Reload, TransferLeadership};
+use lockstep_api::admin::protocol::{Command, OpenDay, Reload, TransferLeadership};
 use lockstep_api::config::{JOURNAL_FOLDER, STREAM_FOLDER};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, MemoryStorage};
 use lockstep_net::Link;
@@ -291,8 +291,8 @@ fn change_day(world: &World) -> Command {
     let day = world.auditor.day();
     match day.open {
         true => Command::CloseDay,
-        false => Command::OpenDayOf(OpenDayOf {
-            date: next_date(day.date),
+        false => Command::OpenDay(OpenDay {
+            date: Some(next_date(day.date)),
         }),
     }
 }

@@ -16,10 +16,11 @@ const PAUSE: Duration = Duration::from_millis(100);
 
 #[derive(Args)]
 pub struct CaptureArguments {
-    /// The file to write; `-`: standard output, for example for `tcpdump -r -`
-    file: PathBuf,
-    /// End after this time; default: when it is interrupted
-    #[arg(long = "for", value_name = "DURATION", value_parser = super::patience)]
+    /// The pcap file to write; `-` for standard output, for example for `tcpdump -r -`
+    #[arg(long, value_name = "FILE")]
+    out: PathBuf,
+    /// Stop after this time [default: when interrupted]
+    #[arg(long, value_name = "DURATION", value_parser = super::patience)]
     duration: Option<Duration>,
 }
 
@@ -27,17 +28,17 @@ impl CaptureArguments {
     pub fn run(&self, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
         // The node answers before the file is made, so that an error leaves no empty file.
         let first: PacketsView = connection.view(Command::CapturePackets)?;
-        if self.file == Path::new("-") {
+        if self.out == Path::new("-") {
             return self.copy(first, connection, &mut io::stdout().lock(), printed);
         }
         let failed = |error: io::Error| {
-            let what = format!("{}: {error}", self.file.display());
+            let what = format!("{}: {error}", self.out.display());
             Fatal::new(write_code(&error), what)
         };
         let mut open = OpenOptions::new();
         // Packets have the orders of clients, so only this user may read them.
         open.write(true).create(true).truncate(true).mode(0o600);
-        let mut file = open.open(&self.file).map_err(failed)?;
+        let mut file = open.open(&self.out).map_err(failed)?;
         self.copy(first, connection, &mut file, |result| {
             result.map_err(failed)
         })

@@ -2,9 +2,10 @@
 //!
 //! `--yes` confirms in advance and skips the lookup, which is the quickest way in an emergency.
 
+use super::Reach;
 use super::connection::{NodeConnection, not_found};
 use lockstep_api::admin::protocol::{
-    BookView, ClusterView, Command, Entry, FeatureView, FirmDetail, LEVELS_MAX, MassCancel, Scope,
+    BookView, ClusterView, Command, FeatureView, FirmDetail, IdOrName, LEVELS_MAX, MassCancel,
     SessionDetail, SessionView, ShowBook, ShowFirm, ShowSession, ShowTrade, StatusView, TradeView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -12,15 +13,19 @@ use lockstep_runtime::notation::escaped;
 use std::io::{BufRead, IsTerminal, Write};
 
 /// Asks before a command that cannot be undone. Returns an error if it must not be sent.
-pub fn confirm(command: &Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    if !is_irreversible(command) {
+pub fn confirm(
+    reach: &Reach,
+    command: &Command,
+    connection: &mut NodeConnection<'_>,
+) -> Result<(), Fatal> {
+    let Some(effect) = command.attributes().confirmation.filter(|_| !reach.yes) else {
         return Ok(());
-    }
-    let hit = match describe(command, connection) {
+    };
+    let hit = match describe(command, effect, connection) {
         Ok(hit) => hit,
         // The node may be too busy to answer, and this is when such a command is needed. So only the question is asked.
         Err(why) if why.code == ExitCode::Unconfirmed => {
-            "what it would hit is not known, the node did not say in time".to_owned()
+            format!("{effect} (no details: the node did not respond in time)")
         }
         Err(why) => return Err(why),
     };
@@ -37,24 +42,6 @@ pub fn confirm_hit(hit: &str) -> Result<(), Fatal> {
 /// Whether a person can be asked.
 pub fn is_terminal() -> bool {
     std::io::stdin().is_terminal() && std::io::stderr().is_terminal()
-}
-
-/// Returns whether no other command can undo this one.
-fn is_irreversible(command: &Command) -> bool {
-    match command {
-        Command::CloseDay
-        | Command::MassCancel(_)
-        | Command::CancelOrder(_)
-        | Command::BreakTrade(_)
-        | Command::RetireInstrument(_)
-        | Command::FinaliseFeature(_)
-        | Command::ReplaceNode(_)
-        | Command::RemoveNode(_)
-        | Command::SkipPoison(_)
-        | Command::AcceptLoss(_) => true,
-        Command::SetEntry(set) => set.entry == Entry::Killed,
-        _ => false,
-    }
 }
 
 fn decide(hit: &str, is_terminal: bool, ask: impl FnOnce(&str) -> String) -> Result<(), Fatal> {
@@ -87,7 +74,12 @@ pub fn answer(question: &str) -> String {
     line.trim().to_owned()
 }
 
-fn describe(command: &Command, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
+/// The effect of a command in the current state. Without a preview here, the declared `effect` is used.
+fn describe(
+    command: &Command,
+    effect: &str,
+    connection: &mut NodeConnection<'_>,
+) -> Result<String, Fatal> {
     Ok(match command {
         Command::CloseDay => {
             let status: StatusView = connection.view(Command::ShowStatus)?;
@@ -101,20 +93,17 @@ fn describe(command: &Command, connection: &mut NodeConnection<'_>) -> Result<St
                 status.day.date
             )
         }
-        Command::SetEntry(set) => {
-            let whose = match set.scope {
-                Scope::Session(id) => of_session(id, connection)?,
-                Scope::Firm(id) => of_firm(id, connection)?,
-                Scope::Venue => of_venue(connection)?,
-            };
+        Command::Kill(scope) => {
+            let whose = orders_of(scope.session.as_ref(), scope.firm.as_ref(), connection)?;
             format!("it cancels {whose}, and refuses new ones until `enable`")
         }
         Command::MassCancel(cancel) => format!("it cancels {}", chosen(cancel, connection)?),
         Command::CancelOrder(cancel) => {
-            let session = session_name(cancel.session, connection)?;
+            let SessionView { id, user, .. } = session(&cancel.session, connection)?;
             format!(
-                "it cancels what is open of order {} of {session}",
-                cancel.user_ref
+                "it cancels what is open of order {} of session {id} ({})",
+                cancel.user_ref,
+                escaped(&user)
             )
         }
         Command::BreakTrade(asked) => {
@@ -159,14 +148,14 @@ fn describe(command: &Command, connection: &mut NodeConnection<'_>) -> Result<St
                 "the group goes on with the longest log that is there, and forgets the rest: {ends}"
             )
         }
-        _ => "it cannot be taken back".to_owned(),
+        _ => effect.to_owned(),
     })
 }
 
 /// Whether the node belongs to a site that was cut off, and has still to be told.
 fn is_cut_off(node: u64, connection: &mut NodeConnection<'_>) -> Result<bool, Fatal> {
     let view: ClusterView = connection.view(Command::ShowCluster)?;
-    Ok(view.cut_off.iter().any(|known| known.node == node))
+    Ok(view.fenced.iter().any(|known| known.node == node))
 }
 
 /// What it means that a feature becomes final, also for instruments with a value of their own.
@@ -215,20 +204,29 @@ pub fn trade_text(trade: &TradeView) -> String {
     )
 }
 
-fn session(id: u32, connection: &mut NodeConnection<'_>) -> Result<SessionView, Fatal> {
-    let found =
-        connection.view::<SessionDetail>(Command::ShowSession(ShowSession { id, user: None }));
+fn session(session: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<SessionView, Fatal> {
+    let found = connection.view::<SessionDetail>(Command::ShowSession(ShowSession {
+        session: session.clone(),
+    }));
     Ok(found.map_err(not_found)?.session)
 }
 
-fn session_name(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
-    let session = session(id, connection)?;
-    Ok(format!("session {id} ({})", escaped(&session.user)))
+/// Describes the open orders of a session, or else of a firm, or else of the venue.
+fn orders_of(
+    session: Option<&IdOrName>,
+    firm: Option<&IdOrName>,
+    connection: &mut NodeConnection<'_>,
+) -> Result<String, Fatal> {
+    match (session, firm) {
+        (Some(session), _) => of_session(session, connection),
+        (None, Some(firm)) => of_firm(firm, connection),
+        (None, None) => of_venue(connection),
+    }
 }
 
-fn of_session(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
-    let session = session(id, connection)?;
-    let (orders, user) = (session.open_orders, escaped(&session.user));
+fn of_session(which: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
+    let session = session(which, connection)?;
+    let (id, orders, user) = (session.id, session.open_orders, escaped(&session.user));
     Ok(format!(
         "every open order of session {id} ({user}): {orders}"
     ))
@@ -236,9 +234,10 @@ fn of_session(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fa
 
 /// Describes what a command for a firm affects. Sessions of other firms may have entered orders for it; those are
 /// counted with their sessions.
-fn of_firm(id: u32, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
-    let found = connection.view::<FirmDetail>(Command::ShowFirm(ShowFirm { id, code: None }));
+fn of_firm(firm: &IdOrName, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
+    let found = connection.view::<FirmDetail>(Command::ShowFirm(ShowFirm { firm: firm.clone() }));
     let found = found.map_err(not_found)?;
+    let id = found.firm.id;
     let (code, count, orders) = (escaped(&found.firm.code), found.sessions, found.open_orders);
     Ok(format!(
         "all open orders of firm {id} ({code}), entered by {count} sessions with {orders} open orders"
@@ -255,13 +254,9 @@ fn of_venue(connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
 
 /// Describes the orders from which a mass cancel selects, then the filters.
 fn chosen(cancel: &MassCancel, connection: &mut NodeConnection<'_>) -> Result<String, Fatal> {
-    let mut text = match (cancel.session, cancel.firm) {
-        (Some(id), _) => of_session(id, connection)?,
-        (None, Some(id)) => of_firm(id, connection)?,
-        (None, None) => of_venue(connection)?,
-    };
+    let mut text = orders_of(cancel.session.as_ref(), cancel.firm.as_ref(), connection)?;
     let mut only = Vec::new();
-    if let (Some(_), Some(firm)) = (cancel.session, cancel.firm) {
+    if let (Some(_), Some(firm)) = (&cancel.session, &cancel.firm) {
         only.push(format!("of firm {firm}"));
     }
     only.extend(
@@ -287,8 +282,8 @@ fn orders_in(symbol: &str, connection: &mut NodeConnection<'_>) -> Result<String
     let book: BookView = connection.view(Command::ShowBook(ShowBook {
         symbol: symbol.to_owned(),
         levels: LEVELS_MAX,
-        bids_behind: None,
-        asks_behind: None,
+        bids_below: None,
+        asks_above: None,
     }))?;
     let levels = || book.bids.iter().chain(&book.asks);
     let counted: u32 = levels().filter_map(|level| level.orders).sum();

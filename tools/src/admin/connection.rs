@@ -1,16 +1,12 @@
-//! The connection to a node, which is opened when it is first needed. Also translates names to ids.
-//!
-//! People may name a firm by its code and a session by its user. A name made of digits is always an id and needs no
-//! lookup, so that a command in an emergency depends on as little as possible.
+//! The connection to a node, which is opened when it is first needed.
 
-use super::{PATIENCE, RELOAD_PATIENCE, Reach, client_fatal, read, socket};
+use super::{PATIENCE, RELOAD_PATIENCE, Reach, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    Command, FirmDetail, ProblemCode, SessionDetail, ShowFirm, ShowSession,
+    Command, FirmDetail, IdOrName, ProblemCode, Reply, ShowFirm, UnexpectedReply,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use serde::de::DeserializeOwned;
-use serde_json::Value;
+
 use std::time::Duration;
 
 pub struct NodeConnection<'a> {
@@ -41,7 +37,7 @@ impl<'a> NodeConnection<'a> {
     }
 
     /// Sends a command with the operator's note, and returns the node's answer.
-    pub fn ask(&mut self, command: Command) -> Result<Value, Fatal> {
+    pub fn execute(&mut self, command: Command) -> Result<Reply, Fatal> {
         let client = match &mut self.client {
             Some(client) => client,
             None => {
@@ -52,7 +48,7 @@ impl<'a> NodeConnection<'a> {
         };
         let note = self.reach.note.as_deref();
         let (has_acted, has_effect) = (&self.reach.has_acted, command.has_effect());
-        let answer = client.ask_json(command, note);
+        let answer = client.execute(command, note);
         // Other errors have the exit code for an unknown result already, or mean that the node did not execute the request.
         if has_effect && matches!(answer, Ok(_) | Err(ClientError::Answer(_))) {
             has_acted.set(true);
@@ -74,38 +70,28 @@ impl<'a> NodeConnection<'a> {
         self.client = None;
     }
 
-    pub fn view<T: DeserializeOwned>(&mut self, command: Command) -> Result<T, Fatal> {
-        read(&self.ask(command)?)
+    /// Like [`Self::execute`], for a caller that expects a reply of type `T`.
+    pub fn view<T: TryFrom<Reply, Error = UnexpectedReply>>(
+        &mut self,
+        command: Command,
+    ) -> Result<T, Fatal> {
+        T::try_from(self.execute(command)?)
+            .map_err(|e| client_fatal(&ClientError::Answer(e.to_string())))
     }
 
     /// The id of a firm, given by its id or code.
     pub fn firm(&mut self, name: &str) -> Result<u32, Fatal> {
-        if let Some(id) = id(name) {
+        let Ok(firm) = name.parse();
+        if let IdOrName::Id(id) = firm {
             return Ok(id);
         }
-        let code = Some(name.to_owned());
-        let found = self.view::<FirmDetail>(Command::ShowFirm(ShowFirm { id: 0, code }));
+        let found = self.view::<FirmDetail>(Command::ShowFirm(ShowFirm { firm }));
         Ok(found.map_err(not_looked_up)?.firm.id)
-    }
-
-    /// The id of a session, given by its id or user.
-    pub fn session(&mut self, name: &str) -> Result<u32, Fatal> {
-        if let Some(id) = id(name) {
-            return Ok(id);
-        }
-        let user = Some(name.to_owned());
-        let found = self.view::<SessionDetail>(Command::ShowSession(ShowSession { id: 0, user }));
-        Ok(found.map_err(not_looked_up)?.session.id)
     }
 
     pub fn firms(&mut self, names: &[String]) -> Result<Vec<u32>, Fatal> {
         names.iter().map(|name| self.firm(name)).collect()
     }
-}
-
-fn id(name: &str) -> Option<u32> {
-    let is_number = !name.is_empty() && name.bytes().all(|b| b.is_ascii_digit());
-    name.parse().ok().filter(|_| is_number)
 }
 
 /// The error if a name could not be looked up. The command itself was then not sent, so its result is known.

@@ -4,7 +4,7 @@ use super::connection::NodeConnection;
 use super::values;
 use clap::{Args, Subcommand, ValueEnum};
 use lockstep_api::admin::protocol::{
-    Command, DefineFirm, DefineInstrument, DefineSession, TickBand,
+    Command, DefineFirm, DefineInstrument, DefineSession, TickBand, parse,
 };
 use lockstep_api::config::{AllocationConfig, CollarActionConfig, SelfTradeModeConfig};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -112,13 +112,13 @@ pub struct Instrument {
     #[arg(long)]
     collar_action: Option<CollarAction>,
     /// Duration of the volatility auction that a collar causes, as 30s
-    #[arg(long, value_name = "DURATION", value_parser = values::milliseconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::milliseconds::<u32>)]
     auction_duration: Option<u32>,
     /// Highest random time that is added to this duration
-    #[arg(long, value_name = "DURATION", value_parser = values::milliseconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::milliseconds::<u32>)]
     auction_random_end: Option<u32>,
     /// Time between two indications during an auction; 0s: only one, at the beginning
-    #[arg(long, value_name = "DURATION", value_parser = values::milliseconds)]
+    #[arg(long, value_name = "DURATION", value_parser = parse::milliseconds::<u32>)]
     indication_interval: Option<u32>,
 }
 

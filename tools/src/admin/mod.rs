@@ -4,21 +4,21 @@
 //! command, and 26 if the result is unknown. It must also work with a broken configuration file (`socket`) and with a
 //! node that does not answer (`--timeout`).
 
-mod auction;
 mod capture;
-mod carriers;
+
 mod cluster;
-mod command;
+
 mod confirm;
 mod connection;
 mod counters;
 mod define;
 mod feature;
+mod pages;
 mod password;
 mod rejoin;
 mod site;
 mod socket;
-mod supervision;
+
 pub mod table;
 mod values;
 
@@ -27,14 +27,16 @@ pub use counters::{CountersArguments, counters};
 pub use feature::FeatureArguments;
 
 use clap::{Args, Subcommand};
-use command::{Show, StateName};
+
 use connection::NodeConnection;
 use define::Define;
 use lockstep_api::admin::client::ClientError;
 use lockstep_api::admin::protocol::{
-    CloseDayIn, Command, Commanded, LEVELS_MAX, OpenDayOf, Problem, ProblemCode,
+    AdminCommand, Command, Problem, ProblemCode, Reply, ShowCommand,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::parse_duration;
+use serde::Serialize;
 use std::cell::Cell;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -44,7 +46,7 @@ pub struct AdminArguments {
     #[command(flatten)]
     reach: Reach,
     #[command(subcommand)]
-    command: AdminCommand,
+    command: Subcommands,
 }
 
 /// How to reach a node, and how to talk to it.
@@ -92,63 +94,21 @@ impl Reach {
 }
 
 #[derive(Subcommand)]
-enum AdminCommand {
-    /// Read a password from standard input, print the hash for `password_argon2id`
+enum Subcommands {
+    /// Read a password from standard input, and print its hash for `password_argon2id`
     HashPassword,
-    /// Show the node and its state
+    /// Query the node and its state
     #[command(subcommand)]
-    Show(Show),
-    /// Show the node and its state, like `show status`
+    Show(ShowCommand),
+    /// Short for `show status`
     Status,
-    /// Open today's trading day, or one that begins today and has another date
-    OpenDay {
-        /// YYYY-MM-DD or YYYYMMDD; must be after the last day's date
-        #[arg(long, value_parser = values::date)]
-        date: Option<u32>,
-    },
-    /// Close the trading day now: day orders are cancelled, streams end
-    CloseDay,
-    /// Close the trading day after some seconds; until then `keep-day` can cancel this
-    CloseDayIn {
-        /// At most 3600
-        seconds: u64,
-    },
-    /// Cancel a close that `close-day-in` has announced
-    KeepDay,
-    /// Open a day again that was closed by mistake, as a new trading session; its day orders are gone
-    ReopenDay,
-    /// Halt an instrument, or all: no entry, no replacement; cancels work
-    Halt(command::Which),
-    /// Resume trading in an instrument, or all
-    Resume(command::Which),
-    /// Close an instrument, or all: like a halt, but reported as closed
-    Close(command::Which),
-    /// Set any trading state of an instrument, or of all; an auction then ends only by another command
-    SetState {
-        state: StateName,
-        #[command(flatten)]
-        which: command::Which,
-    },
-    #[command(flatten)]
-    Auction(auction::AuctionCommand),
     /// Define a firm, session or instrument, or change the given fields of one
     #[command(subcommand)]
     Define(Box<Define>),
     #[command(flatten)]
-    Supervise(supervision::Supervision),
-    /// Permit kernel bypass for a session or all, or give the connections back to the kernel
-    Bypass(carriers::BypassArguments),
-    /// Write the packets of connections with kernel bypass to a file for Wireshark and tcpdump, which cannot see them
+    Protocol(AdminCommand),
+    /// Write the packets of bypassed connections, which tcpdump cannot see, to a pcap file
     Capture(capture::CaptureArguments),
-    /// Compare the configuration file with the running venue; with --apply, put the differences into effect
-    Reload {
-        /// Put the differences of definitions and passwords into effect
-        #[arg(long)]
-        apply: bool,
-        /// Only show the differences (the default)
-        #[arg(long, conflicts_with = "apply")]
-        dry_run: bool,
-    },
 }
 
 /// Longer than the node itself waits for the result of a command.
@@ -157,7 +117,7 @@ const PATIENCE: Duration = Duration::from_secs(10);
 const RELOAD_PATIENCE: Duration = Duration::from_secs(60);
 
 fn patience(text: &str) -> Result<Duration, String> {
-    let patience = Duration::from_nanos(values::duration(text)?);
+    let patience = Duration::from_nanos(parse_duration(text).map_err(|e| e.to_string())?);
     let is_some = !patience.is_zero();
     is_some
         .then_some(patience)
@@ -179,136 +139,52 @@ pub fn feature(arguments: &FeatureArguments) -> Result<(), Fatal> {
 fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
     let reach = &arguments.reach;
     let mut connection = match arguments.command {
-        AdminCommand::Reload { .. } => NodeConnection::for_reload(reach),
+        Subcommands::Protocol(AdminCommand::Reload(_)) => NodeConnection::for_reload(reach),
         _ => NodeConnection::new(reach),
     };
-    match &arguments.command {
-        AdminCommand::HashPassword => password::print_hash(),
-        AdminCommand::Show(show) => look(reach, show, &mut connection),
-        AdminCommand::Status => look(reach, &Show::Status, &mut connection),
-        AdminCommand::Bypass(bypass) => {
-            let request = bypass.request(&mut connection)?;
-            show_answer(reach, &request, &mut connection)
-        }
-        AdminCommand::Capture(capture) => capture.run(&mut connection),
-        command => {
-            let request = command.request(&mut connection)?;
-            if !reach.yes {
-                confirm::confirm(&request, &mut connection)?;
-            }
-            put(reach, request, &mut connection)
-        }
-    }
+    let command = match &arguments.command {
+        Subcommands::HashPassword => return password::print_hash(),
+        Subcommands::Capture(capture) => return capture.run(&mut connection),
+        Subcommands::Show(show) => show.clone().into(),
+        Subcommands::Status => Command::ShowStatus,
+        Subcommands::Define(define) => define.request(&mut connection)?,
+        Subcommands::Protocol(command) => command.clone().into(),
+    };
+    confirm::confirm(reach, &command, &mut connection)?;
+    execute(reach, command, &mut connection)
 }
 
-impl AdminCommand {
-    /// The request for a command that may change something.
-    fn request(&self, connection: &mut NodeConnection<'_>) -> Result<Command, Fatal> {
-        Ok(match self {
-            Self::HashPassword => unreachable!("it asks no node"),
-            Self::Show(show) => show.request(connection)?,
-            Self::Status => Show::Status.request(connection)?,
-            Self::OpenDay { date: None } => Command::OpenDay,
-            Self::OpenDay { date: Some(date) } => Command::OpenDayOf(OpenDayOf { date: *date }),
-            Self::CloseDay => Command::CloseDay,
-            Self::CloseDayIn { seconds } => Command::CloseDayIn(CloseDayIn {
-                delay_ms: seconds.saturating_mul(1000),
-            }),
-            Self::KeepDay => Command::KeepDay,
-            Self::ReopenDay => Command::ReopenDay,
-            Self::Halt(which) => which.request(command::HALTED)?,
-            Self::Resume(which) => which.request(command::TRADING)?,
-            Self::Close(which) => which.request(command::CLOSED)?,
-            Self::SetState { state, which } => which.request(state.state())?,
-            Self::Auction(auction) => auction.request()?,
-            Self::Define(define) => define.request(connection)?,
-            Self::Supervise(supervision) => supervision.request(connection)?,
-            Self::Bypass(bypass) => bypass.request(connection)?,
-            Self::Capture(_) => Command::CapturePackets,
-            Self::Reload { apply, .. } => command::reload(*apply),
-        })
-    }
-}
-
-fn look(reach: &Reach, show: &Show, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    match show {
-        // Asks for one page after another, so that no answer is large, however many orders there are.
-        Show::Orders { session, count } => {
-            let session = connection.session(session)?;
-            let count = count.unwrap_or(u32::MAX);
-            let orders = command::all_orders(session, count, |command| connection.view(command))?;
-            let json = serde_json::json!({ "orders": orders });
-            print(reach, &json, || Ok(table::orders(&orders)))
-        }
-        // Also asks for several pages, because a book may have more levels than fit into one answer.
-        Show::Book { symbol, levels } if *levels > LEVELS_MAX => {
-            let book = command::whole_book(symbol, *levels, |command| connection.view(command))?;
-            print(reach, &serde_json::json!(book), || Ok(table::book(&book)))
-        }
-        show => {
-            let request = show.request(connection)?;
-            show_answer(reach, &request, connection)
-        }
-    }
-}
-
-fn show_answer(
+/// Sends a command and prints its reply. Fails unless every record of the command was applied.
+fn execute(
     reach: &Reach,
-    request: &Command,
+    command: Command,
     connection: &mut NodeConnection<'_>,
 ) -> Result<(), Fatal> {
-    let answer = connection.ask(request.clone())?;
-    print(reach, &answer, || table::view(request, &answer))
+    let hint = with_verification_hint(&command);
+    let reply = match command {
+        Command::ShowOrders(query) => pages::orders(query, connection)?.into(),
+        Command::ShowBook(query) => pages::book(query, connection)?.into(),
+        command => connection.execute(command).map_err(&hint)?,
+    };
+    print(reach, &reply, || table::render(&reply))?;
+    match &reply {
+        Reply::Records(result) => table::verdict(result).map_err(hint),
+        _ => Ok(()),
+    }
 }
 
-/// Adds to an error how to find out whether a command took effect, if this is not known. `look`: the command that shows it.
-fn with_look(look: &'static str) -> impl Fn(Fatal) -> Fatal {
+/// Adds to an error that leaves the result of `command` unknown how to find out whether it took effect.
+fn with_verification_hint(command: &Command) -> impl Fn(Fatal) -> Fatal + use<> {
+    let (is_view, verification) = (command.is_view(), command.attributes().verification);
     move |mut fatal| {
-        if fatal.code == ExitCode::Unconfirmed {
-            fatal.message += &unconfirmed(look);
+        if fatal.code == ExitCode::Unconfirmed && !is_view {
+            fatal.message += &format!(
+                ". Sent, not yet confirmed: its sequence is not known, and it may have taken effect. Run `lockstep \
+                 {verification}` to see; `lockstep journal inspect DIR --show records` lists every command that is in the log"
+            );
         }
         fatal
     }
-}
-
-fn put(reach: &Reach, request: Command, connection: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    let look = look_for(&request);
-    let answer = connection.ask(request).map_err(with_look(look))?;
-    let commanded: Commanded = read(&answer)?;
-    print(reach, &answer, || Ok(table::commanded(&commanded)))?;
-    table::verdict(&commanded).map_err(with_look(look))
-}
-
-/// The message for a command whose result is not known. `look` is the command that shows it.
-fn unconfirmed(look: &str) -> String {
-    format!(
-        ". Sent, not yet confirmed: its sequence is not known, and it may have taken effect. Run `lockstep {look}` \
-         to see; `lockstep journal inspect DIR --show records` lists every command that is in the log"
-    )
-}
-
-/// The command that shows whether this one took effect.
-fn look_for(command: &Command) -> &'static str {
-    match command {
-        Command::SetEntry(_) | Command::DisconnectSession(_) => "admin show sessions",
-        Command::MassCancel(_) | Command::CancelOrder(_) => "admin show orders SESSION",
-        Command::OpenDay | Command::OpenDayOf(_) | Command::CloseDay => "admin show day",
-        Command::SetState(_) | Command::StartAuction(_) | Command::RetireInstrument(_) => {
-            "admin show instruments"
-        }
-        Command::Reload(_) => "admin reload",
-        Command::ActivateFeature(_)
-        | Command::RevertFeature(_)
-        | Command::FinaliseFeature(_)
-        | Command::ConfirmFeature(_) => "feature list",
-        Command::SetFeatureOperators(_) => "feature operators",
-        _ => "admin show status",
-    }
-}
-
-fn read<T: serde::de::DeserializeOwned>(answer: &serde_json::Value) -> Result<T, Fatal> {
-    serde::Deserialize::deserialize(answer)
-        .map_err(|e| client_fatal(&ClientError::Answer(e.to_string())))
 }
 
 fn client_fatal(error: &ClientError) -> Fatal {
@@ -337,16 +213,15 @@ fn problem_code(problem: &Problem) -> ExitCode {
     }
 }
 
-/// Prints the answer as JSON, or as text made by `human`. If the reader of a pipe has gone, that is no error.
+/// Prints `reply` as JSON with `--json`, and otherwise the result of `text`. A closed pipe is not an error.
 fn print(
     reach: &Reach,
-    json: &serde_json::Value,
-    human: impl FnOnce() -> Result<String, Fatal>,
+    reply: &impl Serialize,
+    text: impl FnOnce() -> String,
 ) -> Result<(), Fatal> {
-    let text = if reach.json {
-        format!("{json}\n")
-    } else {
-        human()?
-    };
-    crate::output::print(&text)
+    if !reach.json {
+        return crate::output::print(&text());
+    }
+    let json = serde_json::to_string(reply).map_err(|e| Fatal::new(ExitCode::Io, e.to_string()))?;
+    crate::output::print(&(json + "\n"))
 }

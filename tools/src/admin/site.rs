@@ -3,14 +3,13 @@
 use super::confirm::{answer, is_yes};
 use super::connection::NodeConnection;
 use super::table::site::{may_trade, time_step};
-use super::{Reach, print, read};
+use super::{Reach, print};
 use crate::admin::confirm::is_terminal;
-use crate::journal::time::Utc;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, ClusterView, Command, GroupPolicy, PromoteNode, PromotionView, SwitchSite,
-    SwitchView,
+    ClusterPolicy, ClusterView, Command, PromoteNode, PromotionView, SwitchSite, SwitchView,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::utc::Utc;
 use std::time::{Duration, Instant};
 
 /// Between two looks whether the node serves clients.
@@ -18,18 +17,10 @@ const LOOK_PAUSE: Duration = Duration::from_millis(1);
 /// A node that needs longer has a problem that its log names.
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// What `promote` was given.
-pub struct Promotion<'a> {
-    pub cut_off: Option<&'a str>,
-    pub accept_loss: AcceptedLoss,
-    pub accept_clock: bool,
-}
-
 /// Moves the votes to the site of node `to`.
 pub fn switch(reach: &Reach, connection: &mut NodeConnection<'_>, to: u64) -> Result<(), Fatal> {
-    let answer = connection.ask(Command::SwitchSite(SwitchSite { to }))?;
-    print(reach, &answer, || {
-        let view: SwitchView = read(&answer)?;
+    let view: SwitchView = connection.view(Command::SwitchSite(SwitchSite { to }))?;
+    print(reach, &view, || {
         let SwitchView {
             from,
             to: leader,
@@ -44,8 +35,8 @@ pub fn switch(reach: &Reach, connection: &mut NodeConnection<'_>, to: u64) -> Re
         } else {
             format!("node {to} votes already, and node {leader} leads: nothing was changed")
         };
-        let note = policy_note(view.voters.len(), view.policy == GroupPolicy::Durable);
-        Ok(format!("{result}\n{note}"))
+        let note = policy_note(view.voters.len(), view.policy == ClusterPolicy::Durable);
+        format!("{result}\n{note}")
     })
 }
 
@@ -64,27 +55,21 @@ pub fn policy_note(voters: usize, is_durable: bool) -> &'static str {
 pub fn promote(
     reach: &Reach,
     connection: &mut NodeConnection<'_>,
-    asked: &Promotion<'_>,
+    mut promote: PromoteNode,
 ) -> Result<(), Fatal> {
-    let cut_off = match (asked.cut_off, reach.yes) {
-        // Nobody is asked, so every moment counts.
-        (Some(cut_off), true) => cut_off.to_owned(),
-        _ => confirmed(reach, connection, asked)?,
-    };
+    // An unattended promotion skips the dry run, because every moment counts.
+    if promote.fenced_by.is_empty() || !reach.yes {
+        promote.fenced_by = confirmed(reach, connection, &promote)?;
+    }
+    // Without `--yes`, the operator has read the time step and agreed.
+    promote.accept_clock |= !reach.yes;
     let begun = Instant::now();
-    let answer = connection.ask(Command::PromoteNode(PromoteNode {
-        cut_off,
-        accept_loss: asked.accept_loss,
-        // Without `--yes`, the operator has read the time step and agreed.
-        accept_clock: asked.accept_clock || !reach.yes,
-        only_check: false,
-    }))?;
-    let view: PromotionView = read(&answer)?;
+    let view: PromotionView = connection.view(Command::PromoteNode(promote))?;
     loop {
         let group: ClusterView = connection.view(Command::ShowCluster)?;
-        if group.serves {
+        if group.serving {
             let after = begun.elapsed();
-            return print(reach, &answer, || Ok(done(&group, &view, after)));
+            return print(reach, &view, || done(&group, &view, after));
         }
         if begun.elapsed() > PATIENCE {
             let what =
@@ -123,16 +108,16 @@ fn effects(view: &PromotionView) -> String {
 
 /// What a promotion loses, as far as the node knows.
 fn loss(view: &PromotionView) -> String {
-    let known = match view.lacks {
+    let known = match view.lag_records {
         0 => "No record of which another node has told is lost".to_owned(),
         lacks => format!(
             "{lacks} records of {} ms are lost, which other nodes had",
-            view.lacks_ms
+            view.lag_ms
         ),
     };
     let known = format!("{}. {known}", time_step(view));
     let end = Utc(view.timestamp);
-    match view.silent_ms {
+    match view.last_contact_ms {
         _ if view.loss_known => {
             format!("{known}, and no acknowledged one. The last record here is of {end}")
         }
@@ -151,20 +136,21 @@ fn loss(view: &PromotionView) -> String {
 fn confirmed(
     reach: &Reach,
     connection: &mut NodeConnection<'_>,
-    asked: &Promotion<'_>,
+    asked: &PromoteNode,
 ) -> Result<String, Fatal> {
     let check = PromoteNode {
         accept_loss: asked.accept_loss,
-        only_check: true,
+        dry_run: true,
         ..PromoteNode::default()
     };
     let view: PromotionView = connection.view(Command::PromoteNode(check))?;
     connection.hang_up();
     let effects = effects(&view);
     if !is_terminal() {
-        let missing = match asked.cut_off {
-            None => "say how the other nodes were cut off: --cut-off \"…\", and add --yes to do it",
-            Some(_) => "add --yes to do it",
+        let missing = if asked.fenced_by.is_empty() {
+            "say how the other nodes were fenced: --fenced-by \"…\", and add --yes to do it"
+        } else {
+            "add --yes to do it"
         };
         let what = format!(
             "cluster: {}this cannot be taken back. {effects}. Nothing was done; {missing}",
@@ -178,15 +164,16 @@ fn confirmed(
         may_trade(&view),
         view.sequence + 1
     );
-    let cut_off = match asked.cut_off {
-        Some(text) => text.to_owned(),
-        None => answer("How were the other nodes cut off? It is kept in the log: "),
+    let fenced_by = if asked.fenced_by.is_empty() {
+        answer("How were the other nodes fenced? It is recorded in the log: ")
+    } else {
+        asked.fenced_by.clone()
     };
-    if cut_off.trim().is_empty() {
+    if fenced_by.trim().is_empty() {
         return Err(Fatal::new(ExitCode::Usage, "cluster: nothing was done"));
     }
     if reach.yes || is_yes(&answer("Do it? [y/N] ")) {
-        return Ok(cut_off);
+        return Ok(fenced_by);
     }
     Err(Fatal::new(ExitCode::Usage, "cluster: nothing was done"))
 }

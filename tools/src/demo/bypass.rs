@@ -8,7 +8,7 @@ use super::latency::{self, Cores, LatencyError};
 use super::{DemoError, LogBufferPlace, PATIENCE, SEED, SESSIONS, say, say_table};
 use crate::table::Table;
 use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{CarriersView, Command, SetBypass};
+use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;
 use lockstep_net::{PacketLoss, VirtualWire};
@@ -60,13 +60,13 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
         admin,
         cores,
     };
-    let carriers = demo.carriers()?;
+    let status = demo.status()?;
     say(&format!(
         "venue on {} with kernel bypass on {} (native XDP: {}, zero copy: {}), process {}",
         demo.venue.address,
-        carriers.interface,
-        carriers.native,
-        carriers.zero_copy,
+        status.interface,
+        status.native,
+        status.zero_copy,
         demo.venue.id()
     ));
     demo.compare(load / (2 * ROUNDS))?;
@@ -77,8 +77,8 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
 }
 
 impl Demo {
-    fn carriers(&mut self) -> Result<CarriersView, DemoError> {
-        Ok(self.admin.ask(Command::ShowCarriers, None)?)
+    fn status(&mut self) -> Result<BypassStatus, DemoError> {
+        Ok(self.admin.ask(Command::ShowBypass, None)?)
     }
 
     /// Measures the same load with and without bypass, by turns.
@@ -97,13 +97,14 @@ impl Demo {
                 let set = SetBypass {
                     permitted,
                     session: None,
+                    all: true,
                 };
-                let before: CarriersView = self.admin.ask(Command::SetBypass(set), None)?;
+                let before: BypassStatus = self.admin.ask(Command::SetBypass(set), None)?;
                 match self.measure(each) {
                     Ok(summary) => summaries.push(summary),
                     Err(error) => say(&format!("  a round without figures: {error}")),
                 }
-                sent += self.carriers()?.packets_sent - before.packets_sent;
+                sent += self.status()?.packets_sent - before.packets_sent;
             }
         }
         let [kernel, bypass] = rounds;
@@ -146,7 +147,7 @@ impl Demo {
 
     /// Loses packets in both directions while all sessions trade, and then checks every answer.
     fn trade_with_losses(&mut self, load: Duration) -> Result<(), DemoError> {
-        let before = self.carriers()?;
+        let before = self.status()?;
         let mut folder = self.folder.clone();
         folder
             .plan
@@ -176,16 +177,16 @@ impl Demo {
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
-        let after = self.carriers()?;
+        let after = self.status()?;
         say(&format!(
             "one packet of 100 lost, both ways, for {} s: {SESSIONS} sessions sent {} requests\n  \
              the kernel took connections back {} times ({} attempts failed), and they left it {} times\n  \
              every one of {} answers came, once and in order; the day, read again, is the same",
             load.as_secs(),
             sums.requests,
-            after.returned - before.returned,
+            after.fallbacks - before.fallbacks,
             after.fallbacks_failed - before.fallbacks_failed,
-            after.taken - before.taken,
+            after.takeovers - before.takeovers,
             sums.acknowledgements
         ));
         Ok(())

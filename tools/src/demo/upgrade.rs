@@ -7,7 +7,7 @@ use crate::journal::{self, ArchiveArguments};
 use crate::table::Table;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    Command, Commanded, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, ProblemCode,
+    Command, CommandResult, FeatureEvent, FeatureGuard, FeatureValue, FeatureView, ProblemCode,
     RecordOutcome, RevertFeature,
 };
 use lockstep_runtime::signals;
@@ -54,7 +54,7 @@ fn steps() -> [Step; 4] {
     let guard = FeatureGuard {
         counts: FeatureEvent::Rejects,
         reason: None,
-        most: REJECTS_MOST,
+        threshold: REJECTS_MOST,
         window_ns: 10_000_000_000,
         // All sessions of the demo belong to one firm.
         firms: Some(1),
@@ -126,7 +126,7 @@ fn is_active(node: &mut AdminClient, name: &str) -> Result<bool, ClientError> {
 struct Operator(Vec<PathBuf>);
 
 impl Operator {
-    fn command(&self, command: &Command) -> Result<Commanded, ClientError> {
+    fn command(&self, command: &Command) -> Result<CommandResult, ClientError> {
         let until = Instant::now() + PATIENCE;
         for socket in self.0.iter().cycle() {
             let mut node = AdminClient::connect(socket)?;

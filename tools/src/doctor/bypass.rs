@@ -73,7 +73,7 @@ fn translate(card: &str, finding: BypassFinding, plan: &BypassPlan) -> Finding {
         Fitness::Impossible if plan.is_running && finding.name == BypassFinding::OTHER_PROGRAM => {
             Finding::unknown(
                 name,
-                "one is attached, and this venue is running; `lockstep admin show carriers` shows whether it is the venue's",
+                "one is attached, and this venue is running; `lockstep admin show bypass` shows whether it is the venue's",
             )
         }
         Fitness::Impossible => {

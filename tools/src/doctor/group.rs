@@ -4,7 +4,6 @@
 
 use super::finding::Finding;
 use crate::admin::table::site;
-use crate::journal::time::Utc;
 use jiff::Timestamp;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{ClusterView, Command, MemberView};
@@ -15,6 +14,7 @@ use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_record::batch::BatchKind;
+use lockstep_runtime::notation::utc::Utc;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -101,7 +101,7 @@ fn majority(view: &ClusterView) -> Finding {
     let vital = view
         .members
         .iter()
-        .filter(|m| m.is_expendable == Some(false));
+        .filter(|m| m.quorum_survives == Some(false));
     let vital: Vec<_> = vital.map(|member| member.node.to_string()).collect();
     match vital.is_empty() {
         true => Finding::pass(GROUP, "it survives the loss of any one node"),

@@ -2,7 +2,6 @@
 
 use super::fields::trimmed;
 use super::output::Failure;
-use super::time::{self, Utc};
 use clap::Args;
 use lockstep_feed::ledger::OrderKey;
 use lockstep_journal::BatchHeader;
@@ -13,6 +12,7 @@ use lockstep_record::command::{
 };
 use lockstep_record::{Kind, PartTag, Record};
 use lockstep_runtime::fatal::ExitCode;
+use lockstep_runtime::notation::utc::{self, Utc};
 use lockstep_wire::soup::User;
 use std::collections::{HashMap, HashSet};
 
@@ -41,10 +41,10 @@ pub struct FilterArguments {
     #[arg(long, value_name = "ORDER", value_parser = parse_order)]
     order: Option<(SessionName, OrderKey)>,
     /// Earliest time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = utc::parse)]
     from_time: Option<Utc>,
     /// Latest time
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = utc::parse)]
     until_time: Option<Utc>,
 }
 

@@ -3,7 +3,7 @@
 //! For programs and comparisons, `fields` has the integers of the log.
 
 use super::fields::word;
-use super::time::Utc;
+use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{clock_time, duration, escaped, percent, short_price};
 use serde_json::Value;
 

@@ -2,11 +2,11 @@
 
 use super::fields;
 use super::readable::field;
-use super::time::Utc;
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::ActivateFeature;
 use lockstep_record::{PartTag, Record};
 use lockstep_runtime::notation::short_price;
+use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
 
 /// A record with its place in the log.

@@ -6,7 +6,6 @@
 use super::arguments::JournalArguments;
 use super::folder::{self, Opened};
 use super::output::{Failure, row};
-use super::time::Utc;
 use super::verdict;
 use super::walk::{Place, Visitor, walk};
 use clap::Args;
@@ -19,6 +18,7 @@ use lockstep_journal::storage::{DirectStorage, StorageError};
 use lockstep_journal::{BLOCK_LENGTH, BatchView, LogTail};
 use lockstep_pipeline::journal::{folder_fatal, read_fatal, storage_code};
 use lockstep_runtime::fatal::ExitCode;
+use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
 use std::fs;
 use std::io::Write;

@@ -7,7 +7,6 @@ use super::progress::Progress;
 use super::replay_report::Report;
 use super::start;
 use super::stream_hash::StreamHashes;
-use super::time::{self, Utc};
 use super::verdict::{self, Outcome, Verdict};
 use crate::output::complain;
 use clap::{Args, ValueEnum};
@@ -19,6 +18,7 @@ use lockstep_pipeline::journal::read_fatal;
 use lockstep_record::Record;
 use lockstep_record::event::{EventSink, NullSink};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::utc::{self, Utc};
 use lockstep_storage::replay::Replayer;
 use std::io::Write;
 use std::time::Duration;
@@ -67,7 +67,7 @@ pub struct Extent {
     #[arg(long, value_name = "SEQ")]
     pub until: Option<u64>,
     /// Stop after the last batch at or before this time: UTC as 2026-01-02T09:30:00.5Z, or ns since the Unix epoch
-    #[arg(long, value_name = "TIME", value_parser = time::parse)]
+    #[arg(long, value_name = "TIME", value_parser = utc::parse)]
     pub until_time: Option<Utc>,
     /// Stop after this batch.
     #[arg(skip)]

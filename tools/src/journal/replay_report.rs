@@ -5,12 +5,12 @@ use super::folder::Opened;
 use super::output::{Failure, per_second, row};
 use super::replay::{Detail, ReplayArguments, Replayed};
 use super::stream_hash::StreamHashes;
-use super::time::Utc;
 use crate::table::Table;
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{InstrumentView, LevelView, OrderView, SessionView};
 use lockstep_record::Side;
 use lockstep_runtime::notation::Price;
+use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
 use std::io::Write;
 

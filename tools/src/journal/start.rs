@@ -3,12 +3,12 @@
 use super::folder::Opened;
 use super::output::Failure;
 use super::replay::Extent;
-use super::time::Utc;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::LogTail;
 use lockstep_journal::snapshot::{SnapshotFacts, SnapshotFile};
 use lockstep_pipeline::poison::LeftOut;
 use lockstep_runtime::fatal::ExitCode;
+use lockstep_runtime::notation::utc::Utc;
 use lockstep_storage::replay::Replayer;
 use lockstep_storage::snapshot::{Unusable, load};
 

@@ -12,7 +12,6 @@ use super::output::Failure;
 use super::readable::field;
 use super::record_line::RecordLine;
 use super::replay::{Extent, LogSink, replay};
-use super::time::Utc;
 use clap::Args;
 use lockstep_core::StateMachine;
 use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder, OrderKey};
@@ -21,6 +20,7 @@ use lockstep_record::command::{CancelOrder, DefineSession, EnterOrder, ModifyOrd
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};
 use lockstep_runtime::fatal::ExitCode;
+use lockstep_runtime::notation::utc::Utc;
 use lockstep_wire::soup::User;
 use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};

@@ -4,8 +4,8 @@ use crate::cluster::Cluster;
 use crate::venue::VenueError;
 use lockstep_api::admin::client::{AdminClient, ClientError};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ClusterView, Command, JoinView, PromoteNode, PromotionView, SwitchSite,
-    SwitchView,
+    AcceptedLoss, AddNode, ChangeState, ClusterView, Command, MembershipChange, PromoteNode,
+    PromotionView, SwitchSite, SwitchView,
 };
 use lockstep_runtime::counters::CounterId;
 use std::time::{Duration, Instant};
@@ -36,10 +36,10 @@ pub fn add(
     number: usize,
     standby: bool,
 ) -> Result<usize, StandbyError> {
-    step_until(group, leader, number, standby, "awaited")?;
+    step_until(group, leader, number, standby, ChangeState::AwaitingNode)?;
     let at = group.create_additional(number)?;
     group.start(at)?;
-    step_until(group, leader, number, standby, "done")?;
+    step_until(group, leader, number, standby, ChangeState::Done)?;
     Ok(at)
 }
 
@@ -49,7 +49,7 @@ pub fn await_serving(group: &Cluster, at: usize) -> Result<(), StandbyError> {
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let view: ClusterView = operator.ask(Command::ShowCluster, None)?;
-        if view.serves {
+        if view.serving {
             return Ok(());
         }
         std::thread::sleep(PAUSE);
@@ -62,14 +62,14 @@ fn step_until(
     leader: usize,
     number: usize,
     standby: bool,
-    state: &'static str,
+    state: ChangeState,
 ) -> Result<(), StandbyError> {
     let mut operator = operator(group, leader)?;
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let node = Some(number as u64);
         let asked = Command::AddNode(AddNode { node, standby });
-        let view: JoinView = operator.ask(asked, None)?;
+        let view: MembershipChange = operator.ask(asked, None)?;
         if view.state == state {
             return Ok(());
         }
@@ -112,7 +112,7 @@ pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, Standby
 /// Demands that the node goes on alone. `None`: it has not noticed yet that the others are gone.
 pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, StandbyError> {
     let asked = Command::PromoteNode(PromoteNode {
-        cut_off: "their processes were killed".to_owned(),
+        fenced_by: "their processes were killed".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });

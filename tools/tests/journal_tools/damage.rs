@@ -98,7 +98,7 @@ fn a_torn_tail_is_no_damage() {
     // Story: a change of the rules was in the torn batch. These answers lacked it, and did not say that anything was left out.
     let dir = made.directory.path();
     for arguments in [
-        &["feature", "--journal", "{dir}", "list"][..],
+        &["feature", "--dir", "{dir}", "list"][..],
         &["feature", "history", "{dir}"],
     ] {
         let ran = run_tool(dir, arguments);

@@ -77,7 +77,7 @@ fn an_operator_looks_at_a_running_venue() {
         .map(|o| o["user_ref"].as_u64().expect("a number"))
         .collect();
     assert_eq!(refs, (1..=70).collect::<Vec<u64>>());
-    let few = json(folder, &["show", "orders", "1", "--count", "33"]);
+    let few = json(folder, &["show", "orders", "1", "--limit", "33"]);
     assert_eq!(few["orders"].as_array().expect("orders").len(), 33);
     let sessions = json(folder, &["show", "sessions"]);
     assert_eq!(sessions.as_array().expect("sessions").len(), 4);
@@ -122,9 +122,9 @@ fn pages_of_orders_survive_cancels_between_them() {
     let mut operator = AdminClient::connect(&socket(folder)).expect("a socket");
     let mut page = |after| -> lockstep_api::admin::protocol::OrdersView {
         let ask = ShowOrders {
-            session: 1,
+            session: 1.into(),
             after,
-            count: 20,
+            limit: Some(20),
         };
         operator
             .ask(Command::ShowOrders(ask), None)
@@ -252,12 +252,7 @@ fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
         1,
         "the witness's"
     );
-    bad(
-        folder,
-        &["--yes", "mass-cancel"],
-        2,
-        "choose what to cancel",
-    );
+    bad(folder, &["--yes", "mass-cancel"], 2, "--all");
     bad(folder, &["--yes", "kill"], 2, "--venue");
     let nobody = admin(folder, &["--yes", "cancel-order", "1", "77"]);
     let said = String::from_utf8(nobody.stdout).expect("UTF-8");
@@ -285,7 +280,7 @@ fn a_reload_shows_the_difference_then_applies_it_and_the_new_user_logs_in() {
     let mut witness = Witness::new(venue.address, folder);
     assert_eq!(good(folder, &["reload"]), "nothing differs\n");
     std::fs::write(folder.config(), more_definitions(folder)).expect("write");
-    let shown = good(folder, &["reload", "--dry-run"]);
+    let shown = good(folder, &["reload"]);
     let kinds: Vec<_> = shown
         .lines()
         .map(|line| line.split_whitespace().nth(1).expect("a kind"))

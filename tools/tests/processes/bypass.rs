@@ -6,7 +6,7 @@ use crate::flow::Flow;
 use crate::raw::{Raw, bid, typed};
 use crate::venue::VenueOptions;
 use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{CarriersView, Command, SetBypass};
+use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_net::VirtualWire;
 use lockstep_runtime::counters::CounterId;
 use std::time::Duration;
@@ -37,16 +37,12 @@ pub fn trade_until(
     flow: &mut Flow,
     admin: &mut AdminClient,
     what: &str,
-    done: impl Fn(&CarriersView) -> bool,
+    done: impl Fn(&BypassStatus) -> bool,
 ) {
     wait_until(what, || {
         let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
         trade.expect("the sessions trade on");
-        done(
-            &admin
-                .ask(Command::ShowCarriers, None)
-                .expect("the carriers"),
-        )
+        done(&admin.ask(Command::ShowBypass, None).expect("the status"))
     });
 }
 
@@ -55,7 +51,8 @@ fn check_capture(fixture: &Fixture, flow: &mut Flow) {
     let folder = fixture.folder.clone();
     let path = folder.path.join("packets.pcap");
     let name = path.to_str().expect("UTF-8").to_owned();
-    let capture = std::thread::spawn(move || good(&folder, &["capture", &name, "--for", "1s"]));
+    let capture =
+        std::thread::spawn(move || good(&folder, &["capture", "--out", &name, "--duration", "1s"]));
     while !capture.is_finished() {
         let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
         trade.expect("the sessions trade on");
@@ -120,12 +117,18 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
         flow.connect(venue.address, PATIENCE).expect("logins");
         trade_until(&mut flow, &mut admin, "sessions leave the kernel", |it| {
             assert_eq!(it.interface, VirtualWire::CARD);
-            it.sessions.len() == 3 && it.taken >= 3 && it.packets_sent > 0
+            it.sessions.len() == 3 && it.takeovers >= 3 && it.packets_sent > 0
         });
         check_capture(&fixture, &mut flow);
-        let set = |permitted, session| Command::SetBypass(SetBypass { permitted, session });
-        let off: CarriersView = admin.ask(set(false, None), None).expect("an answer");
-        assert_eq!(off.carried, 0);
+        let set = |permitted, session: Option<u32>| {
+            Command::SetBypass(SetBypass {
+                permitted,
+                all: session.is_none(),
+                session: session.map(Into::into),
+            })
+        };
+        let off: BypassStatus = admin.ask(set(false, None), None).expect("an answer");
+        assert_eq!(off.bypassed, 0);
         assert!(
             off.sessions
                 .iter()
@@ -134,14 +137,14 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
         );
         flow.trade(Duration::from_millis(200), 400, &mut |_| true)
             .expect("the kernel carries on");
-        let still: CarriersView = admin.ask(Command::ShowCarriers, None).expect("an answer");
-        assert_eq!((still.carried, still.taken), (0, off.taken));
-        let _: CarriersView = admin.ask(set(true, Some(2)), None).expect("an answer");
+        let still: BypassStatus = admin.ask(Command::ShowBypass, None).expect("an answer");
+        assert_eq!((still.bypassed, still.takeovers), (0, off.takeovers));
+        let _: BypassStatus = admin.ask(set(true, Some(2)), None).expect("an answer");
         trade_until(&mut flow, &mut admin, "session 2 leaves again", |it| {
             assert!(it.sessions.iter().all(|it| it.session == 2 || !it.bypass));
-            it.taken > off.taken
+            it.takeovers > off.takeovers
         });
-        assert!(admin.ask_json(set(true, Some(99)), None).is_err());
+        assert!(admin.execute(set(true, Some(99)), None).is_err());
         flow.settle(PATIENCE).expect("every request is answered");
         flow.reread_streams(venue.address, PATIENCE)
             .expect("the same day");
@@ -165,8 +168,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     );
     let socket = folder.admin_socket();
     let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
-    let mut carriers =
-        || -> CarriersView { admin.ask(Command::ShowCarriers, None).expect("a view") };
+    let mut status = || -> BypassStatus { admin.ask(Command::ShowBypass, None).expect("a view") };
     let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
     let mut client = wire.as_client(log_in).expect("the clients' side");
     let mut orders = 0;
@@ -174,7 +176,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
         orders += 1;
         client.message(&bid(orders));
         client.hear_of(b'A', orders);
-        carriers().carried == 1
+        status().bypassed == 1
     });
     // User space needs no route, but the fallback does.
     let mut ip = std::process::Command::new("ip");
@@ -185,7 +187,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
         bad(folder, &["bypass", "off", which], 1, cause);
         client.send(&heartbeat);
     }
-    assert!(good(folder, &["show", "carriers"]).contains(cause));
+    assert!(good(folder, &["show", "bypass"]).contains(cause));
     wait_until("several attempts have failed", || {
         client.send(&heartbeat);
         fixture.counter(CounterId::BypassFallbacksFailed) >= 10
@@ -197,9 +199,9 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
         fixture.counter(CounterId::OpenOrders) == 0
     });
     assert_eq!(fixture.counter(CounterId::PeersTimedOut), 0);
-    wait_until("the connection is gone", || carriers().carried == 0);
-    let view = carriers();
-    assert_eq!(view.returned, view.taken - 1, "{view:?}");
+    wait_until("the connection is gone", || status().bypassed == 0);
+    let view = status();
+    assert_eq!(view.fallbacks, view.takeovers - 1, "{view:?}");
     let log = stop_in_order(venue).log;
     assert!(!log.contains("kernel bypass was changed"), "{log}");
     let is_warning = |line: &&str| line.contains("a bypassed connection cannot fall back");
@@ -229,7 +231,7 @@ fn a_host_without_the_card_refuses_the_start_or_leaves_it_to_the_kernel() {
     let (fixture, venue) = Fixture::serving(on("auto"));
     let socket = fixture.folder.data().join("admin.sock");
     let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
-    let error = admin.ask_json(Command::ShowCarriers, None).unwrap_err();
+    let error = admin.execute(Command::ShowBypass, None).unwrap_err();
     assert!(error.to_string().contains("event log"), "{error}");
     let ended = stop_in_order(venue);
     assert!(ended.log.contains("no kernel bypass"), "{}", ended.log);

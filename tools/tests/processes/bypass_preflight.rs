@@ -6,7 +6,7 @@ use crate::common::{Fixture, PATIENCE, assert_end, binary, stop_in_order, succee
 use crate::flow::Flow;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{CarriersView, Command as Admin, SetBypass};
+use lockstep_api::admin::protocol::{BypassStatus, Command as Admin, SetBypass};
 use lockstep_net::VirtualWire;
 use lockstep_testkit::child::{WithDeadline, children_of};
 use std::fs;
@@ -141,14 +141,15 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
         let mut flow = Flow::new(&fixture.folder, 11).expect("traders");
         flow.connect(venue.address, PATIENCE).expect("logins");
         trade_until(&mut flow, &mut admin, "bypassed orders", |view| {
-            view.carried > 0 && view.packets_sent > 20
+            view.bypassed > 0 && view.packets_sent > 20
         });
         let off = Admin::SetBypass(SetBypass {
             permitted: false,
             session: None,
+            all: true,
         });
-        let view: CarriersView = admin.ask(off, None).expect("a response");
-        assert_eq!(view.carried, 0, "{view:?}");
+        let view: BypassStatus = admin.ask(off, None).expect("a response");
+        assert_eq!(view.bypassed, 0, "{view:?}");
         let traded = flow.trade(Duration::from_millis(200), 400, &mut |_| true);
         traded.expect("the sessions trade on");
         flow.settle(PATIENCE).expect("every request is answered");

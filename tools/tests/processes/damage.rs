@@ -220,7 +220,7 @@ fn a_follower_with_a_damaged_tail_catches_up_after_the_remedy_that_its_start_nam
     wait_until("its leadership", || {
         let leading = &group.nodes[status(&folder).leader.unwrap_or(1) as usize - 1];
         let _ = cluster(&leading.folder, &transfer).output_in_time();
-        status(&folder).serves
+        status(&folder).serving
     });
     let mut client = Raw::logged_in(group.nodes[follower].clients, &folder, 1, 1);
     (1..=50).for_each(|user_ref| drop(client.hear_of(b'A', user_ref)));

@@ -155,7 +155,7 @@ fn a_close_is_taken_back_or_the_date_opens_again_as_another_session() {
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
     client.hear_of(b'A', 1);
-    assert!(good(folder, &["close-day-in", "3600"]).contains("the day closes at 2"));
+    assert!(good(folder, &["close-day-in", "3600s"]).contains("the day closes at 2"));
     assert!(
         json(folder, &["show", "day"])["closes_at"]
             .as_u64()
@@ -163,9 +163,9 @@ fn a_close_is_taken_back_or_the_date_opens_again_as_another_session() {
     );
     assert!(good(folder, &["keep-day"]).contains("stays open"));
     bad(folder, &["keep-day"], 1, "no close was announced");
-    bad(folder, &["close-day-in", "3601"], 2, "at most an hour");
+    bad(folder, &["close-day-in", "3601s"], 2, "at most an hour");
 
-    good(folder, &["close-day-in", "0"]);
+    good(folder, &["close-day-in", "0s"]);
     let said = client.said_to_the_end();
     assert!(
         matches!(&said[0], Said::Message(_, m) if m[0] == b'C'),

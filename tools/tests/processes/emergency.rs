@@ -347,7 +347,7 @@ fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<
 /// Story: a command took effect, something failed afterwards, and the exit code said that nothing was done.
 #[test]
 fn a_failure_after_a_command_was_sent_never_says_that_nothing_was_done() {
-    let changing = r#""ok":{"node":3,"state":"changing"}"#;
+    let changing = r#""ok":{"node":3,"state":"reconfiguring"}"#;
     let error =
         |code: &str| format!(r#""error":{{"code":"{code}","message":"no; nothing was done"}}"#);
     let (halt, remove) = (["admin", "halt", "AAPL"], ["cluster", "remove", "3"]);

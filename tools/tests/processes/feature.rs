@@ -168,7 +168,7 @@ fn the_rules_change_between_two_orders_and_go_back() {
     assert_eq!(history(folder, &[data]), changes);
     // The same questions to the folder, without a node.
     let ask = |arguments: &[&str]| {
-        let output = run(&[&["feature", "--journal", data], arguments].concat());
+        let output = run(&[&["feature", "--dir", data], arguments].concat());
         let out = String::from_utf8(output.stdout).expect("UTF-8");
         (output.status.code(), out)
     };
@@ -178,7 +178,7 @@ fn the_rules_change_between_two_orders_and_go_back() {
     assert_eq!(ask(&["check", "quantity_max=0"]).0, Some(1));
     assert_eq!(ask(&["activate", "quantity_max=99"]).0, Some(2));
     // Story: there was no output at all.
-    assert!(ask(&["members"]).1.contains("runs alone"));
+    assert!(ask(&["nodes"]).1.contains("runs alone"));
     // Story: with two folders, the first one was read without a word.
     assert_eq!(ask(&["history", data]).0, Some(2));
 }

@@ -77,7 +77,7 @@ pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
     let group = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
     let mut group = group.expect("three folders");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
-    let serving = |group: &Cluster| (0..NODES).find(|at| status(&group.nodes[*at].folder).serves);
+    let serving = |group: &Cluster| (0..NODES).find(|at| status(&group.nodes[*at].folder).serving);
     let mut leader = None;
     wait_until("a leader", || {
         leader = serving(&group);
@@ -166,7 +166,7 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
         production().all(is_refused)
     });
     wait_until("production to serve", || {
-        production().any(|node| status(&node.folder).serves)
+        production().any(|node| status(&node.folder).serving)
     });
     group.stop(leader).expect("its end");
     assert!(
@@ -226,7 +226,7 @@ fn restore_cluster(has_snapshot: bool) {
     client.hear_of(b'R', 50);
     client.message(&bid(51));
     client.hear_of(b'A', 51);
-    let told = status(&folder).cut_off;
+    let told = status(&folder).fenced;
     assert_eq!(told.len(), NODES - 1, "{told:?}");
     // Story: the next node got the number of one that was cut off, and `status` advised to remove it.
     let mut add = cluster(&folder, &["add", "--json"]);

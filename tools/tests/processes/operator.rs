@@ -405,12 +405,12 @@ fn a_book_is_seen_to_its_last_level() {
     );
     assert!(good(folder, &["show", "book", "AAPL"]).contains("many"));
     let mut operator = AdminClient::connect(&socket(folder)).expect("a socket");
-    let mut ask = |bids_behind, asks_behind| -> BookView {
+    let mut ask = |bids_below, asks_above| -> BookView {
         let show = ShowBook {
             symbol: "AAPL".to_owned(),
             levels: 3,
-            bids_behind,
-            asks_behind,
+            bids_below,
+            asks_above,
         };
         operator.ask(Command::ShowBook(show), None).expect("a book")
     };

@@ -185,7 +185,7 @@ fn a_group_goes_on_without_the_record_that_aborts_its_nodes() {
             .and_then(|all| all.get(at))
             .cloned();
         own.is_some_and(|member| {
-            member["ailments"]
+            member["problems"]
                 .to_string()
                 .contains("waits before record")
         })

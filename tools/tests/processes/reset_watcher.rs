@@ -9,7 +9,7 @@ use crate::raw::{Raw, bid};
 use crate::replace::{self, CLUSTER, NODES};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
-use lockstep_api::admin::protocol::{CarriersView, Command};
+use lockstep_api::admin::protocol::{BypassStatus, Command};
 use lockstep_net::VirtualWire;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{WithDeadline, children_of};
@@ -30,8 +30,8 @@ fn bypassed_client(wire: &VirtualWire, folder: &VenueDir, venue: &VenueProcess) 
         user_ref += 1;
         client.message(&bid(user_ref));
         client.hear_of(b'A', user_ref);
-        let view: CarriersView = admin.ask(Command::ShowCarriers, None).expect("a response");
-        view.carried == 1 && view.packets_sent > 0
+        let view: BypassStatus = admin.ask(Command::ShowBypass, None).expect("a response");
+        view.bypassed == 1 && view.packets_sent > 0
     });
     (client, user_ref)
 }

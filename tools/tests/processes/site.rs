@@ -98,7 +98,7 @@ impl Sites {
         wait_until("the standbys", || {
             let members = status(&leading).members;
             let mut standbys = members.iter().filter(|member| member.standby);
-            standbys.all(|member| member.connected && member.lacks == Some(0))
+            standbys.all(|member| member.connected && member.lag_records == Some(0))
         });
     }
 
@@ -255,7 +255,7 @@ fn the_pages_about_two_sites_work_as_they_are_written() {
     sites.group.kill(STANDBY).expect("its end");
     end(&other);
     sites.group.start(STANDBY).expect("it listens");
-    wait_until("the only node to lead", || status(&alone).serves);
+    wait_until("the only node to lead", || status(&alone).serving);
 
     // Story: after a power cut of a healthy group, somebody typed `rejoin` on two of its nodes.
     let error = fail(&mut cluster(&old, &["rejoin"]));
@@ -294,14 +294,14 @@ fn the_pages_about_two_sites_work_as_they_are_written() {
     succeed(&mut page.next("node 4", &alone));
     page.close();
     let heard: Vec<_> = status(&old)
-        .cut_off
+        .fenced
         .iter()
-        .map(|known| known.told)
+        .map(|known| known.notified)
         .collect();
     assert_eq!(heard.len(), NODES - 1, "one of them is back");
     wait_until("the old site to lead", || {
         let view = status(&old);
-        view.leader == Some(5) && view.serves
+        view.leader == Some(5) && view.serving
     });
 
     // What is kept for audit says the same as the copy did.

@@ -16,7 +16,9 @@ pub fn three_nodes(path: &Path) -> (Cluster, usize) {
     wait_until("a leader", || status(&first).leader.is_some());
     let leader = status(&first).leader.expect("a leader") as usize - 1;
     // A leader takes commands only once it serves clients.
-    wait_until("its service", || status(&group.nodes[leader].folder).serves);
+    wait_until("its service", || {
+        status(&group.nodes[leader].folder).serving
+    });
     (group, leader)
 }
 
@@ -27,7 +29,7 @@ fn promote(group: &Cluster, at: usize) {
         "promote",
         "--force",
         "--yes",
-        "--cut-off",
+        "--fenced-by",
         "it burned",
         "--accept-loss",
         "unknown",
@@ -94,7 +96,7 @@ fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
     // Its session began by restating the first order.
     let total = "\n6 messages to 1 sessions are lost: 5 accepted orders";
     assert!(listed.contains(total), "{listed}");
-    wait_until("the other one to serve", || status(new).serves);
+    wait_until("the other one to serve", || status(new).serving);
     // The nodes of the lost site had nothing that the standbys lacked.
     let untouched = &group.nodes[0].folder;
     let listed = succeed(loss(&untouched.data()).arg("--new").arg(new.data()));
@@ -136,7 +138,7 @@ fn the_orders_of_an_old_site_that_had_less_and_traded_on_are_listed() {
     wait_until("the old site", || status(&old).leader.is_some());
     let leader = status(&old).leader.expect("a leader") as usize - 1;
     let leading = group.nodes[leader].folder.clone();
-    wait_until("its service", || status(&leading).serves);
+    wait_until("its service", || status(&leading).serving);
     let mut client = Raw::logged_in(group.nodes[leader].clients, &leading, 1, 0);
     for order in 3..6 {
         client.message(&bid(order));
@@ -164,7 +166,7 @@ fn a_promotion_announces_that_it_changes_the_policy() {
     for at in (0..NODES).filter(|at| *at != leader) {
         group.kill(at).expect("its end");
     }
-    let mut promote = cluster(&folder, &["promote", "--force", "--cut-off", "it burned"]);
+    let mut promote = cluster(&folder, &["promote", "--force", "--fenced-by", "it burned"]);
     promote.args(["--accept-loss", "unknown"]);
     let mut asked = String::new();
     wait_until("the request for confirmation", || {

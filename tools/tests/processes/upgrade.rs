@@ -18,7 +18,7 @@ const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 fn members(group: &Cluster, at: usize) -> Vec<Value> {
     let config = group.nodes[at].folder.config();
     let config = config.to_str().expect("UTF-8");
-    let output = run(&["feature", "members", "--json", "--config", config]);
+    let output = run(&["feature", "nodes", "--json", "--config", config]);
     serde_json::from_slice(&output.stdout).unwrap_or_default()
 }
 
@@ -35,7 +35,8 @@ fn the_procedure_works_as_written_under_load() {
         .find_leader(&group.addresses(), PATIENCE)
         .expect("a leader");
     let leader = group.node_at(address).expect("one of the nodes");
-    let lacks_nothing = |member: &Value| member["since"].is_u64() && member.get("lacks").is_none();
+    let lacks_nothing =
+        |member: &Value| member["since"].is_u64() && member.get("unsupported").is_none();
     wait_until("the reports of all nodes", || {
         let members = members(&group, leader);
         members.len() == NODES && members.iter().all(lacks_nothing)

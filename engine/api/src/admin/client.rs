@@ -1,9 +1,9 @@
 //! The client's side of the admin socket: sends one request and waits for its answer.
 #![expect(clippy::disallowed_methods, reason = "runs in the command-line tool")]
 
-use super::frame::{ANSWER_LENGTH_MAX, FrameReader, write_frame};
-use super::protocol::{Answer, Command, Outcome, Problem, Request, VERSION};
-use serde::de::DeserializeOwned;
+use super::frame::{FrameReader, RESPONSE_LENGTH_MAX, write_frame};
+use super::protocol::{Command, Outcome, Problem, Reply, Request, UnexpectedReply, VERSION};
+
 use std::io::{self, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -65,17 +65,13 @@ impl AdminClient {
             stream: connect_within(path, patience).map_err(failed)?,
             path: path.to_owned(),
             patience,
-            reader: FrameReader::new(ANSWER_LENGTH_MAX),
+            reader: FrameReader::new(RESPONSE_LENGTH_MAX),
             last_id: 0,
         })
     }
 
-    /// Sends a command and returns the answer as JSON. Of a list, it requests all pages and joins them.
-    pub fn ask_json(
-        &mut self,
-        command: Command,
-        note: Option<&str>,
-    ) -> Result<serde_json::Value, ClientError> {
+    /// Sends a command and returns its reply. For a paginated list, it requests all pages and joins them.
+    pub fn execute(&mut self, command: Command, note: Option<&str>) -> Result<Reply, ClientError> {
         let mut request = Request {
             version: VERSION,
             id: 0,
@@ -85,13 +81,13 @@ impl AdminClient {
         };
         let mut whole = self.exchange(&mut request)?;
         while request.after.is_some() {
-            append(&mut whole, self.exchange(&mut request)?);
+            whole.append(self.exchange(&mut request)?);
         }
         Ok(whole)
     }
 
     /// Sends one request and returns its response. Sets `after` to the cursor of the next page.
-    fn exchange(&mut self, request: &mut Request) -> Result<serde_json::Value, ClientError> {
+    fn exchange(&mut self, request: &mut Request) -> Result<Reply, ClientError> {
         let until = Instant::now() + self.patience;
         self.last_id += 1;
         request.id = self.last_id;
@@ -103,23 +99,23 @@ impl AdminClient {
                 path: self.path.clone(),
                 error,
             })?;
-        let answer: Answer = serde_json::from_slice(&self.read_frame(until)?)
-            .map_err(|e| ClientError::Answer(e.to_string()))?;
-        request.after = answer.next;
-        match answer.outcome {
-            Outcome::Ok(value) => Ok(value),
+        let decode = request.command.declaration().decode_response;
+        let response =
+            decode(&self.read_frame(until)?).map_err(|e| ClientError::Answer(e.to_string()))?;
+        request.after = response.next;
+        match response.outcome {
+            Outcome::Ok(reply) => Ok(reply),
             Outcome::Error(problem) => Err(ClientError::Problem(problem)),
         }
     }
 
-    /// Sends a command and returns the answer as a typed value.
-    pub fn ask<T: DeserializeOwned>(
+    /// Like [`Self::execute`], for a caller that expects a reply of type `T`.
+    pub fn ask<T: TryFrom<Reply, Error = UnexpectedReply>>(
         &mut self,
         command: Command,
         note: Option<&str>,
     ) -> Result<T, ClientError> {
-        let value = self.ask_json(command, note)?;
-        serde_json::from_value(value).map_err(|e| ClientError::Answer(e.to_string()))
+        T::try_from(self.execute(command, note)?).map_err(|e| ClientError::Answer(e.to_string()))
     }
 
     fn send(&mut self, mut frame: &[u8], until: Instant) -> io::Result<()> {
@@ -160,22 +156,6 @@ impl AdminClient {
                 Err(error) => return Err(not_answered(error)),
             }
         }
-    }
-}
-
-/// Adds a page to a list, or to the lists in an object.
-fn append(whole: &mut serde_json::Value, page: serde_json::Value) {
-    use serde_json::Value::{Array, Object};
-    match (whole, page) {
-        (Array(whole), Array(page)) => whole.extend(page),
-        (Object(whole), Object(page)) => {
-            for (name, part) in page {
-                if let Some(whole) = whole.get_mut(&name) {
-                    append(whole, part);
-                }
-            }
-        }
-        _ => {}
     }
 }
 
@@ -225,11 +205,11 @@ mod tests {
         let _listener = UnixListener::bind(&path).unwrap();
         let patience = Duration::from_millis(20);
         let mut client = AdminClient::connect_within(&path, patience).unwrap();
-        let sent = client.ask_json(Command::ShowDay, None).unwrap_err();
+        let sent = client.execute(Command::ShowDay, None).unwrap_err();
         assert!(matches!(sent, ClientError::NotAnswered { .. }), "{sent}");
         // A request that does not fit into the socket's buffer cannot have arrived completely.
         let note = "x".repeat(4 << 20);
-        let stuck = client.ask_json(Command::ShowDay, Some(&note)).unwrap_err();
+        let stuck = client.execute(Command::ShowDay, Some(&note)).unwrap_err();
         assert!(matches!(stuck, ClientError::NotSent { .. }), "{stuck}");
     }
 }

@@ -8,7 +8,7 @@ use thiserror::Error;
 /// Longest request, in bytes of JSON.
 pub const REQUEST_LENGTH_MAX: usize = 64 << 10;
 /// Longest answer, in bytes of JSON.
-pub const ANSWER_LENGTH_MAX: usize = 4 << 20;
+pub const RESPONSE_LENGTH_MAX: usize = 4 << 20;
 const LENGTH_BYTES: usize = 4;
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]

@@ -39,7 +39,7 @@ pub struct SessionConfig {
 }
 
 /// Self-trade prevention modes, as in the order option of the same name.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, schemars::JsonSchema)]
 #[serde(rename_all = "kebab-case")]
 pub enum SelfTradeModeConfig {
     /// Orders of the group may trade with each other.

@@ -22,6 +22,10 @@ pub trait Known {
     async fn schedule(&self, id: u32) -> Option<SetSchedule>;
     /// The instrument with this symbol, which must be padded right with spaces.
     async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32>;
+    /// The lowest id of a session with this user, ignoring case.
+    async fn find_session(&self, user: &str) -> Option<u32>;
+    /// The lowest id of a firm with this code, ignoring case.
+    async fn find_firm(&self, code: &str) -> Option<u32>;
     /// Ids of all instruments that are not retired, in ascending order.
     async fn instrument_ids(&self) -> Vec<u32>;
     async fn session_limits(&self, id: u32) -> Option<Limits>;
@@ -101,6 +105,18 @@ impl Known for StateMachine {
 
     async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32> {
         Self::find_instrument(self, symbol).map(|id| id.0)
+    }
+
+    async fn find_session(&self, user: &str) -> Option<u32> {
+        let is_named = |name: &[u8]| name.trim_ascii_end().eq_ignore_ascii_case(user.as_bytes());
+        let found = self.sessions().find(|session| is_named(&session.user));
+        found.map(|session| session.session.0)
+    }
+
+    async fn find_firm(&self, code: &str) -> Option<u32> {
+        let is_named = |name: &[u8]| name.trim_ascii_end().eq_ignore_ascii_case(code.as_bytes());
+        (1..=Self::bounds(self).firms_max)
+            .find(|id| self.firm_of(*id).is_some_and(|firm| is_named(&firm.code)))
     }
 
     async fn instrument_ids(&self) -> Vec<u32> {

@@ -4,8 +4,7 @@
 //! the record too (decision 0061). A promotion needs none: its own membership record has the operator. A leadership transfer
 //! commits no change, and never depends on its record.
 
-use super::commands::Reply;
-use super::server::CommandContext;
+use super::context::CommandContext;
 use super::submit::RESULT_PATIENCE;
 use lockstep_api::admin::protocol::{Command, Problem, ProblemCode};
 use lockstep_api::config::definition::record;
@@ -17,22 +16,6 @@ use std::time::Duration;
 
 /// Highest number of unfinished commands that are remembered. Beyond it, a poll writes its record again.
 const UNFINISHED_MAX: usize = 16;
-
-/// Commands that their operators repeat until they are done, and that this leader has recorded. By term.
-#[derive(Debug, Default)]
-pub struct Unfinished(Vec<(u32, AuditEntry)>);
-
-impl Unfinished {
-    /// Forgets an operator's command when a response ends it, so that the same command is recorded again next time.
-    pub(super) fn handle_reply(&mut self, command: &Command, identity: &str, reply: &Reply) {
-        let continues = |step: &Value| {
-            step["done"] == false || step["state"].as_str().is_some_and(|state| state != "done")
-        };
-        if !command.is_view() && !reply.as_ref().is_ok_and(continues) {
-            self.0.retain(|(_, entry)| entry.identity != identity);
-        }
-    }
-}
 
 impl CommandContext {
     /// Records a cluster command. If that fails, the command must not be executed.

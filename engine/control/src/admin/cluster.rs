@@ -1,12 +1,11 @@
 //! Shows the group of nodes, and moves its leadership.
 
-use super::commands::{Reply, json};
-use super::server::CommandContext;
+use super::context::CommandContext;
 use super::views::timed_out;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, ClusterView, CopiedView, CutOffView, DigestView, GroupPolicy, JoinView,
-    MemberView, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
-    SwitchView, TransferLeadership, TransferView,
+    AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, MemberView,
+    MembershipChange, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
+    SwitchView, SyncProgress, TransferLeadership, TransferView,
 };
 use lockstep_cluster::cut_off::{CutOffNode, Knows};
 use lockstep_cluster::{
@@ -39,7 +38,7 @@ impl CommandContext {
         }
     }
 
-    pub(super) async fn show_cluster(&mut self) -> Reply {
+    pub(super) async fn show_cluster(&mut self) -> Result<ClusterView, Problem> {
         let status = self.group_status().await?;
         let applied = self.status.applied();
         let consensus = &status.consensus;
@@ -60,7 +59,7 @@ impl CommandContext {
             },
             committed: consensus.committed.0,
             applied: applied.index.0,
-            serves: self.status.is_serving(),
+            serving: self.status.is_serving(),
             drill: status.is_drill,
             promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.outlook)),
             switch_refused: status.switch_refused.map(|why| why.to_string()),
@@ -68,26 +67,30 @@ impl CommandContext {
                 .into_iter()
                 .map(|node| member_view(node, clients(node), &status, applied, wall_ns))
                 .collect(),
-            cut_off: cut_off_views(&status),
+            fenced: fenced_views(&status),
         };
         let own = |member: &&mut MemberView| member.node == consensus.node.0;
         if let Some(sequence) = self.status.held()
             && let Some(member) = view.members.iter_mut().find(own)
         {
             let what = format!("waits before record {sequence}, which aborts it");
-            member.ailments.push(what);
+            member.problems.push(what);
         }
-        json(&view)
+        Ok(view)
     }
 
     /// Only where no node leads, and this one has the longest log.
-    pub(super) async fn accept_loss(&mut self, accepted: AcceptedLoss, identity: &str) -> Reply {
+    pub(super) async fn accept_loss(
+        &mut self,
+        accepted: AcceptedLoss,
+        identity: &str,
+    ) -> Result<(), Problem> {
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         match group.ask(Question::AcceptLoss(accepted)).await {
             Some(Answer::AcceptLoss(Ok(()))) => {
                 tracing::warn!(identity, "cluster: a loss was accepted");
-                json(&())
+                Ok(())
             }
             Some(Answer::AcceptLoss(Err(refused))) => {
                 let what = format!("{refused}; nothing was done");
@@ -103,7 +106,7 @@ impl CommandContext {
         old: Option<u64>,
         new: Option<u64>,
         is_standby: bool,
-    ) -> Reply {
+    ) -> Result<MembershipChange, Problem> {
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let question = Question::Join(Joining {
@@ -116,11 +119,11 @@ impl CommandContext {
             Some(Answer::Join(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
-        json(&join_view(node.0, old, progress))
+        Ok(join_view(node.0, old, progress))
     }
 
     /// Takes the next step to remove a node from the group.
-    pub(super) async fn remove_node(&mut self, node: u64) -> Reply {
+    pub(super) async fn remove_node(&mut self, node: u64) -> Result<MembershipChange, Problem> {
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let progress = match group.ask(Question::Remove(NodeId(node))).await {
@@ -128,24 +131,28 @@ impl CommandContext {
             Some(Answer::Remove(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
-        json(&join_view(node, None, progress))
+        Ok(join_view(node, None, progress))
     }
 
     /// Begins a change of the policy, or says that it is complete.
-    pub(super) async fn set_policy(&mut self, asked: SetPolicy, identity: &str) -> Reply {
-        let SetPolicy { policy, only_check } = asked;
+    pub(super) async fn set_policy(
+        &mut self,
+        asked: SetPolicy,
+        identity: &str,
+    ) -> Result<PolicyView, Problem> {
+        let SetPolicy { policy, dry_run } = asked;
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let wanted = match policy {
-            GroupPolicy::Durable => AcknowledgePolicy::Durable,
-            GroupPolicy::Replicated => AcknowledgePolicy::Replicated,
+            ClusterPolicy::Durable => AcknowledgePolicy::Durable,
+            ClusterPolicy::Replicated => AcknowledgePolicy::Replicated,
         };
-        let question = match only_check {
+        let question = match dry_run {
             true => Question::CheckPolicy(wanted),
             false => Question::SetPolicy(wanted),
         };
         let (started, done) = match group.ask(question).await {
-            Some(Answer::SetPolicy(Ok(()))) if only_check => {
+            Some(Answer::SetPolicy(Ok(()))) if dry_run => {
                 let what = "the cluster has the other policy: another command has changed it, or the change was lost in an \
                             election. `lockstep cluster status` shows it";
                 return Err(Problem::new(ProblemCode::Refused, what));
@@ -159,7 +166,7 @@ impl CommandContext {
             Some(Answer::SetPolicy(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
-        json(&PolicyView {
+        Ok(PolicyView {
             policy,
             started,
             done,
@@ -167,21 +174,25 @@ impl CommandContext {
     }
 
     /// Makes this node go on alone, because its group is lost.
-    pub(super) async fn promote(&mut self, asked: &PromoteNode, identity: &str) -> Reply {
+    pub(super) async fn promote(
+        &mut self,
+        asked: &PromoteNode,
+        identity: &str,
+    ) -> Result<PromotionView, Problem> {
         let status = self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let demand = PromotionDemand {
-            cut_off: asked.cut_off.clone(),
+            cut_off: asked.fenced_by.clone(),
             identity: identity.to_owned(),
             accept_clock: asked.accept_clock,
             accepted_loss: asked.accept_loss,
             since_ns: status.now_ns,
-            only_judge: asked.only_check,
+            only_judge: asked.dry_run,
         };
         let until_ns = group.steps().now_ns() + PROBE_TIMEOUT_NS;
         loop {
             let refused = match group.ask(Question::Promote(demand.clone())).await {
-                Some(Answer::Promote(Ok(outlook))) => return json(&promotion_view(&outlook)),
+                Some(Answer::Promote(Ok(outlook))) => return Ok(promotion_view(&outlook)),
                 Some(Answer::Promote(Err(refused))) => refused,
                 _ => return Err(timed_out()),
             };
@@ -194,7 +205,11 @@ impl CommandContext {
     }
 
     /// Moves the votes to the site of node `to`. Returns when a node of that site leads.
-    pub(super) async fn switch_site(&mut self, to: u64, identity: &str) -> Reply {
+    pub(super) async fn switch_site(
+        &mut self,
+        to: u64,
+        identity: &str,
+    ) -> Result<SwitchView, Problem> {
         let status = self.group_status().await?;
         let mut request = SwitchRequest {
             to: NodeId(to),
@@ -217,15 +232,15 @@ impl CommandContext {
                     voters,
                     policy,
                 }) => {
-                    return json(&SwitchView {
+                    return Ok(SwitchView {
                         from: status.consensus.node.0,
                         to: leader.0,
                         after_ms: (now_ns - asked_ns) / 1_000_000,
                         moved,
                         voters: voters.iter().map(|node| node.0).collect(),
                         policy: match policy {
-                            AcknowledgePolicy::Durable => GroupPolicy::Durable,
-                            AcknowledgePolicy::Replicated => GroupPolicy::Replicated,
+                            AcknowledgePolicy::Durable => ClusterPolicy::Durable,
+                            AcknowledgePolicy::Replicated => ClusterPolicy::Replicated,
                         },
                     });
                 }
@@ -257,11 +272,11 @@ impl CommandContext {
         &mut self,
         asked: &TransferLeadership,
         identity: &str,
-    ) -> Reply {
+    ) -> Result<TransferView, Problem> {
         let status = self.group_status().await?;
         let node = status.consensus.node.0;
         if asked.to == Some(node) && self.status.leading().is_some() {
-            return json(&TransferView {
+            return Ok(TransferView {
                 from: node,
                 to: node,
                 after_ms: 0,
@@ -283,7 +298,11 @@ impl CommandContext {
     }
 
     /// Waits until another node leads. `status`: from before.
-    async fn successor(&mut self, status: &GroupStatus, begun_ns: u64) -> Reply {
+    async fn successor(
+        &mut self,
+        status: &GroupStatus,
+        begun_ns: u64,
+    ) -> Result<TransferView, Problem> {
         let from = status.consensus.node.0;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let until_ns = begun_ns + TRANSFER_TIMEOUTS * status.silence_ns;
@@ -294,7 +313,7 @@ impl CommandContext {
                 "the successor has not taken over; `lockstep cluster status` shows who leads";
             return Err(Problem::new(ProblemCode::TimedOut, what));
         };
-        json(&TransferView {
+        Ok(TransferView {
             from,
             to,
             after_ms: (steps.now_ns() - begun_ns) / 1_000_000,
@@ -332,26 +351,26 @@ fn change_problem(refused: ChangeRefused) -> Problem {
     Problem::new(code, format!("{refused}; nothing was done"))
 }
 
-fn join_view(node: u64, replaces: Option<u64>, progress: Progress) -> JoinView {
+fn join_view(node: u64, replaces: Option<u64>, progress: Progress) -> MembershipChange {
     let mut copied = None;
-    let (state, lacks) = match progress {
-        Progress::Proposed => ("proposed", None),
-        Progress::Awaited => ("awaited", None),
+    let (state, lag_batches) = match progress {
+        Progress::Proposed => (ChangeState::Proposed, None),
+        Progress::Awaited => (ChangeState::AwaitingNode, None),
         Progress::Copying(Copied { done, all }) => {
-            copied = Some(CopiedView { done, all });
-            ("copying", None)
+            copied = Some(SyncProgress { done, total: all });
+            (ChangeState::Copying, None)
         }
-        Progress::Filling { lacks } => ("filling", Some(lacks)),
-        Progress::Apart => ("apart", None),
-        Progress::Stuck => ("stuck", None),
-        Progress::Changing => ("changing", None),
-        Progress::Done => ("done", None),
+        Progress::Filling { lacks } => (ChangeState::CatchingUp, Some(lacks)),
+        Progress::Apart => (ChangeState::Connecting, None),
+        Progress::Stuck => (ChangeState::Stuck, None),
+        Progress::Changing => (ChangeState::Reconfiguring, None),
+        Progress::Done => (ChangeState::Done, None),
     };
-    JoinView {
+    MembershipChange {
         node,
         replaces,
-        state: state.to_owned(),
-        lacks,
+        state,
+        lag_batches,
         copied,
     }
 }
@@ -366,15 +385,15 @@ fn role(role: Role) -> &'static str {
     }
 }
 
-fn cut_off_views(status: &GroupStatus) -> Vec<CutOffView> {
+fn fenced_views(status: &GroupStatus) -> Vec<FencedView> {
     let view = |known: &CutOffNode| {
         let link = status.links.iter().find(|link| link.node == known.node);
         let trouble = link.and_then(|link| link.trouble);
-        CutOffView {
+        FencedView {
             node: known.node.0,
             address: (known.address.port() != 0).then(|| known.address.to_string()),
-            told: known.knows == Knows::Told,
-            trouble: trouble.map(|why| why.to_string()),
+            notified: known.knows == Knows::Told,
+            error: trouble.map(|why| why.to_string()),
         }
     };
     status.cut_off.iter().map(view).collect()
@@ -386,13 +405,13 @@ fn promotion_view(outlook: &Outlook) -> PromotionView {
         timestamp: outlook.timestamp,
         time_step_ns: outlook.time_step.step_ns,
         clock_skew_ns: outlook.time_step.skew_ns,
-        lacks: outlook.lacks,
-        lacks_ms: outlook.lacks_ns / 1_000_000,
+        lag_records: outlook.lacks,
+        lag_ms: outlook.lacks_ns / 1_000_000,
         loss_known: outlook.is_loss_known,
-        away: outlook.away.iter().map(|node| node.0).collect(),
-        silent_ms: outlook.silent_ns.map(|ns| ns / 1_000_000),
+        unreachable: outlook.away.iter().map(|node| node.0).collect(),
+        last_contact_ms: outlook.silent_ns.map(|ns| ns / 1_000_000),
         unapplied: outlook.unapplied,
-        filled: outlook.is_filled,
+        synced: outlook.is_filled,
         becomes_durable: outlook.becomes_durable,
     }
 }
@@ -408,33 +427,33 @@ fn member_view(
     let mut view = MemberView {
         node: node.0,
         clients,
-        votes: consensus.membership.is_voter(node),
+        voter: consensus.membership.is_voter(node),
         standby: consensus.membership.standbys.contains(node),
         connected: true,
-        trouble: None,
+        error: None,
         version: Some(BuildVersion::of_this_program().to_string()),
         last: None,
         stored: None,
         sequence: None,
         timestamp: None,
-        behind: None,
-        lacks: None,
-        lacks_ms: None,
-        silent_ms: None,
-        ailments: Vec::new(),
+        lag_batches: None,
+        lag_records: None,
+        lag_ms: None,
+        last_contact_ms: None,
+        problems: Vec::new(),
         copied: None,
-        is_expendable: status.survives_loss_of(node),
+        quorum_survives: status.survives_loss_of(node),
         digest: None,
     };
     if node == consensus.node {
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
-        view.ailments = ailments(consensus.health);
+        view.problems = problems(consensus.health);
         tell_place(&mut view, &status.place);
         view.digest = Some(DigestView {
             index: applied.index.0,
             digest: format!("{:016x}", applied.digest),
             same_index: applied.index.0,
-            other_index: None,
+            diverged_index: None,
         });
         return view;
     }
@@ -442,7 +461,7 @@ fn member_view(
     view.connected = false;
     if let Some(link) = link {
         view.connected = link.is_up;
-        view.trouble = link.trouble.map(|why| why.to_string());
+        view.error = link.trouble.map(|why| why.to_string());
         view.version = link.version.map(|version| version.to_string());
     }
     if let Some(other) = status.others.iter().find(|other| other.node == node) {
@@ -450,19 +469,19 @@ fn member_view(
             tell_place(&mut view, place);
         }
         let copied = other.copied;
-        view.copied = copied.map(|Copied { done, all }| CopiedView { done, all });
+        view.copied = copied.map(|Copied { done, all }| SyncProgress { done, total: all });
         view.digest = other.state.map(|state| DigestView {
             index: state.index,
             digest: format!("{:016x}", state.digest),
             same_index: other.same_index,
-            other_index: (other.other_index != 0).then_some(other.other_index),
+            diverged_index: (other.other_index != 0).then_some(other.other_index),
         });
     }
     if let Some(peer) = consensus.peers.iter().find(|peer| peer.node == node) {
         tell_peer(&mut view, peer, status);
     }
     if let Some((_, lag)) = status.lags.iter().find(|(other, _)| *other == node) {
-        (view.lacks, view.lacks_ms) = (Some(lag.records), Some(lag.age_ms(wall_ns)));
+        (view.lag_records, view.lag_ms) = (Some(lag.records), Some(lag.age_ms(wall_ns)));
     }
     view
 }
@@ -476,8 +495,8 @@ fn tell_place(view: &mut MemberView, place: &Place) {
         Some(Restriction::TruncatedTail) => MemberView::TRUNCATED_TAIL,
         Some(Restriction::DataLoss) => MemberView::DATA_LOSS,
     };
-    if !view.ailments.iter().any(|name| name == forgot) {
-        view.ailments.push(forgot.to_owned());
+    if !view.problems.iter().any(|name| name == forgot) {
+        view.problems.push(forgot.to_owned());
     }
 }
 
@@ -488,27 +507,27 @@ fn tell_peer(view: &mut MemberView, peer: &PeerStatus, status: &GroupStatus) {
     };
     view.last = Some(peer.buffered.0);
     view.stored = Some(peer.stored.0);
-    view.behind = Some(status.consensus.last.0.saturating_sub(peer.buffered.0));
-    view.silent_ms = Some(status.now_ns.saturating_sub(heard_ns) / 1_000_000);
-    for ailment in ailments(peer.health) {
-        if !view.ailments.contains(&ailment) {
-            view.ailments.push(ailment);
+    view.lag_batches = Some(status.consensus.last.0.saturating_sub(peer.buffered.0));
+    view.last_contact_ms = Some(status.now_ns.saturating_sub(heard_ns) / 1_000_000);
+    for problem in problems(peer.health) {
+        if !view.problems.contains(&problem) {
+            view.problems.push(problem);
         }
     }
     if peer.must_be_filled {
-        let what = "lacks batches that no journal has";
-        view.ailments.push(what.to_owned());
+        let what = MemberView::BEHIND_RETENTION;
+        view.problems.push(what.to_owned());
     }
 }
 
-fn ailments(health: Health) -> Vec<String> {
+fn problems(health: Health) -> Vec<String> {
     let all = [
-        (health.engine_lags, "engine lags"),
-        (health.disk_fails, "disk fails"),
-        (health.clock_is_wrong, "clock is wrong"),
-        (health.lacks_cluster_time, "has no cluster time"),
-        (health.is_being_filled, "is being filled"),
-        (health.is_new, "has not met all"),
+        (health.engine_lags, MemberView::ENGINE_LAGGING),
+        (health.disk_fails, MemberView::DISK_FAILING),
+        (health.clock_is_wrong, MemberView::CLOCK_SKEW),
+        (health.lacks_cluster_time, MemberView::NO_CLUSTER_TIME),
+        (health.is_being_filled, MemberView::CATCHING_UP),
+        (health.is_new, MemberView::BOOTSTRAPPING),
     ];
     let present = all.iter().filter(|(is_so, _)| *is_so);
     present.map(|(_, name)| (*name).to_owned()).collect()

@@ -1,12 +1,10 @@
 //! Trading days by command: opened, closed now or later, and opened again.
 
-use super::commands::{Reply, json};
-use super::server::CommandContext;
+use super::context::CommandContext;
+use super::records::malformed;
 use super::views;
 use crate::schedule::Schedule;
-use lockstep_api::admin::protocol::{
-    Applied, CloseDayIn, Commanded, Problem, ProblemCode, RecordOutcome,
-};
+use lockstep_api::admin::protocol::{Applied, CloseDayIn, CommandResult, Problem, RecordOutcome};
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::record;
 use lockstep_api::day::{self, VenueDay};
@@ -19,7 +17,11 @@ const CLOSE_DELAY_MS_MAX: u64 = 3_600_000;
 
 impl CommandContext {
     /// Opens the day that is due now, or the day of a given date.
-    pub(super) async fn open_day(&mut self, date: Option<u32>, identity: &str) -> Reply {
+    pub(super) async fn open_day(
+        &mut self,
+        date: Option<u32>,
+        identity: &str,
+    ) -> Result<CommandResult, Problem> {
         let now_ns = self.venue_now_ns();
         let day = match date {
             None => day::day_at(&self.config.day, now_ns),
@@ -34,7 +36,7 @@ impl CommandContext {
 
     /// Opens the last date again, as a trading session with another name: the first session's stream has ended, and its
     /// numbers must not be used again.
-    pub(super) async fn reopen_day(&mut self, identity: &str) -> Reply {
+    pub(super) async fn reopen_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         let last = views::last_day(&self.queries).await?;
         let now_ns = self.venue_now_ns();
         let day = day::day_opened_at(&self.config.day, last.date, now_ns);
@@ -42,7 +44,12 @@ impl CommandContext {
         self.put_opening(&day, true, identity).await
     }
 
-    async fn put_opening(&mut self, day: &VenueDay, is_reopening: bool, identity: &str) -> Reply {
+    async fn put_opening(
+        &mut self,
+        day: &VenueDay,
+        is_reopening: bool,
+        identity: &str,
+    ) -> Result<CommandResult, Problem> {
         let last = views::last_day(&self.queries).await?;
         let mut open = day::day_open(day);
         if last.timeline != 0 && (is_reopening || day.date > last.date) {
@@ -77,19 +84,19 @@ impl CommandContext {
                     last.date
                 )
             } else {
-                return commanded(records);
+                return Ok(records.into());
             };
             let refused = records
                 .iter_mut()
                 .filter(|r| r.outcome == RecordOutcome::Refused);
             refused.for_each(|record| record.reason = Some(why.clone()));
-            return commanded(records);
+            return Ok(records.into());
         }
         self.schedule.note_opened(day.date);
-        json(&Commanded {
+        Ok(CommandResult {
             records,
             closes_at: Some(self.schedule.closes_at_ns().unwrap_or(0)),
-            ..Commanded::default()
+            ..CommandResult::default()
         })
     }
 
@@ -129,7 +136,7 @@ impl CommandContext {
         Ok((after, vec![note]))
     }
 
-    pub(super) async fn close_day(&mut self, identity: &str) -> Reply {
+    pub(super) async fn close_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         let record = record(&DayClose { _reserved: 0 }, &[], identity);
         let records = self.apply(&[record], identity).await;
         if records.iter().all(|r| r.outcome == RecordOutcome::Applied) {
@@ -139,12 +146,16 @@ impl CommandContext {
                 .map_or(0, |day| day.date);
             tracing::warn!("{date} will not open again by itself; use reopen-day");
         }
-        commanded(records)
+        Ok(records.into())
     }
 
     /// Announces a close, which [`Self::keep_day`] can cancel. The log has the announcement, so that it outlives a restart
     /// and a change of the leader.
-    pub(super) async fn close_day_in(&mut self, asked: &CloseDayIn, identity: &str) -> Reply {
+    pub(super) async fn close_day_in(
+        &mut self,
+        asked: &CloseDayIn,
+        identity: &str,
+    ) -> Result<CommandResult, Problem> {
         if asked.delay_ms > CLOSE_DELAY_MS_MAX {
             return Err(malformed(format!(
                 "close_day_in: {} ms: at most an hour; a later close belongs into day.half_days of the configuration",
@@ -157,7 +168,7 @@ impl CommandContext {
         let at_ns = self.venue_now_ns() + asked.delay_ms * 1_000_000;
         let records = self.apply(&[handover(at_ns, identity)], identity).await;
         if records.iter().any(|r| r.outcome == RecordOutcome::Refused) {
-            return commanded(records);
+            return Ok(records.into());
         }
         self.schedule.announce_close(at_ns, identity);
         tracing::warn!(
@@ -165,10 +176,10 @@ impl CommandContext {
             identity,
             "the trading day will be closed"
         );
-        self.announced(records)
+        Ok(self.announced(records))
     }
 
-    pub(super) async fn keep_day(&mut self, identity: &str) -> Reply {
+    pub(super) async fn keep_day(&mut self, identity: &str) -> Result<CommandResult, Problem> {
         if !self.schedule.keep_open() {
             return Err(views::not_found("no close was announced"));
         }
@@ -177,7 +188,7 @@ impl CommandContext {
             identity,
             "the announced close of the trading day was taken back"
         );
-        self.announced(records)
+        Ok(self.announced(records))
     }
 
     /// Reports once after a start what keeps members from trading: no open day, and halts, as after an outage. Only the
@@ -205,27 +216,16 @@ impl CommandContext {
         }
     }
 
-    fn announced(&self, records: Vec<Applied>) -> Reply {
-        json(&Commanded {
+    fn announced(&self, records: Vec<Applied>) -> CommandResult {
+        CommandResult {
             records,
             closes_at: Some(self.schedule.closes_at_ns().unwrap_or(0)),
-            ..Commanded::default()
-        })
+            ..CommandResult::default()
+        }
     }
 }
 
 /// The record that keeps an announced close; 0 = none is announced.
 pub(super) fn handover(closes_at: u64, identity: &str) -> Vec<u8> {
     record(&Handover { closes_at }, &[], identity)
-}
-
-fn malformed(what: impl Into<String>) -> Problem {
-    Problem::new(ProblemCode::Malformed, what)
-}
-
-pub(super) fn commanded(records: Vec<Applied>) -> Reply {
-    json(&Commanded {
-        records,
-        ..Commanded::default()
-    })
 }

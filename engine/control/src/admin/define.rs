@@ -1,6 +1,6 @@
 //! Turns definitions and their changes into records. Fields that a command does not name stay unchanged.
 
-use super::translate::{field, malformed, unsigned};
+use super::records::{field, malformed, unsigned};
 use lockstep_api::admin::protocol::{DefineFirm, DefineInstrument, DefineSession, Problem};
 use lockstep_api::config::definition::{
     InstrumentChange, InstrumentDefinition, SessionChange, SessionDefinition,

@@ -1,16 +1,16 @@
 //! Features of matching: turns a change into its record, and judges a change beforehand.
 
 mod change;
+mod explain;
 mod orders;
-mod present;
-mod story;
+mod state;
 mod warnings;
 
 pub use orders::orders_in;
-pub(super) use present::{all, operators};
-pub use present::{features_in, operators_in, symbol_of};
+pub(super) use state::{all, operators};
+pub use state::{features_in, operators_in, symbol_of};
 
-use super::translate::malformed;
+use super::records::malformed;
 use super::views;
 use lockstep_api::admin::protocol::{
     Command, ConfirmFeature, FeatureChecked, FeatureEvent, FeatureGuard, FeatureTime, FeatureValue,
@@ -25,9 +25,9 @@ use lockstep_record::command as body;
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, PartTag, Timestamp};
 use lockstep_runtime::notation::{feature_value, parse_feature_value};
-use present::Present;
-pub use story::Changed as FeatureChanged;
-use story::Teller;
+use state::FeatureSnapshot;
+
+use explain::Explainer;
 
 fn feature_of(name: &str) -> Result<&'static Feature, Problem> {
     let unknown = || {
@@ -146,7 +146,7 @@ fn guard_of(guard: &FeatureGuard) -> Guard {
         firms: guard.firms.unwrap_or(Guard::FIRMS_DEFAULT),
         lifetime: guard.lifetime_ns.unwrap_or(Guard::LIFETIME_DEFAULT),
         warn_only: guard.warn_only,
-        ..Guard::new(counts, reason, guard.most, guard.window_ns)
+        ..Guard::new(counts, reason, guard.threshold, guard.window_ns)
     }
 }
 
@@ -159,7 +159,7 @@ fn guard_view(guard: &Guard) -> FeatureGuard {
             Guarded::TradesThrough => FeatureEvent::TradesThrough,
         },
         reason: (guard.reason != 0).then_some(guard.reason),
-        most: guard.most,
+        threshold: guard.most,
         window_ns: guard.window,
         firms: Some(guard.firms),
         lifetime_ns: Some(guard.lifetime),
@@ -226,11 +226,16 @@ fn judge_for_venue(
 }
 
 impl Judged {
-    fn view(self, teller: &Teller<'_>, wanted: &FeatureValue, present: &Present) -> FeatureChecked {
+    fn view(
+        self,
+        explainer: &Explainer<'_>,
+        wanted: &FeatureValue,
+        present: &FeatureSnapshot,
+    ) -> FeatureChecked {
         let command = Command::ActivateFeature(wanted.clone());
         let refusal = self
             .refusal
-            .map(|why| teller.refusal(why, &command, present));
+            .map(|why| explainer.refusal(why, &command, present));
         FeatureChecked {
             name: wanted.name.clone(),
             before: self.before,
@@ -238,32 +243,33 @@ impl Judged {
             refusal,
             warnings: self.warnings,
             orders: None,
-            not_tried: None,
+            not_checked: None,
         }
     }
 }
 
 async fn check(
     queries: &EngineQueries,
-    teller: &Teller<'_>,
+    explainer: &Explainer<'_>,
     wanted: &FeatureValue,
 ) -> Result<FeatureChecked, Problem> {
     let asked = wanted.clone();
     let look = move |machine: &StateMachine, answer: &mut Option<_>| {
-        *answer = Some((judge(machine, &asked), Present::of(machine)));
+        *answer = Some((judge(machine, &asked), FeatureSnapshot::of(machine)));
     };
     let judged = queries.ask(None, look).await;
     let (judged, present) = judged.flatten().ok_or_else(views::timed_out)?;
-    Ok(judged?.view(teller, wanted, &present))
+    Ok(judged?.view(explainer, wanted, &present))
 }
 
 /// Judges an activation by a state that a tool has made from the log.
 pub fn check_in(machine: &StateMachine, wanted: &FeatureValue) -> Result<FeatureChecked, Problem> {
-    let teller = Teller {
+    let explainer = Explainer {
         day: &DayConfig::default(),
         by: &[],
     };
-    let mut checked = judge(machine, wanted)?.view(&teller, wanted, &Present::of(machine));
+    let mut checked =
+        judge(machine, wanted)?.view(&explainer, wanted, &FeatureSnapshot::of(machine));
     if wanted.symbol.is_none() && feature_of(&wanted.name)?.concerns_live_orders() {
         checked.add_orders(orders_in(machine, &wanted.name)?);
     }

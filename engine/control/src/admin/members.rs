@@ -3,9 +3,9 @@
 //!
 //! The state machine reads it from the log to decide whether a feature may be activated. So all nodes decide alike.
 
-use super::server::CommandContext;
+use super::context::CommandContext;
 use super::views;
-use lockstep_api::admin::protocol::{FeatureMember, Problem};
+use lockstep_api::admin::protocol::{NodeCapabilities, Problem};
 use lockstep_api::config::definition::record;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_cluster::{BuildVersion, members, reports};
@@ -43,7 +43,7 @@ impl CommandContext {
         self.submitter.push(&records).await
     }
 
-    pub(super) async fn feature_members(&mut self) -> Result<Vec<FeatureMember>, Problem> {
+    pub(super) async fn feature_members(&mut self) -> Result<Vec<NodeCapabilities>, Problem> {
         let members = known(&self.queries).await?;
         if members.is_empty() {
             // It runs alone, and the log need not know its program.
@@ -65,7 +65,7 @@ async fn known(queries: &EngineQueries) -> Result<Vec<Member>, Problem> {
 }
 
 /// The same from a state that a tool has made from the log.
-pub fn members_in(machine: &StateMachine) -> Vec<FeatureMember> {
+pub fn members_in(machine: &StateMachine) -> Vec<NodeCapabilities> {
     machine.members().iter().map(member_view).collect()
 }
 
@@ -83,7 +83,7 @@ fn lacking(
     reports.filter(lacks).collect()
 }
 
-fn member_view(member: &Member) -> FeatureMember {
+fn member_view(member: &Member) -> NodeCapabilities {
     let since = member.since;
     let is_known = since.sequence.0 != 0;
     let since = is_known.then_some(since.sequence.0);
@@ -93,13 +93,13 @@ fn member_view(member: &Member) -> FeatureMember {
         let features = REGISTRY.iter().filter(|feature| wanted(feature));
         features.map(|feature| feature.name.to_owned()).collect()
     };
-    FeatureMember {
+    NodeCapabilities {
         node: report.node,
         release: has_said.then(|| BuildVersion(report.release).to_string()),
-        program: has_said.then(|| hex::encode(report.program)),
+        binary_hash: has_said.then(|| hex::encode(report.program)),
         image_version: report.image_version,
         since,
-        lacks: names(&|feature| !member.has(feature)),
+        unsupported: names(&|feature| !member.has(feature)),
         excepted: names(&|feature| member.is_excepted(feature)),
     }
 }

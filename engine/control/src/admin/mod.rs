@@ -4,34 +4,38 @@
 //! record in the log like any other. A question about the state is small, and the engine answers it between two batches
 //! (docs/decisions/0006). The protocol is in docs/admin-protocol.md.
 
-mod asked;
-mod auction;
 mod audit;
-pub mod carriers;
+mod bypass;
+mod bypass_control;
 mod cluster;
-mod commands;
+pub mod command_log;
+mod context;
 mod days;
 mod define;
+mod dispatch;
+mod engine_state;
 mod feature;
+mod health;
 mod members;
+mod monitor;
 pub mod os;
 mod poison;
+mod records;
 mod reload;
-pub mod report;
 pub mod server;
 pub mod submit;
-mod supervise;
 mod term;
 pub mod translate;
 mod views;
-mod watch;
 
+pub use bypass_control::BypassControl;
+pub use context::CommandContext;
 pub use feature::{check_in, features_in, operators_in, orders_in, symbol_of};
 pub use members::members_in;
+pub use monitor::ClusterMonitor;
 pub use os::own_uid;
-pub use server::{AdminServer, CommandContext};
+pub use server::AdminServer;
 pub use term::Prepared;
-pub use watch::GroupWatch;
 
 #[cfg(test)]
 mod tests;

@@ -1,8 +1,7 @@
 //! Takes a record out of the log before which the engines of all nodes wait, because applying it aborts the process.
 
-use super::commands::{Reply, json};
-use super::server::CommandContext;
-use lockstep_api::admin::protocol::{Problem, ProblemCode};
+use super::context::CommandContext;
+use lockstep_api::admin::protocol::{CommandResult, Problem, ProblemCode};
 use lockstep_pipeline::poison::skip_record;
 
 fn refused(what: impl std::fmt::Display) -> Problem {
@@ -11,7 +10,11 @@ fn refused(what: impl std::fmt::Display) -> Problem {
 
 impl CommandContext {
     /// The record must be the one before which this node waits, and no other node may have applied it.
-    pub(super) async fn skip_poison(&mut self, sequence: u64, identity: &str) -> Reply {
+    pub(super) async fn skip_poison(
+        &mut self,
+        sequence: u64,
+        identity: &str,
+    ) -> Result<CommandResult, Problem> {
         if self.status.held().map(|held| held.0) != Some(sequence) {
             return Err(refused(self.why_not(sequence)));
         }
@@ -30,10 +33,7 @@ impl CommandContext {
             }
         }
         let record = skip_record(sequence, identity);
-        json(&lockstep_api::admin::protocol::Commanded {
-            records: self.apply(&[record], identity).await,
-            ..Default::default()
-        })
+        Ok(self.apply(&[record], identity).await.into())
     }
 
     fn why_not(&self, sequence: u64) -> String {

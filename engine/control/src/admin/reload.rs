@@ -3,12 +3,12 @@
 //! A user's password is only in the file, the user's session only in the log. `lockstep_order_entry::credentials` makes both
 //! take effect together.
 
-use super::asked::AskedState;
-use super::commands::{kind_name, kind_of};
-use super::server::CommandContext;
+use super::context::CommandContext;
+use super::engine_state::EngineState;
+use super::records::{kind_name, kind_of};
 use super::{translate, views};
 use lockstep_api::admin::protocol::{
-    Applied, Commanded, LoginChange, LoginChanged, Problem, ProblemCode, RecordOutcome,
+    Applied, CommandResult, LoginChange, LoginChanged, Problem, ProblemCode, RecordOutcome,
 };
 use lockstep_api::config::Config;
 use lockstep_api::proposals;
@@ -22,7 +22,7 @@ use std::collections::HashSet;
 
 impl CommandContext {
     /// Reads the file again. Shows its differences from the state and from the logins in force, or applies them.
-    pub async fn reload(&mut self, apply: bool, identity: &str) -> Result<Commanded, Problem> {
+    pub async fn reload(&mut self, apply: bool, identity: &str) -> Result<CommandResult, Problem> {
         let wanted = self.read_file()?;
         let credentials = passwords::credentials(&wanted)
             .map_err(|e| Problem::new(ProblemCode::Configuration, e.message))?;
@@ -33,11 +33,11 @@ impl CommandContext {
         if schedule.is_left_open() {
             proposals::leave_day_times(&mut proposals);
         }
-        let mut answer = Commanded {
+        let mut answer = CommandResult {
             restart_needed: restart_needed(&self.config, &wanted),
             sections: changed(&[("day", self.config.day != wanted.day)]),
             notes,
-            ..Commanded::default()
+            ..CommandResult::default()
         };
         // Rings, tables and files got their size at the start, and no memory is allocated while the venue trades.
         let before = proposals.len();
@@ -206,7 +206,7 @@ impl CommandContext {
     }
 
     async fn difference(&mut self, wanted: &Config) -> Result<Vec<Proposal>, Problem> {
-        let state = AskedState::new(&self.queries);
+        let state = EngineState::new(&self.queries);
         let proposals = proposals::explained_proposals(wanted, &state).await;
         if state.has_failed() {
             return Err(views::timed_out());
@@ -216,7 +216,7 @@ impl CommandContext {
 }
 
 /// Reports the changes of a reload in the event log.
-fn log(done: &Commanded, proposals: &[Proposal]) {
+fn log(done: &CommandResult, proposals: &[Proposal]) {
     for (record, proposal) in done.records.iter().zip(proposals) {
         let changes = match record.changes.is_empty() {
             true => "new".to_owned(),

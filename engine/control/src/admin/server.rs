@@ -7,35 +7,23 @@
     reason = "the simulator submits commands without a socket"
 )]
 
-use super::audit::Unfinished;
-use super::carriers::Carriers;
-use super::feature::FeatureChanged;
-use super::submit::Submitter;
-use super::watch::GroupWatch;
-use super::{os, report};
-use crate::disk_space::SpaceWatch;
-use crate::schedule::Schedule;
-use lockstep_api::admin::frame::{ANSWER_LENGTH_MAX, FrameReader, REQUEST_LENGTH_MAX, write_frame};
+use super::context::CommandContext;
+use super::{command_log, os};
+use lockstep_api::admin::frame::{
+    FrameReader, REQUEST_LENGTH_MAX, RESPONSE_LENGTH_MAX, write_frame,
+};
 use lockstep_api::admin::protocol::{
-    Answer, NOTE_LENGTH_MAX, Outcome, Problem, ProblemCode, Request, VERSION,
+    NOTE_LENGTH_MAX, Outcome, Problem, ProblemCode, Request, Response, VERSION,
 };
 use lockstep_api::config::{AdminConfig, Config, Peer, Role, SOCKET_PATH_MAX};
-use lockstep_cluster::GroupQueries;
-use lockstep_order_entry::passwords::Passwords;
-use lockstep_pipeline::questions::EngineQueries;
-use lockstep_pipeline::status::Status;
-use lockstep_runtime::event_log::Bucket;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::poll::SharedInterests;
-use lockstep_storage::snapshot::SnapshotRequest;
 use std::fs;
 use std::io::{self, Read, Write};
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::{FileTypeExt, PermissionsExt};
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 /// Highest number of connections. If all are taken, a new one replaces the one that has been silent longest.
@@ -46,44 +34,6 @@ const ACCEPTS_MAX: usize = 64;
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Highest number of bytes read from a connection at once.
 const READ_BYTES: usize = 16 << 10;
-
-/// Everything that is needed to execute commands.
-#[derive(Debug)]
-pub struct CommandContext {
-    pub config: Config,
-    pub queries: EngineQueries,
-    /// Consensus of a group; `None`: this node runs alone.
-    pub group: Option<GroupQueries>,
-    pub submitter: Submitter,
-    pub schedule: Schedule,
-    pub passwords: Passwords,
-    pub space: SpaceWatch,
-    pub status: Arc<Status>,
-    /// `None`: there is no agent for snapshots.
-    pub snapshots: Option<Arc<SnapshotRequest>>,
-    pub carriers: Carriers,
-    /// Limits how many lines users without permission can cause in the event log.
-    pub refusals: Bucket,
-    /// `None`: the node runs alone.
-    pub watch: Option<GroupWatch>,
-    pub platform: SharedPlatform,
-    /// The last changes of features that this node has carried out: their records, and who gave the command.
-    pub featured: Vec<FeatureChanged>,
-    pub unfinished: Unfinished,
-}
-
-impl CommandContext {
-    /// Present venue time, in ns since the Unix epoch. Days and instruments change by the same clock.
-    pub fn venue_now_ns(&self) -> u64 {
-        let wall_ns = self.platform.wall_ns();
-        wall_ns.saturating_add(self.status.clock_ahead_ns(wall_ns))
-    }
-
-    /// How far venue time is ahead of the wall clock.
-    pub fn clock_ahead_ns(&self) -> u64 {
-        self.status.clock_ahead_ns(self.platform.wall_ns())
-    }
-}
 
 #[derive(Debug)]
 struct Connection {
@@ -97,7 +47,7 @@ struct Connection {
     ending: bool,
     last_active: Instant,
     /// Of commands that are repeated until they are done.
-    steps: report::Steps,
+    steps: command_log::Steps,
 }
 
 /// The listener and its connections.
@@ -232,7 +182,7 @@ impl AdminServer {
                 sent: 0,
                 ending: false,
                 last_active: Instant::now(),
-                steps: report::Steps::default(),
+                steps: command_log::Steps::default(),
             });
         }
     }
@@ -311,13 +261,13 @@ impl Connection {
                     let (outcome, next) = context
                         .execute_page(&request.command, after, &identity)
                         .await;
-                    if !self.steps.is_repetition(&request.command, &outcome) {
-                        report::command(&self.peer, &identity, &request.command, &outcome);
+                    if !self.steps.is_repetition(&outcome) {
+                        command_log::command(&self.peer, &identity, &request.command, &outcome);
                     }
                     (request.id, outcome, next)
                 }
                 Err((id, problem)) => {
-                    report::not_permitted(context, &self.peer, &problem);
+                    command_log::not_permitted(context, &self.peer, &problem);
                     (id, Outcome::Error(problem), None)
                 }
             };
@@ -330,12 +280,7 @@ impl Connection {
     fn admit(&self, content: &[u8]) -> Result<(Request, String), (u64, Problem)> {
         let malformed = |what: String| Problem::new(ProblemCode::Malformed, what);
         let request = Request::parse(content)?;
-        let allowed = match self.role {
-            None => false,
-            Some(Role::View) => request.command.is_view(),
-            Some(Role::Operate) => true,
-        };
-        if !allowed {
+        if self.role < Some(request.command.attributes().role) {
             let what = format!(
                 "user {} may not do that; `[admin]` of the configuration lists who may",
                 self.peer.uid
@@ -348,16 +293,16 @@ impl Connection {
     }
 
     fn answer(&mut self, id: u64, outcome: Outcome, next: Option<u32>) {
-        let answer = |outcome| Answer {
+        let answer = |outcome| Response {
             version: VERSION,
             id,
             outcome,
             next,
         };
         let mut content = serde_json::to_vec(&answer(outcome)).unwrap_or_default();
-        if content.is_empty() || content.len() > ANSWER_LENGTH_MAX {
+        if content.is_empty() || content.len() > RESPONSE_LENGTH_MAX {
             let what = format!(
-                "the request was executed, but its response is longer than {ANSWER_LENGTH_MAX} bytes"
+                "the request was executed, but its response is longer than {RESPONSE_LENGTH_MAX} bytes"
             );
             let problem = Problem::new(ProblemCode::Unreported, what);
             content = serde_json::to_vec(&answer(Outcome::Error(problem))).unwrap_or_default();

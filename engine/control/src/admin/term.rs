@@ -2,9 +2,9 @@
 //!
 //! The log has no calendar and no passwords: they come from this node's configuration file. It also looks at its own disks.
 
-use super::asked::AskedState;
 use super::audit::audit_record;
-use super::server::CommandContext;
+use super::context::CommandContext;
+use super::engine_state::EngineState;
 use super::{days, views};
 use crate::schedule::Schedule;
 use lockstep_api::admin::protocol::{Command, Problem, ProblemCode};
@@ -183,7 +183,7 @@ impl CommandContext {
         let mut all = match prepared {
             Some(prepared) => prepared.proposals,
             None => {
-                let state = AskedState::new(&self.queries);
+                let state = EngineState::new(&self.queries);
                 let all = proposals::explained_proposals(&self.config, &state).await;
                 (!state.has_failed()).then_some(all)?
             }
@@ -236,14 +236,7 @@ impl CommandContext {
     /// Only the leader's commands count; views are answered everywhere.
     pub(super) fn check_leads(&self, command: &Command) -> Result<(), Problem> {
         let cluster = &self.config.cluster;
-        let is_local = command.is_view()
-            || matches!(
-                command,
-                Command::TakeSnapshot
-                    | Command::AcceptLoss(_)
-                    | Command::PromoteNode(_)
-                    | Command::SwitchSite(_)
-            );
+        let is_local = command.attributes().runs_on_any_node;
         if !cluster.is_group() || is_local || self.status.is_serving() {
             return Ok(());
         }

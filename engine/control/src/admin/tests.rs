@@ -245,8 +245,8 @@ fn a_change_of_a_session_keeps_what_it_does_not_name() {
 #[test]
 fn a_change_of_limits_keeps_those_it_does_not_name() {
     let mut venue = Venue::new();
-    venue.does(r#"{"set_limits":{"scope":{"firm":1},"open_orders_max":5,"long_max":100}}"#);
-    venue.does(r#"{"set_limits":{"scope":{"firm":1},"order_quantity_max":7,"long_max":0}}"#);
+    venue.does(r#"{"set_limits":{"firm":1,"open_orders_max":5,"long_max":100}}"#);
+    venue.does(r#"{"set_limits":{"firm":1,"order_quantity_max":7,"long_max":0}}"#);
     let limits = at_once(Known::firm_limits(&venue.machine, 1)).unwrap();
     let found = (
         limits.open_orders_max,
@@ -254,13 +254,43 @@ fn a_change_of_limits_keeps_those_it_does_not_name() {
         limits.long_max,
     );
     assert_eq!(found, (5, 7, 0));
-    venue.does(r#"{"set_limits":{"scope":{"session":1},"gross_max":0,"open_notional_max":3}}"#);
+    venue.does(r#"{"set_limits":{"session":1,"gross_max":0,"open_notional_max":3}}"#);
     let limits = at_once(Known::session_limits(&venue.machine, 1)).unwrap();
     assert_eq!(limits.open_notional_max, 3);
-    let nobody = r#"{"set_limits":{"scope":{"session":7},"open_orders_max":5}}"#;
+    let nobody = r#"{"set_limits":{"session":7,"open_orders_max":5}}"#;
     venue.is_no_command(nobody, ProblemCode::NotFound, "session 7");
-    let venue_s = r#"{"set_limits":{"scope":"venue","open_orders_max":5}}"#;
-    venue.refuses(venue_s, Refusal::Value);
+    let both = r#"{"set_limits":{"session":1,"firm":1,"open_orders_max":5}}"#;
+    venue.is_no_command(both, ProblemCode::Malformed, "exactly one");
+}
+
+#[test]
+fn resolves_session_and_firm_names() {
+    let mut venue = Venue::new();
+    venue.does(r#"{"set_limits":{"session":"bob","open_orders_max":5}}"#);
+    venue.does(r#"{"set_limits":{"firm":"Beta","open_orders_max":6}}"#);
+    let session = at_once(Known::session_limits(&venue.machine, 2)).unwrap();
+    let firm = at_once(Known::firm_limits(&venue.machine, 2)).unwrap();
+    assert_eq!((session.open_orders_max, firm.open_orders_max), (5, 6));
+    venue.is_no_command(
+        r#"{"kill":{"session":"BO"}}"#,
+        ProblemCode::NotFound,
+        "user BO",
+    );
+    venue.is_no_command(r#"{"kill":{"firm":""}}"#, ProblemCode::NotFound, "no firm");
+}
+
+/// A request with a forgotten field must never select the whole venue.
+#[test]
+fn rejects_an_empty_selection() {
+    let mut venue = Venue::new();
+    for (command, remedy) in [
+        (r#"{"kill":{}}"#, "`venue`"),
+        (r#"{"halt":{}}"#, "`all`"),
+        (r#"{"mass_cancel":{}}"#, "`all`"),
+        (r#"{"set_schedule":{"symbol":"AAPL"}}"#, "`none`"),
+    ] {
+        venue.is_no_command(command, ProblemCode::Malformed, remedy);
+    }
 }
 
 #[test]
@@ -316,7 +346,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
         (5, 86_399_999, u32::MAX, 7)
     );
     venue.refuses(&schedule(r#""trading_ms":5,"closed_ms":5"#), Refusal::Value);
-    venue.does(&schedule(""));
+    venue.does(r#"{"set_schedule":{"symbol":"MSFT","none":true}}"#);
     assert_eq!(
         at_once(Known::schedule(&venue.machine, 2))
             .unwrap()
@@ -332,7 +362,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
 fn every_instrument_is_set_but_those_that_are_retired() {
     let mut venue = Venue::new();
     venue.does(r#"{"retire_instrument":{"symbol":"AAPL"}}"#);
-    venue.does(r#"{"set_state":{"state":"halted"}}"#);
+    venue.does(r#"{"halt":{"all":true}}"#);
     assert_eq!((venue.state(1), venue.state(2)), (b'C', b'H'));
     venue.refuses(
         r#"{"define_instrument":{"id":1,"lot_size":5}}"#,
@@ -404,12 +434,12 @@ fn commands() -> impl Strategy<Value = String> {
         r#"{"define_instrument":{"id":NUMBER,"static_collar":OTHER,"indication_interval_ms":OTHER}}"#,
         r#"{"define_instrument":{"id":1,"tick_bands":[{"from_price":NUMBER,"tick_size":OTHER}],"lot_size":OTHER}}"#,
         r#"{"define_instrument":{"id":2,"allocation":"top-share","top_share":NUMBER}}"#,
-        r#"{"set_entry":{"scope":{"firm":NUMBER},"entry":"killed"}}"#,
+        r#"{"kill":{"firm":NUMBER}}"#,
         r#"{"mass_cancel":{"session":NUMBER,"symbol":"WORD","side":"B"}}"#,
         r#"{"cancel_order":{"session":NUMBER,"user_ref":OTHER}}"#,
         r#"{"break_trade":{"match_number":NUMBER,"reason":"S"}}"#,
-        r#"{"set_limits":{"scope":{"session":NUMBER},"open_notional_max":OTHER}}"#,
-        r#"{"set_limits":{"scope":{"firm":NUMBER},"long_max":OTHER,"gross_max":NUMBER}}"#,
+        r#"{"set_limits":{"session":NUMBER,"open_notional_max":OTHER}}"#,
+        r#"{"set_limits":{"firm":NUMBER,"long_max":OTHER,"gross_max":NUMBER}}"#,
         r#"{"set_throttle":{"session":NUMBER,"messages_max":OTHER,"window_ns":NUMBER}}"#,
         r#"{"set_protection":{"session":NUMBER,"group_id":7,"window_ns":OTHER,"quantity_max":NUMBER}}"#,
         r#"{"reset_protection":{"session":NUMBER}}"#,
@@ -464,14 +494,14 @@ fn every_operators_kind_has_a_command() {
         r#"{"define_instrument":{"id":1,"lot_size":1}}"#,
         r#"{"set_state":{"symbol":"AAPL","state":"halted"}}"#,
         r#"{"start_auction":{"symbol":"AAPL","auction":"opening","duration_ms":1}}"#,
-        r#"{"set_schedule":{"symbol":"AAPL","schedule":{}}}"#,
+        r#"{"set_schedule":{"symbol":"AAPL","none":true}}"#,
         r#"{"set_reference_price":{"symbol":"AAPL","price":0}}"#,
-        r#"{"set_entry":{"scope":"venue","entry":"enabled"}}"#,
-        r#"{"disconnect_session":{"id":1}}"#,
+        r#"{"enable":{"venue":true}}"#,
+        r#"{"disconnect_session":{"session":1}}"#,
         r#"{"mass_cancel":{"all":true}}"#,
         r#"{"cancel_order":{"session":1,"user_ref":1}}"#,
         r#"{"break_trade":{"match_number":1,"reason":"S"}}"#,
-        r#"{"set_limits":{"scope":{"firm":1}}}"#,
+        r#"{"set_limits":{"firm":1}}"#,
         r#"{"set_throttle":{"session":1,"messages_max":0,"window_ns":0}}"#,
         r#"{"set_protection":{"session":1,"window_ns":0}}"#,
         r#"{"reset_protection":{"session":1}}"#,
@@ -491,7 +521,7 @@ fn every_operators_kind_has_a_command() {
         let request = Request::parse(text.as_bytes()).expect(command);
         let records = at_once(translate::records(&request.command, &venue.machine));
         let records = records.expect(command).expect(command);
-        given.extend(records.iter().map(|r| super::commands::kind_of(r).0));
+        given.extend(records.iter().map(|r| super::records::kind_of(r).0));
         venue.put(&records);
     }
     // Bounds come from the file; days, the members of a group and records to skip have their own commands, and nodes report and

@@ -1,109 +1,200 @@
-//! Turns commands into records. Fields that a command does not name are taken from the present state.
+//! Translates commands into records. Fields that a command omits are taken from the current state.
 //!
-//! The result depends only on the command and the known state. The state machine judges the record, and nothing here
-//! may panic because of a command's content.
+//! The result depends only on the command and that state. The state machine validates the record, and nothing here may
+//! panic because of a command's content.
 
+use super::records::{malformed, unsigned};
 use super::views::{self, not_found};
-use super::{auction, define, feature, supervise};
-use lockstep_api::admin::protocol::{Command, Problem, ProblemCode, SetState};
-use lockstep_api::config::definition;
-use lockstep_api::config::definition::padded;
-use lockstep_api::proposals::Known;
+use super::{define, feature};
+use lockstep_api::admin::protocol::{
+    Auction, Command, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule,
+    SetState, StartAuction, State,
+};
+use lockstep_api::proposals::{self, Known};
 use lockstep_record::command as body;
 
-/// The records of a command. `None` for commands that are not only records: views, reload, snapshots and days.
+/// The records of a command. `None` for a command that has its own handler in `dispatch.rs`.
 pub async fn records(
     command: &Command,
     known: &impl Known,
 ) -> Result<Option<Vec<Vec<u8>>>, Problem> {
+    if let Some(set) = state_change(command) {
+        let (_, records) = set_state(&set, known).await?;
+        return Ok(Some(records));
+    }
     let record = match command {
-        Command::ShowStatus
-        | Command::ShowDay
-        | Command::ShowBounds
-        | Command::ShowCounters
-        | Command::ShowFirms
-        | Command::ShowSessions
-        | Command::ShowInstruments
-        | Command::ShowFirm(_)
-        | Command::ShowSession(_)
-        | Command::ShowInstrument(_)
-        | Command::ShowBook(_)
-        | Command::ShowOrders(_)
-        | Command::ShowPositions(_)
-        | Command::ShowStatistics(_)
-        | Command::ShowTrade(_)
-        | Command::ShowFeatures
-        | Command::ShowFeatureMembers
-        | Command::ShowFeatureOrders(_)
-        | Command::ShowFeatureOperators
-        | Command::CheckFeature(_)
-        | Command::OpenDay
-        | Command::OpenDayOf(_)
-        | Command::ReopenDay
-        | Command::CloseDay
-        | Command::CloseDayIn(_)
-        | Command::KeepDay
-        | Command::Reload(_)
-        | Command::TakeSnapshot
-        | Command::ShowSnapshot(_)
-        | Command::ShowCarriers
-        | Command::SetBypass(_)
-        | Command::CapturePackets
-        | Command::ShowCluster
-        | Command::TransferLeadership(_)
-        | Command::ReplaceNode(_)
-        | Command::AddNode(_)
-        | Command::RemoveNode(_)
-        | Command::SetPolicy(_)
-        | Command::SwitchSite(_)
-        | Command::PromoteNode(_)
-        | Command::SkipPoison(_)
-        | Command::AcceptLoss(_) => return Ok(None),
-        Command::SetState(set) => return set_state(set, known).await.map(Some),
-        Command::StartAuction(start) => auction::start_auction(start, known).await?,
-        Command::SetSchedule(set) => auction::set_schedule(set, known).await?,
-        Command::SetReferencePrice(set) => auction::set_reference_price(set, known).await?,
+        Command::StartAuction(start) => start_auction(start, known).await?,
+        Command::SetSchedule(set) => set_schedule(set, known).await?,
+        Command::SetReferencePrice(set) => unsigned(&body::SetReferencePrice {
+            price: set.price,
+            instrument: instrument_id(&set.symbol, known).await?,
+            _reserved: 0,
+        }),
+        Command::RetireInstrument(retire) => unsigned(&body::RetireInstrument {
+            instrument: instrument_id(&retire.symbol, known).await?,
+            _reserved: [0; 4],
+        }),
         Command::DefineFirm(define) => define::firm(define)?,
         Command::DefineSession(define) => define::session(define, known).await?,
         Command::DefineInstrument(define) => define::instrument(define, known).await?,
-        Command::SetEntry(set) => unsigned(&supervise::set_entry(set)),
-        Command::DisconnectSession(session) => disconnect(session.id),
-        Command::MassCancel(cancel) => unsigned(&supervise::mass_cancel(cancel, known).await?),
-        Command::CancelOrder(cancel) => unsigned(&supervise::cancel_order(cancel)),
-        Command::BreakTrade(trade) => unsigned(&supervise::break_trade(trade)?),
-        Command::SetLimits(set) => unsigned(&supervise::set_limits(set, known).await?),
-        Command::SetThrottle(set) => unsigned(&supervise::set_throttle(set)),
-        Command::SetProtection(set) => unsigned(&supervise::set_protection(set)),
-        Command::ResetProtection(reset) => unsigned(&supervise::reset_protection(reset)),
-        Command::SetPosition(set) => unsigned(&supervise::set_position(set, known).await?),
-        Command::RetireInstrument(retire) => unsigned(&body::RetireInstrument {
-            instrument: instrument_of(&retire.symbol, known).await?,
-            _reserved: [0; 4],
+        Command::Enable(scope) => set_entry(scope, b'E', known).await?,
+        Command::Disable(scope) => set_entry(scope, b'D', known).await?,
+        Command::Kill(scope) => set_entry(scope, b'K', known).await?,
+        Command::DisconnectSession(which) => disconnect(session_id(&which.session, known).await?),
+        Command::MassCancel(cancel) => mass_cancel(cancel, known).await?,
+        Command::CancelOrder(cancel) => unsigned(&body::OperatorCancel {
+            reference: cancel.reference,
+            session: session_id(&cancel.session, known).await?,
+            user_ref_num: cancel.user_ref,
+            user_ref_idx: cancel.user_ref_index,
+            _reserved: [0; 7],
+        }),
+        Command::BreakTrade(trade) => unsigned(&body::BreakTrade {
+            match_number: trade.match_number,
+            reason: letter("reason", trade.reason)?,
+            _reserved: [0; 7],
+        }),
+        Command::SetLimits(set) => set_limits(set, known).await?,
+        Command::SetThrottle(set) => unsigned(&body::SetThrottle {
+            // Without a limit there is no window, whatever the command's default is.
+            window: if set.messages_max == 0 {
+                0
+            } else {
+                set.window_ns
+            },
+            session: session_id(&set.session, known).await?,
+            messages_max: set.messages_max,
+        }),
+        Command::SetProtection(set) => unsigned(&body::SetProtection {
+            window: set.window_ns,
+            quantity_max: set.quantity_max,
+            session: session_id(&set.session, known).await?,
+            executions_max: set.executions_max,
+            group_id: set.group_id.unwrap_or(0),
+            by_group: set.group_id.is_some().into(),
+            _reserved: [0; 5],
+        }),
+        Command::ResetProtection(reset) => unsigned(&body::ResetProtection {
+            session: session_id(&reset.session, known).await?,
+            group_id: reset.group_id.unwrap_or(0),
+            by_group: reset.group_id.is_some().into(),
+            _reserved: 0,
+        }),
+        Command::SetPosition(set) => unsigned(&body::SetPosition {
+            position: set.position,
+            firm: firm_id(&set.firm, known).await?,
+            instrument: instrument_id(&set.symbol, known).await?,
         }),
         Command::SetGrace(set) => unsigned(&body::SetGrace {
             grace: set.grace_ns,
         }),
         Command::SetProtocolLevel(set) => unsigned(&body::SetProtocolLevel {
-            session: set.session,
+            session: session_id(&set.session, known).await?,
             level: set.level,
             _reserved: [0; 3],
         }),
-        Command::ActivateFeature(wanted) => {
-            feature::activate(wanted, instrument_if(wanted.symbol.as_ref(), known).await?)?
-        }
-        Command::RevertFeature(wanted) => {
-            feature::revert(wanted, instrument_if(wanted.symbol.as_ref(), known).await?)?
-        }
+        Command::ActivateFeature(wanted) => feature::activate(
+            wanted,
+            instrument_or_all(wanted.symbol.as_ref(), known).await?,
+        )?,
+        Command::RevertFeature(wanted) => feature::revert(
+            wanted,
+            instrument_or_all(wanted.symbol.as_ref(), known).await?,
+        )?,
         Command::FinaliseFeature(wanted) => feature::finalise(wanted)?,
         Command::ConfirmFeature(wanted) => feature::confirm(wanted)?,
         Command::SetFeatureOperators(set) => feature::set_operators(*set)?,
+        _ => return Ok(None),
     };
     Ok(Some(vec![record]))
 }
 
-/// A record without an operator. The identity is added when the record is sent to the log.
-pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
-    definition::record(body, &[], "")
+/// The general form of a command that changes trading states.
+pub(super) fn state_change(command: &Command) -> Option<SetState> {
+    let (state, instruments) = match command {
+        Command::SetState(set) => return Some(set.clone()),
+        Command::Halt(instruments) => (State::Halted, instruments),
+        Command::Resume(instruments) => (State::Trading, instruments),
+        Command::Close(instruments) => (State::Closed, instruments),
+        _ => return None,
+    };
+    Some(SetState {
+        state,
+        symbol: instruments.symbol.clone(),
+        all: instruments.all,
+    })
+}
+
+/// The selected instruments, and one record for each.
+pub(super) async fn set_state(
+    set: &SetState,
+    known: &impl Known,
+) -> Result<(Vec<u32>, Vec<Vec<u8>>), Problem> {
+    let ids = match (&set.symbol, set.all) {
+        (Some(symbol), false) => vec![instrument_id(symbol, known).await?],
+        (None, true) => known.instrument_ids().await,
+        _ => return Err(malformed("give exactly one of `symbol` and `all`")),
+    };
+    let record = |&instrument: &u32| {
+        unsigned(&body::SetInstrumentState {
+            instrument,
+            state: set.state.letter(),
+            _reserved: [0; 3],
+        })
+    };
+    let records = ids.iter().map(record).collect();
+    Ok((ids, records))
+}
+
+async fn start_auction(start: &StartAuction, known: &impl Known) -> Result<Vec<u8>, Problem> {
+    let (state, default_next) = match start.auction {
+        Auction::Opening => (State::OpeningAuction, NextState::Trading),
+        Auction::Volatility => (State::VolatilityAuction, NextState::Trading),
+        Auction::Closing => (State::ClosingAuction, NextState::Closed),
+    };
+    let next_state = match start.next_state.unwrap_or(default_next) {
+        NextState::Trading => State::Trading,
+        NextState::Closed => State::Closed,
+    };
+    Ok(unsigned(&body::StartAuction {
+        instrument: instrument_id(&start.symbol, known).await?,
+        duration_ms: start.duration_ms,
+        random_end_ms: start.random_end_ms,
+        state: state.letter(),
+        next_state: next_state.letter(),
+        _reserved: [0; 2],
+    }))
+}
+
+async fn set_schedule(set: &SetSchedule, known: &impl Known) -> Result<Vec<u8>, Problem> {
+    // An empty schedule is valid, but must be requested explicitly.
+    if set.schedule.is_empty() != set.none {
+        return Err(malformed("set_schedule: give either a time or `none`"));
+    }
+    let instrument = instrument_id(&set.symbol, known).await?;
+    Ok(unsigned(&proposals::set_schedule(
+        instrument,
+        &set.schedule.schedule(),
+    )))
+}
+
+async fn set_entry(scope: &Scope, state: u8, known: &impl Known) -> Result<Vec<u8>, Problem> {
+    let (id, scope) = match (&scope.session, &scope.firm, scope.venue) {
+        (Some(session), None, false) => (session_id(session, known).await?, b'S'),
+        (None, Some(firm), false) => (firm_id(firm, known).await?, b'F'),
+        (None, None, true) => (0, b'V'),
+        _ => {
+            return Err(malformed(
+                "give exactly one of `session`, `firm` and `venue`",
+            ));
+        }
+    };
+    Ok(unsigned(&body::SetEntryState {
+        id,
+        scope,
+        state,
+        _reserved: [0; 2],
+    }))
 }
 
 pub(super) fn disconnect(session: u32) -> Vec<u8> {
@@ -113,45 +204,106 @@ pub(super) fn disconnect(session: u32) -> Vec<u8> {
     })
 }
 
-async fn set_state(set: &SetState, known: &impl Known) -> Result<Vec<Vec<u8>>, Problem> {
-    let ids = match &set.symbol {
-        Some(symbol) => vec![instrument_of(symbol, known).await?],
-        None => known.instrument_ids().await,
-    };
-    let record = |instrument| {
-        unsigned(&body::SetInstrumentState {
-            instrument,
-            state: set.state.letter(),
-            _reserved: [0; 3],
-        })
-    };
-    Ok(ids.into_iter().map(record).collect())
+async fn mass_cancel(cancel: &MassCancel, known: &impl Known) -> Result<Vec<u8>, Problem> {
+    let has_filter = cancel.session.is_some()
+        || cancel.firm.is_some()
+        || cancel.symbol.is_some()
+        || cancel.side.is_some()
+        || cancel.group_id.is_some();
+    // A record without a filter cancels every order of the venue, which must be requested explicitly.
+    if has_filter == cancel.all {
+        return Err(malformed("mass_cancel: give either a filter or `all`"));
+    }
+    if [&cancel.session, &cancel.firm].contains(&&Some(IdOrName::Id(0))) {
+        return Err(malformed("mass_cancel: session and firm ids begin at 1"));
+    }
+    Ok(unsigned(&body::OperatorMassCancel {
+        session: match &cancel.session {
+            Some(session) => session_id(session, known).await?,
+            None => 0,
+        },
+        firm: match &cancel.firm {
+            Some(firm) => firm_id(firm, known).await?,
+            None => 0,
+        },
+        instrument: instrument_or_all(cancel.symbol.as_ref(), known).await?,
+        group_id: cancel.group_id.unwrap_or(0),
+        by_group: cancel.group_id.is_some().into(),
+        side: cancel.side.map_or(Ok(0), |side| letter("side", side))?,
+    }))
 }
 
-pub(super) fn malformed(what: impl Into<String>) -> Problem {
-    Problem::new(ProblemCode::Malformed, what)
+/// A record always sets all limits, so those that the command omits are repeated.
+async fn set_limits(set: &SetLimits, known: &impl Known) -> Result<Vec<u8>, Problem> {
+    let (id, scope, kind, before) = match (&set.session, &set.firm) {
+        (Some(session), None) => {
+            let id = session_id(session, known).await?;
+            (id, b'S', "session", known.session_limits(id).await)
+        }
+        (None, Some(firm)) => {
+            let id = firm_id(firm, known).await?;
+            (id, b'F', "firm", known.firm_limits(id).await)
+        }
+        _ => {
+            return Err(malformed(
+                "set_limits: give exactly one of `session` and `firm`",
+            ));
+        }
+    };
+    let before = before.ok_or_else(|| not_found(format!("no {kind} {id}")))?;
+    Ok(unsigned(&body::SetLimits {
+        order_notional_max: set.order_notional_max.unwrap_or(before.order_notional_max),
+        open_notional_max: set.open_notional_max.unwrap_or(before.open_notional_max),
+        long_max: set.long_max.unwrap_or(before.long_max),
+        short_max: set.short_max.unwrap_or(before.short_max),
+        gross_max: set.gross_max.unwrap_or(before.gross_max),
+        order_quantity_max: set.order_quantity_max.unwrap_or(before.order_quantity_max),
+        open_orders_max: set.open_orders_max.unwrap_or(before.open_orders_max),
+        id,
+        scope,
+        _reserved: [0; 3],
+    }))
 }
 
-/// The instrument with this symbol, or 0 for the whole venue.
-async fn instrument_if(symbol: Option<&String>, known: &impl Known) -> Result<u32, Problem> {
-    match symbol {
-        Some(symbol) => instrument_of(symbol, known).await,
-        None => Ok(0),
+/// Checks a one-letter code of the wire protocol.
+fn letter(name: &str, value: char) -> Result<u8, Problem> {
+    let byte = u8::try_from(value).ok().filter(u8::is_ascii_graphic);
+    byte.ok_or_else(|| {
+        malformed(format!(
+            "{name} {value:?}: must be a printable ASCII character"
+        ))
+    })
+}
+
+async fn session_id(session: &IdOrName, known: &impl Known) -> Result<u32, Problem> {
+    match session {
+        IdOrName::Id(id) => Ok(*id),
+        IdOrName::Name(user) => known
+            .find_session(user)
+            .await
+            .ok_or_else(|| views::unknown_user(user)),
     }
 }
 
-/// The instrument with this symbol.
-pub(super) async fn instrument_of(symbol: &str, known: &impl Known) -> Result<u32, Problem> {
+async fn firm_id(firm: &IdOrName, known: &impl Known) -> Result<u32, Problem> {
+    match firm {
+        IdOrName::Id(id) => Ok(*id),
+        IdOrName::Name(code) => known
+            .find_firm(code)
+            .await
+            .ok_or_else(|| views::unknown_firm(code)),
+    }
+}
+
+async fn instrument_id(symbol: &str, known: &impl Known) -> Result<u32, Problem> {
     let found = known.find_instrument(views::symbol(symbol)?).await;
     found.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))
 }
 
-/// Text as a field of fixed length. The state machine checks its content.
-pub(super) fn field<const N: usize>(name: &str, value: &str) -> Result<[u8; N], Problem> {
-    let graphic = value.bytes().all(|b| b.is_ascii_graphic());
-    if value.is_empty() || value.len() > N || !graphic {
-        let what = format!("{name} {value:?}: must be 1 to {N} printable characters");
-        return Err(malformed(what));
+/// The instrument with this symbol, or 0 for the whole venue.
+async fn instrument_or_all(symbol: Option<&String>, known: &impl Known) -> Result<u32, Problem> {
+    match symbol {
+        Some(symbol) => instrument_id(symbol, known).await,
+        None => Ok(0),
     }
-    Ok(padded(value))
 }

@@ -10,10 +10,10 @@ use crate::stage::{MakeAgent, made};
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
 use lockstep_cluster::OperatorRequests;
 use lockstep_cluster::{GroupQueries, reports};
-use lockstep_control::admin::carriers::Carriers;
-use lockstep_control::admin::report::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
+use lockstep_control::admin::BypassControl;
+use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
-use lockstep_control::admin::{AdminServer, CommandContext, GroupWatch};
+use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
 use lockstep_control::run::{Commands, OperatorHelper, OperatorParts, Skips};
 use lockstep_journal::storage::Storage;
 use lockstep_net::BypassRequests;
@@ -240,7 +240,10 @@ impl<'a> Builder<'a> {
         let context = CommandContext {
             config: self.config.clone(),
             queries: EngineQueries::new(ends.queries, steps.clone()).with_waker(ends.engine_waker),
-            watch: ends.cluster.is_some().then(|| GroupWatch::new(report())),
+            watch: ends
+                .cluster
+                .is_some()
+                .then(|| ClusterMonitor::new(report())),
             group: ends
                 .cluster
                 .map(|requests| GroupQueries::new(requests, steps.clone())),
@@ -258,7 +261,7 @@ impl<'a> Builder<'a> {
             snapshots: self
                 .has_snapshots()
                 .then(|| Arc::clone(&self.snapshot_request)),
-            carriers: Carriers {
+            bypass: BypassControl {
                 requests: ends.bypass,
                 steps: steps.clone(),
                 captured_at_ns: 0,

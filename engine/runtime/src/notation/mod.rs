@@ -10,6 +10,7 @@ mod duration;
 mod escape;
 mod feature;
 mod time_of_day;
+pub mod utc;
 
 pub use decimal::{
     PRICE_PLACES, Price, parse_percent, parse_price, percent, short_price, wide_price,

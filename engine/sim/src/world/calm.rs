@@ -137,7 +137,7 @@ mod tests {
     use crate::auditor::Told;
     use crate::diary::Diary;
     use crate::scenario::Scenario;
-    use lockstep_api::admin::protocol::{Command, OpenDayOf};
+    use lockstep_api::admin::protocol::{Command, OpenDay};
 
     /// A venue that has run for two seconds without faults.
     fn venue() -> World {
@@ -161,7 +161,10 @@ mod tests {
         let mut absent = world.members.pop().unwrap();
         absent.cut();
         for date in [20_261_218, 20_261_219] {
-            for command in [Command::CloseDay, Command::OpenDayOf(OpenDayOf { date })] {
+            for command in [
+                Command::CloseDay,
+                Command::OpenDay(OpenDay { date: Some(date) }),
+            ] {
                 let node = world.machines[0].node.as_ref().unwrap();
                 (world.operator).give(&node.commands, command, &world.diary);
                 trade(&mut world, 2);

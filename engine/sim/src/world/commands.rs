@@ -11,8 +11,8 @@ use crate::random::Random;
 use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
 use lockstep_api::admin::protocol::{
-    self, AddNode, Command, GroupPolicy, Outcome, RemoveNode, ReplaceNode, SetPolicy,
-    TransferLeadership,
+    self, AddNode, ChangeState, ClusterPolicy, Command, Outcome, RemoveNode, ReplaceNode, Reply,
+    SetPolicy, TransferLeadership,
 };
 use lockstep_cluster::members;
 use lockstep_journal::folder::GroupMembers;
@@ -250,10 +250,10 @@ impl World {
             Replace => Command::ReplaceNode(ReplaceNode { node, by: new }),
             Policy => Command::SetPolicy(SetPolicy {
                 policy: match group.is_replicated {
-                    true => GroupPolicy::Durable,
-                    false => GroupPolicy::Replicated,
+                    true => ClusterPolicy::Durable,
+                    false => ClusterPolicy::Replicated,
                 },
-                only_check: false,
+                dry_run: false,
             }),
             SwitchSite => Command::SwitchSite(protocol::SwitchSite {
                 to: group.learners[0],
@@ -279,24 +279,26 @@ impl World {
         response: Option<Outcome>,
     ) -> Result<bool, Broken> {
         if let Some((at, node)) = operation.joining {
-            return Ok(self.prepare_host(at, node, response)? == "done");
+            return Ok(self.prepare_host(at, node, response)? == Some(ChangeState::Done));
         }
-        let view = match response {
-            Some(Outcome::Ok(view)) => view,
+        let is_complete = match response {
+            // A removal may be preceded by a leadership transfer, whose reply completes nothing.
+            Some(Outcome::Ok(Reply::Transfer(_))) => false,
+            Some(Outcome::Ok(reply)) => !reply.is_in_progress(),
             Some(Outcome::Error(problem)) => {
                 self.diary
                     .note(format_args!("the command is refused: {}", problem.message));
-                serde_json::Value::Null
+                false
             }
-            None => serde_json::Value::Null,
+            None => false,
         };
         Ok(match operation.kind {
-            ClusterCommand::Policy => view["done"] == true,
             ClusterCommand::Transfer => self.leader().is_some_and(|at| at != operation.leader),
             ClusterCommand::SwitchSite => self.leader().is_some_and(|at| {
                 operation.standbys.contains(&at) && !self.machines[at].voters().is_empty()
             }),
-            _ => view["state"] == "done",
+
+            _ => is_complete,
         })
     }
 

@@ -13,8 +13,8 @@ use crate::rule::{Broken, Rule};
 use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, Command, JoinView, Outcome, PromoteNode, RemoveNode, SwitchSite,
-    TransferLeadership,
+    AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, RemoveNode, Reply,
+    SwitchSite, TransferLeadership,
 };
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -349,7 +349,7 @@ impl World {
 
     /// Brings the host at `at` in as the standby `node`. The operator repeats the command until it is done.
     fn join(&mut self, at: usize, node: u64, answer: Option<Outcome>) -> Result<(), Broken> {
-        if self.prepare_host(at, node, answer)? == "done" {
+        if self.prepare_host(at, node, answer)? == Some(ChangeState::Done) {
             self.diary.note(format_args!("node {node} is a standby"));
             self.sites.step = Step::Rest;
             return Ok(());
@@ -371,21 +371,19 @@ impl World {
         at: usize,
         node: u64,
         answer: Option<Outcome>,
-    ) -> Result<String, Broken> {
+    ) -> Result<Option<ChangeState>, Broken> {
         let state = match answer {
-            Some(Outcome::Ok(view)) => serde_json::from_value::<JoinView>(view)
-                .map(|view| view.state)
-                .unwrap_or_default(),
+            Some(Outcome::Ok(Reply::Membership(change))) => Some(change.state),
             Some(Outcome::Error(problem)) => {
                 self.diary.note(format_args!(
                     "node {node} does not join yet: {}",
                     problem.message
                 ));
-                String::new()
+                None
             }
-            None => String::new(),
+            _ => None,
         };
-        if state == "awaited" && self.machines[at].duty == Duty::Free {
+        if state == Some(ChangeState::AwaitingNode) && self.machines[at].duty == Duty::Free {
             self.diary.note(format_args!(
                 "host {at} gets an empty journal as node {node}"
             ));
@@ -500,10 +498,10 @@ impl World {
             self.sites.rivals = rivals.collect();
         }
         let command = Command::PromoteNode(PromoteNode {
-            cut_off: "the simulator says so".to_owned(),
+            fenced_by: "the simulator says so".to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: true,
-            only_check: false,
+            dry_run: false,
         });
         let planned = self.sites.failure;
         self.command(at, command, &[at]);

@@ -33,9 +33,9 @@ pub struct TriedOrders {
     pub sequence: u64,
     pub tried: u64,
     /// Orders that cannot get the feature's new field.
-    pub without_new_form: u64,
+    pub unmigratable: u64,
     /// Orders that would be cancelled if the feature were taken back.
-    pub without_old_form: u64,
+    pub cancelled_by_revert: u64,
     /// The orders of both kinds. There may be more than these rows name.
     pub rows: Vec<FoundOrders>,
 }
@@ -68,8 +68,8 @@ impl Trial {
             self.tried.tried += 1;
             match trial {
                 OrderTrial::Kept => continue,
-                OrderTrial::NoNewForm => self.tried.without_new_form += 1,
-                OrderTrial::NoOldForm => self.tried.without_old_form += 1,
+                OrderTrial::NoNewForm => self.tried.unmigratable += 1,
+                OrderTrial::NoOldForm => self.tried.cancelled_by_revert += 1,
             }
             self.name(machine, place);
         }

@@ -2,21 +2,20 @@
 
 use crate::admin::confirm::{answer, confirm_hit, for_ever, is_terminal, is_yes};
 use crate::admin::connection::NodeConnection;
-use crate::admin::{Reach, look_for, print, read, table, with_look};
+use crate::admin::{Reach, print, table, with_verification_hint};
 use crate::output::complain;
 use lockstep_api::admin::protocol::{
-    AskedFor, AskedView, Command, Commanded, ConfirmFeature, FeatureChecked, FeatureOperators,
-    FeatureOrders, FeatureValue, RecordOutcome, RevertFeature, ShowFeatureOrders,
+    Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders,
+    FeatureValue, PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature,
+    ShowFeatureOrders, UnexpectedReply,
 };
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::escaped;
-use serde::de::DeserializeOwned;
 
 /// Gives a command, and says in one line what is in force now, or why it was refused.
 pub fn change(reach: &Reach, command: Command, node: &mut NodeConnection<'_>) -> Result<(), Fatal> {
-    let look = look_for(&command);
-    let answer = node.ask(command).map_err(with_look(look))?;
-    let commanded: Commanded = read(&answer)?;
+    let hint = with_verification_hint(&command);
+    let commanded: CommandResult = node.view(command).map_err(&hint)?;
     let mut records = commanded.records.iter();
     let failed = [RecordOutcome::Refused, RecordOutcome::Reverted];
     let failed = records.find(|record| failed.contains(&record.outcome));
@@ -27,15 +26,15 @@ pub fn change(reach: &Reach, command: Command, node: &mut NodeConnection<'_>) ->
         let why = format!("{}: {}", table::outcome(record.outcome), escaped(why));
         return Err(Fatal::new(ExitCode::CheckFailed, why));
     }
-    print(reach, &answer, || {
+    print(reach, &commanded, || {
         let lines = commanded.notes.iter().map(|note| escaped(note) + "\n");
-        Ok(lines.collect())
+        lines.collect()
     })?;
-    table::verdict(&commanded).map_err(with_look(look))
+    table::verdict(&commanded).map_err(hint)
 }
 
 /// Looks before a command is given. If the node does not answer, the command was not given.
-fn look_first<T: DeserializeOwned>(
+fn look_first<T: TryFrom<Reply, Error = UnexpectedReply>>(
     node: &mut NodeConnection<'_>,
     command: Command,
 ) -> Result<T, Fatal> {
@@ -59,15 +58,15 @@ pub fn show_orders(
         return Ok(());
     }
     let checked: FeatureChecked = look_first(node, Command::CheckFeature(wanted.clone()))?;
-    if let Some(why) = &checked.not_tried {
-        complain(table::feature::not_tried(why).trim_end());
+    if let Some(why) = &checked.not_checked {
+        complain(table::feature::not_checked(why).trim_end());
     }
     let Some(orders) = &checked.orders else {
         return Ok(());
     };
     complain(table::feature::orders(orders).trim_end());
     match checked.refusal {
-        Some(why) if orders.without_new_form != 0 => {
+        Some(why) if orders.unmigratable != 0 => {
             let why = format!("nothing was done: {}", escaped(&why));
             Err(Fatal::new(ExitCode::CheckFailed, why))
         }
@@ -87,13 +86,13 @@ pub fn revert(
             node.view::<FeatureOrders>(Command::ShowFeatureOrders(ShowFeatureOrders { name }));
         // A revert must be possible when the node is too busy to say what it hits.
         if let Ok(orders) = asked
-            && orders.without_old_form != 0
+            && orders.cancelled_by_revert != 0
         {
             complain(table::feature::orders(&orders).trim_end());
             node.hang_up();
             confirm_hit(&format!(
                 "it cancels {} orders, which only {} knows",
-                orders.without_old_form,
+                orders.cancelled_by_revert,
                 escaped(&wanted.name)
             ))?;
         }
@@ -105,19 +104,19 @@ pub fn revert(
 /// request that the operator has seen before. Without it, a person is asked.
 pub fn confirm(
     reach: &Reach,
-    name: &str,
-    record: Option<u64>,
+    ConfirmFeature { name, record }: ConfirmFeature,
     node: &mut NodeConnection<'_>,
 ) -> Result<(), Fatal> {
-    let name = (name != "operators").then(|| name.to_owned());
+    let name = name.filter(|name| name != "operators");
     let waiting: FeatureOperators = look_first(node, Command::ShowFeatureOperators)?;
-    let is_this =
-        |asked: &&AskedView| asked.feature.as_ref().map(|feature| &feature.name) == name.as_ref();
+    let is_this = |asked: &&PendingChange| {
+        asked.feature.as_ref().map(|feature| &feature.name) == name.as_ref()
+    };
     // If something else waits or nothing, the node's refusal says so.
-    let asked = waiting.asked.as_ref().filter(is_this);
+    let asked = waiting.pending.as_ref().filter(is_this);
     if let Some(asked) = asked {
         complain(format_args!("asked for: {}", table::feature::asked(asked)));
-        if let (AskedFor::Finalise, Some(name), false) = (asked.what, &name, reach.yes) {
+        if let (PendingAction::Finalise, Some(name), false) = (asked.action, &name, reach.yes) {
             let hit = for_ever(name, node)?;
             node.hang_up();
             confirm_hit(&hit)?;

@@ -1,9 +1,10 @@
 //! The group of nodes as text.
 
-use super::{columns, heading, site};
-use crate::journal::time::Utc;
-use lockstep_api::admin::protocol::{ClusterView, CopiedView, MemberView};
+use super::site;
+use crate::table::Table;
+use lockstep_api::admin::protocol::{ClusterView, MemberView, SyncProgress};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::utc::Utc;
 
 pub fn status(view: &ClusterView) -> String {
     let names = [
@@ -12,14 +13,13 @@ pub fn status(view: &ClusterView) -> String {
         "version",
         "last",
         "stored",
-        "behind",
-        "silent",
+        "lag",
+        "contact",
         "state",
-        "if it died",
+        "if it fails",
     ];
-    let mut rows = vec![heading(&names)];
-    rows.extend(view.members.iter().map(|member| row(view, member)));
-    let table = columns(&rows);
+    let mut table = Table::new(names).align_numbers();
+    table.extend(view.members.iter().map(|member| row(view, member)));
     format!(
         "{}{table}{}{}",
         headline(view),
@@ -40,7 +40,7 @@ fn headline(view: &ClusterView) -> String {
         Some(leader) => format!("node {leader} leads in term {term}; this is node {node}, {role}"),
         None => format!("NO NODE LEADS, as far as node {node} ({role}, term {term}) knows"),
     };
-    let voters = view.members.iter().filter(|member| member.votes).count();
+    let voters = view.members.iter().filter(|member| member.voter).count();
     let place = match view.policy.as_str() {
         "durable" => "on the disks",
         _ => "in the memory",
@@ -76,14 +76,14 @@ pub fn check_leader(view: &ClusterView) -> Result<(), Fatal> {
 
 fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
     let number = |value: Option<u64>| value.map_or_else(|| "-".to_owned(), |v| v.to_string());
-    let role = match (view.leader == Some(member.node), member.votes) {
+    let role = match (view.leader == Some(member.node), member.voter) {
         (true, _) => "leader",
         (false, true) => "follower",
         (false, false) if member.standby => "standby",
         (false, false) => "learner",
     };
     let silent = member
-        .silent_ms
+        .last_contact_ms
         .map_or_else(|| "-".to_owned(), |ms| format!("{ms} ms"));
     vec![
         member.node.to_string(),
@@ -91,38 +91,38 @@ fn row(view: &ClusterView, member: &MemberView) -> Vec<String> {
         member.version.clone().unwrap_or_else(|| "-".to_owned()),
         number(member.last),
         number(member.stored),
-        number(member.behind),
+        number(member.lag_batches),
         silent,
         state(member),
-        match member.is_expendable {
+        match member.quorum_survives {
             None => "-".to_owned(),
-            Some(true) => "the group goes on".to_owned(),
-            Some(false) => "THE GROUP STOPS".to_owned(),
+            Some(true) => "quorum holds".to_owned(),
+            Some(false) => "QUORUM LOST".to_owned(),
         },
     ]
 }
 
 /// How far a new node has copied the log.
-pub fn mebibytes(copied: CopiedView) -> String {
-    format!("{} of {} MiB", copied.done >> 20, copied.all >> 20)
+pub fn mebibytes(copied: SyncProgress) -> String {
+    format!("{} of {} MiB", copied.done >> 20, copied.total >> 20)
 }
 
 fn state(member: &MemberView) -> String {
     if let Some(copied) = member.copied.filter(|_| member.connected) {
         return format!("copies the log: {}", mebibytes(copied));
     }
-    match (member.connected, &member.trouble) {
+    match (member.connected, &member.error) {
         (false, Some(why)) => format!("NOT CONNECTED: {why}"),
         (false, None) => "NOT CONNECTED".to_owned(),
-        (true, _) if member.ailments.is_empty() => "well".to_owned(),
-        (true, _) => member.ailments.join(", "),
+        (true, _) if member.problems.is_empty() => "healthy".to_owned(),
+        (true, _) => member.problems.join(", "),
     }
 }
 
 /// Whether the states are the same, as far as the node that answers knows.
 pub fn digests(view: &ClusterView) -> String {
-    let mut rows = vec![heading(&["node", "batch", "digest", "state"])];
-    rows.extend(view.members.iter().map(|member| {
+    let mut table = Table::new(["node", "batch", "digest", "state"]).align_numbers();
+    table.extend(view.members.iter().map(|member| {
         let Some(digest) = &member.digest else {
             return vec![
                 member.node.to_string(),
@@ -131,7 +131,7 @@ pub fn digests(view: &ClusterView) -> String {
                 "not known".into(),
             ];
         };
-        let state = match (digest.other_index, digest.same_index) {
+        let state = match (digest.diverged_index, digest.same_index) {
             (Some(other), _) => format!("DIFFERS since batch {other}"),
             (None, 0) => "not yet compared".to_owned(),
             (None, same) => format!("the same up to batch {same}"),
@@ -139,7 +139,7 @@ pub fn digests(view: &ClusterView) -> String {
         let index = digest.index.to_string();
         vec![member.node.to_string(), index, digest.digest.clone(), state]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
 /// An error if a state differs.
@@ -149,7 +149,7 @@ pub fn check_digests(view: &ClusterView) -> Result<(), Fatal> {
         .iter()
         .filter_map(|member| member.digest.as_ref());
     match digests
-        .filter(|digest| digest.other_index.is_some())
+        .filter(|digest| digest.diverged_index.is_some())
         .count()
     {
         0 => Ok(()),
@@ -186,7 +186,7 @@ fn hint_of_stranger(view: &ClusterView) -> Option<String> {
     if view.leader.is_some() || others().any(|member| member.connected) {
         return None;
     }
-    let strangers: Vec<_> = others().filter(|m| m.trouble.is_some()).collect();
+    let strangers: Vec<_> = others().filter(|m| m.error.is_some()).collect();
     Some(match strangers[..] {
         [] => return None,
         // With one other node, nobody can say which of the two is wrong.
@@ -203,9 +203,9 @@ fn hint_of_stranger(view: &ClusterView) -> Option<String> {
 
 /// Why connected voters are restricted while there is no leader, and how to get one.
 fn restriction_hints(view: &ClusterView) -> Vec<String> {
-    let voters = || view.members.iter().filter(|member| member.votes);
+    let voters = || view.members.iter().filter(|member| member.voter);
     let hint = |member: &MemberView| {
-        let has = |name: &str| member.ailments.iter().any(|ailment| ailment == name);
+        let has = |name: &str| member.problems.iter().any(|problem| problem == name);
         let why = if has(MemberView::TRUNCATED_TAIL) {
             "it truncated its log tail at its start, and that may have been acknowledged data"
         } else if has(MemberView::DATA_LOSS) {
@@ -241,7 +241,7 @@ fn hint(view: &ClusterView) -> String {
         .map(|member| {
             let node = member.node;
             let start = format!("Node {node}: start it (`lockstep serve`), or mend the network.");
-            let remedy = match (member.votes, member.standby) {
+            let remedy = match (member.voter, member.standby) {
                 (true, _) => format!("`lockstep cluster replace {node}`"),
                 (false, true) => format!(
                     "`lockstep cluster remove {node}`, then `lockstep cluster add --standby`"
@@ -250,7 +250,7 @@ fn hint(view: &ClusterView) -> String {
                     format!("`lockstep cluster remove {node}`, then `lockstep cluster add`")
                 }
             };
-            match member.trouble {
+            match member.error {
                 Some(_) => format!("Node {node}: correct what is wrong, then start it again."),
                 None if view.leader.is_none() => start,
                 None => format!("{start} If its disk is lost: {remedy} on the leader."),
@@ -278,28 +278,28 @@ fn hint(view: &ClusterView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::CutOffView;
+    use lockstep_api::admin::protocol::FencedView;
 
-    fn member(node: u64, is_expendable: bool) -> MemberView {
+    fn member(node: u64, quorum_survives: bool) -> MemberView {
         MemberView {
             node,
             clients: format!("10.0.0.{node}:9001"),
-            votes: true,
+            voter: true,
             standby: false,
-            lacks: None,
-            lacks_ms: None,
+            lag_records: None,
+            lag_ms: None,
             connected: true,
-            trouble: None,
+            error: None,
             version: Some("0.1.0".to_owned()),
             last: Some(90),
             sequence: Some(1_000),
             timestamp: Some(0),
             stored: Some(88),
-            behind: Some(0),
-            silent_ms: Some(3),
-            ailments: Vec::new(),
+            lag_batches: Some(0),
+            last_contact_ms: Some(3),
+            problems: Vec::new(),
             copied: None,
-            is_expendable: Some(is_expendable),
+            quorum_survives: Some(quorum_survives),
             digest: None,
         }
     }
@@ -307,8 +307,8 @@ mod tests {
     #[test]
     fn an_operator_sees_which_loss_the_group_would_not_survive() {
         let mut dead = member(3, true);
-        (dead.connected, dead.silent_ms) = (false, None);
-        dead.trouble = Some("its group key is another one".to_owned());
+        (dead.connected, dead.last_contact_ms) = (false, None);
+        dead.error = Some("its group key is another one".to_owned());
         let view = ClusterView {
             node: 1,
             role: "leader".to_owned(),
@@ -317,19 +317,19 @@ mod tests {
             policy: "durable".to_owned(),
             committed: 88,
             applied: 88,
-            serves: false,
+            serving: false,
             drill: false,
             promotion: None,
             switch_refused: None,
             members: vec![member(1, false), member(2, false), dead],
-            cut_off: Vec::new(),
+            fenced: Vec::new(),
         };
         let text = status(&view);
         let lines: Vec<_> = text.lines().collect();
         assert_eq!(lines[0], "node 1 leads in term 7");
         assert!(lines[1].ends_with("on the disks of 2 of 3 nodes"), "{text}");
-        assert!(lines[4].ends_with("THE GROUP STOPS"), "{text}");
-        let third = "NOT CONNECTED: its group key is another one  the group goes on";
+        assert!(lines[4].ends_with("QUORUM LOST"), "{text}");
+        let third = "NOT CONNECTED: its group key is another one  quorum holds";
         assert!(lines[6].ends_with(third), "{text}");
         assert!(
             lines[7].starts_with("Node 3: correct what is wrong"),
@@ -340,20 +340,20 @@ mod tests {
         // Story: the standby was there, and taking over had been switched off for five years (Tokyo, 1 October 2020).
         let mut with_standby = view.clone();
         let standby = &mut with_standby.members[1];
-        (standby.votes, standby.standby) = (false, true);
-        (standby.lacks, standby.lacks_ms) = (Some(7), Some(4));
+        (standby.voter, standby.standby) = (false, true);
+        (standby.lag_records, standby.lag_ms) = (Some(7), Some(4));
         let text = status(&with_standby);
         assert!(
             text.contains("7 records of the last 4 ms would be lost"),
             "{text}"
         );
         let standby = &mut with_standby.members[1];
-        standby.lacks_ms = Some(60_000);
+        standby.lag_ms = Some(60_000);
         standby.version = Some("0.0.9".to_owned());
-        standby.ailments = vec!["disk fails".to_owned()];
+        standby.problems = vec!["disk failing".to_owned()];
         with_standby.switch_refused = Some("it is Sunday".to_owned());
         let text = status(&with_standby);
-        for problem in ["disk fails", "release 0.0.9", "the last 60000 ms"] {
+        for problem in ["disk failing", "release 0.0.9", "the last 60000 ms"] {
             let begin = "STANDBY 2 COULD NOT TAKE OVER WELL";
             let mut warnings = text.lines().filter(|line| line.starts_with(begin));
             assert!(warnings.any(|line| line.contains(problem)), "{text}");
@@ -368,14 +368,14 @@ mod tests {
 
         // Story: a lost site got its power back and traded again. Nobody had known that its nodes had still to be told.
         let mut alone = view.clone();
-        let cut_off = |node, address: Option<&str>, told| CutOffView {
+        let cut_off = |node, address: Option<&str>, notified| FencedView {
             node,
             address: address.map(str::to_owned),
-            told,
-            trouble: None,
+            notified,
+            error: None,
         };
         let address = Some("10.0.0.1:9100");
-        alone.cut_off = vec![
+        alone.fenced = vec![
             cut_off(7, address, false),
             cut_off(8, None, false),
             cut_off(9, address, true),
@@ -400,7 +400,7 @@ mod tests {
 
         // Story: the command ended with 0 although no node led, and did not say what to do.
         apart.leader = None;
-        apart.members[2].trouble = None;
+        apart.members[2].error = None;
         let text = status(&apart);
         assert!(text.starts_with("NO NODE LEADS"), "{text}");
         assert!(
@@ -411,7 +411,7 @@ mod tests {
 
         // Two of three nodes are connected, and still there is no leader.
         assert!(!text.contains("is restricted"), "{text}");
-        apart.members[0].ailments = vec![MemberView::TRUNCATED_TAIL.to_owned()];
+        apart.members[0].problems = vec![MemberView::TRUNCATED_TAIL.to_owned()];
         let text = status(&apart);
         for part in [
             "Node 1 is restricted: it truncated its log tail",
@@ -427,7 +427,7 @@ mod tests {
         let mut members = vec![member(1, true), member(2, true), member(6, true)];
         for other in &mut members[..2] {
             other.connected = false;
-            other.trouble = Some("it has another group key".to_owned());
+            other.error = Some("it has another group key".to_owned());
         }
         let mut view = ClusterView {
             node: 6,
@@ -437,19 +437,19 @@ mod tests {
             policy: "durable".to_owned(),
             committed: 0,
             applied: 0,
-            serves: false,
+            serving: false,
             drill: false,
             promotion: None,
             switch_refused: None,
             members,
-            cut_off: Vec::new(),
+            fenced: Vec::new(),
         };
         let text = status(&view);
         assert!(text.contains("correct node 6"), "{text}");
         assert!(!text.contains("Node 1:"), "{text}");
 
         // One of the others is dead: it may be the wrong node that is asked, or the other one.
-        view.members[0].trouble = None;
+        view.members[0].error = None;
         let text = status(&view);
         assert!(text.contains("Node 6 and node 2 do not"), "{text}");
 

@@ -1,13 +1,14 @@
 //! Prints all details of one entry, and positions and statistics.
 
-use super::{columns, heading, pairs, price, yes};
-use crate::journal::time::Utc;
+use super::{pairs, price, yes};
+use crate::table::Table;
 use lockstep_api::admin::protocol::{
     FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, ScheduleTimes,
     SessionDetail, StatisticsView,
 };
 use lockstep_api::config::{AllocationConfig, CollarActionConfig};
 use lockstep_runtime::notation;
+use lockstep_runtime::notation::utc::Utc;
 
 pub fn period(ns: u64) -> String {
     match ns {
@@ -38,9 +39,9 @@ fn limits(limits: &LimitsView) -> String {
         0 => "-".to_owned(),
         value => price(value),
     };
-    let row = |name: &str, value: String, used: String| vec![name.to_owned(), value, used];
-    columns(&[
-        heading(&["limit", "most", "used"]),
+    let row = |name: &str, value: String, used: String| [name.to_owned(), value, used];
+    let mut table = Table::new(["limit", "max", "used"]).align_numbers();
+    table.extend([
         row(
             "order_quantity_max",
             limit(limits.order_quantity_max),
@@ -60,7 +61,8 @@ fn limits(limits: &LimitsView) -> String {
         row("long_max", limit(limits.long_max), String::new()),
         row("short_max", limit(limits.short_max), String::new()),
         row("gross_max", limit(limits.gross_max), String::new()),
-    ])
+    ]);
+    table.to_string()
 }
 
 pub fn firm(detail: &FirmDetail) -> String {
@@ -114,13 +116,13 @@ fn protections(protections: &[ProtectionView]) -> String {
         "protection",
         "window",
         "executions",
-        "most",
+        "max",
         "quantity",
-        "most",
+        "max",
         "tripped",
     ];
-    let mut rows = vec![heading(&names)];
-    rows.extend(protections.iter().map(|p| {
+    let mut table = Table::new(names).align_numbers();
+    table.extend(protections.iter().map(|p| {
         vec![
             p.group_id
                 .map_or("all orders".to_owned(), |g| format!("group {g}")),
@@ -132,7 +134,7 @@ fn protections(protections: &[ProtectionView]) -> String {
             yes(p.tripped),
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
 /// A share of 1/10,000 as a percentage.
@@ -249,8 +251,8 @@ pub fn positions(positions: &[PositionView]) -> String {
         "open buy",
         "open sell",
     ];
-    let mut rows = vec![heading(&names)];
-    rows.extend(positions.iter().map(|p| {
+    let mut table = Table::new(names).align_numbers();
+    table.extend(positions.iter().map(|p| {
         vec![
             p.firm_code.clone(),
             p.symbol.clone(),
@@ -261,19 +263,19 @@ pub fn positions(positions: &[PositionView]) -> String {
             p.open_sell.to_string(),
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
 pub fn statistics(days: &[StatisticsView]) -> String {
     let names = [
         "symbol", "open", "high", "low", "last", "closing", "previous", "trades", "volume",
     ];
-    let mut rows = vec![heading(&names)];
+    let mut table = Table::new(names).align_numbers();
     let paid = |value: u32| match value {
         0 => String::new(),
         value => price(u64::from(value)),
     };
-    rows.extend(days.iter().map(|day| {
+    table.extend(days.iter().map(|day| {
         vec![
             day.symbol.clone(),
             paid(day.open_price),
@@ -286,5 +288,5 @@ pub fn statistics(days: &[StatisticsView]) -> String {
             day.volume.to_string(),
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }

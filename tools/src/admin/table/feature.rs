@@ -1,16 +1,17 @@
 //! Features of matching as text.
 
-use super::{columns, heading, pairs};
-use crate::journal::time::Utc;
+use super::pairs;
+use crate::table::Table;
 use lockstep_api::admin::protocol::{
-    AskedFor, AskedView, FeatureChecked, FeatureGuard, FeatureMember, FeatureOperators,
-    FeatureOrders, FeatureTime, FeatureValue, FeatureView,
+    FeatureChecked, FeatureGuard, FeatureOperators, FeatureOrders, FeatureTime, FeatureValue,
+    FeatureView, NodeCapabilities, PendingAction, PendingChange,
 };
+use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{duration, escaped};
 
 pub fn list(features: &[FeatureView]) -> String {
-    let mut rows = vec![heading(&["feature", "value", "active", "changes"])];
-    rows.extend(features.iter().map(|f| {
+    let mut table = Table::new(["feature", "value", "active", "changes"]).align_numbers();
+    table.extend(features.iter().map(|f| {
         let mut active = match f.since {
             Some(_) if f.is_final => "for ever".to_owned(),
             Some(_) => "yes".to_owned(),
@@ -19,21 +20,30 @@ pub fn list(features: &[FeatureView]) -> String {
         if f.planned.is_some() {
             active += ", will change";
         }
-        if f.asked.is_some() {
+        if f.pending.is_some() {
             active += ", waits for a confirmation";
         }
         if !f.instruments.is_empty() {
             active += &format!(", another value for {} instruments", f.instruments.len());
         }
-        vec![f.name.clone(), f.value.clone(), active, f.text.clone()]
+        vec![
+            f.name.clone(),
+            f.value.clone(),
+            active,
+            f.description.clone(),
+        ]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
 fn guard(guard: &FeatureGuard) -> String {
     let reason = guard.reason.map(|code| format!(" 0x{code:02X}"));
     let what = format!("{:?}{}", guard.counts, reason.unwrap_or_default());
-    let mut text = format!("{what} > {} in {}", guard.most, duration(guard.window_ns));
+    let mut text = format!(
+        "{what} > {} in {}",
+        guard.threshold,
+        duration(guard.window_ns)
+    );
     text.extend(
         guard
             .firms
@@ -60,7 +70,7 @@ pub fn one(f: &FeatureView) -> String {
     let own: Vec<String> = own
         .map(|own| {
             let before = own
-                .earlier
+                .previous
                 .as_ref()
                 .map(|value| format!(" (before: {value})"));
             format!(
@@ -84,11 +94,11 @@ pub fn one(f: &FeatureView) -> String {
             .collect();
         format!("{} {at}{guards}", planned.value)
     });
-    let asked = f.asked.as_ref().map(asked);
+    let asked = f.pending.as_ref().map(asked);
     let none = || "nothing".to_owned();
     pairs(&[
         ("feature", f.name.clone()),
-        ("changes", f.text.clone()),
+        ("changes", f.description.clone()),
         ("value", f.value.clone()),
         (
             "other values for",
@@ -109,19 +119,19 @@ pub fn one(f: &FeatureView) -> String {
         ),
         (
             "value before",
-            f.earlier
+            f.previous
                 .clone()
                 .unwrap_or_else(|| "none to go back to".to_owned()),
         ),
         ("planned", planned.unwrap_or_else(none)),
         ("to be confirmed", asked.unwrap_or_else(none)),
         ("without it", f.default.clone()),
-        ("range", format!("{} to {}", f.lowest, f.highest)),
+        ("range", format!("{} to {}", f.min, f.max)),
         ("first release", f.release.clone()),
     ])
 }
 
-pub fn members(members: &[FeatureMember]) -> String {
+pub fn members(members: &[NodeCapabilities]) -> String {
     if members.is_empty() {
         // A running node always shows its own program.
         return "none: this is the log of a node that runs alone\n".to_owned();
@@ -130,38 +140,33 @@ pub fn members(members: &[FeatureMember]) -> String {
         [] => none.to_owned(),
         names => names.join(", "),
     };
-    let mut rows = vec![heading(&[
-        "node",
-        "release",
-        "program",
-        "lacks",
-        "goes on without it",
-    ])];
-    rows.extend(members.iter().map(|m| {
-        let unknown = || "has not said".to_owned();
+    let mut table =
+        Table::new(["node", "release", "binary", "unsupported", "excepted"]).align_numbers();
+    table.extend(members.iter().map(|m| {
+        let unknown = || "not reported".to_owned();
         let program = m
-            .program
+            .binary_hash
             .as_ref()
             .map(|digits| digits.chars().take(12).collect());
         vec![
             m.node.to_string(),
             m.release.clone().unwrap_or_else(unknown),
             program.unwrap_or_default(),
-            names(&m.lacks, "nothing"),
-            names(&m.excepted, "no"),
+            names(&m.unsupported, "-"),
+            names(&m.excepted, "-"),
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
 /// What an operator has asked for, who, and until when it can be confirmed.
-pub fn asked(asked: &AskedView) -> String {
+pub fn asked(asked: &PendingChange) -> String {
     let (by, until) = (escaped(&asked.by), Utc(asked.until));
-    let what = match (&asked.feature, asked.what) {
-        (Some(feature), AskedFor::Finalise) => {
+    let what = match (&asked.feature, asked.action) {
+        (Some(feature), PendingAction::Finalise) => {
             format!("{} for ever", escaped(&feature.value))
         }
-        (Some(feature), AskedFor::Revert) => format!("back to {}", wanted(feature)),
+        (Some(feature), PendingAction::Revert) => format!("back to {}", wanted(feature)),
         (Some(feature), _) => wanted(feature),
         (None, _) => "one operator is enough again".to_owned(),
     };
@@ -192,7 +197,7 @@ fn wanted(feature: &FeatureValue) -> String {
 }
 
 pub fn operators(o: &FeatureOperators) -> String {
-    let waits = o.asked.as_ref().map_or_else(
+    let waits = o.pending.as_ref().map_or_else(
         || "nothing".to_owned(),
         |waits| match &waits.feature {
             Some(feature) => format!("{}: {}", escaped(&feature.name), asked(waits)),
@@ -218,13 +223,13 @@ pub fn checked(c: &FeatureChecked) -> String {
     if let Some(tried) = &c.orders {
         text += &orders(tried);
     }
-    if let Some(why) = &c.not_tried {
-        text += &not_tried(why);
+    if let Some(why) = &c.not_checked {
+        text += &not_checked(why);
     }
     text
 }
 
-pub fn not_tried(why: &str) -> String {
+pub fn not_checked(why: &str) -> String {
     format!("live orders were not tried: {}\n", escaped(why))
 }
 
@@ -232,12 +237,12 @@ pub fn not_tried(why: &str) -> String {
 pub fn orders(o: &FeatureOrders) -> String {
     let mut text = format!(
         "{} live orders tried, as after record {}",
-        o.tried, o.sequence
+        o.checked, o.sequence
     );
-    if o.without_new_form != 0 {
-        text += &format!("; {} CANNOT get the new field", o.without_new_form);
+    if o.unmigratable != 0 {
+        text += &format!("; {} CANNOT get the new field", o.unmigratable);
     }
-    text += &match o.without_old_form {
+    text += &match o.cancelled_by_revert {
         0 => "; a revert would cancel none of them\n".to_owned(),
         count => format!("; a revert would cancel {count} of them\n"),
     };
@@ -249,18 +254,18 @@ pub fn orders(o: &FeatureOrders) -> String {
 
 /// Orders by instrument and firm.
 fn order_rows(o: &FeatureOrders) -> String {
-    let mut rows = vec![heading(&["symbol", "firm", "orders", "order references"])];
-    rows.extend(o.rows.iter().map(|row| {
+    let mut table = Table::new(["symbol", "firm", "orders", "order references"]).align_numbers();
+    table.extend(o.rows.iter().map(|row| {
         let mut first = row.first.clone();
         if (first.len() as u64) < row.orders {
             first.push("…".to_owned());
         }
         vec![
-            escaped(&row.symbol).into_owned(),
-            escaped(&row.firm).into_owned(),
+            row.symbol.clone(),
+            row.firm.clone(),
             row.orders.to_string(),
             first.join(" "),
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }

@@ -1,67 +1,23 @@
-//! Prints answers as text for people.
+//! Formats replies as text.
 
+mod bypass;
 pub mod cluster;
 mod detail;
 pub mod feature;
 pub mod site;
 
-use crate::journal::time::Utc;
 use crate::journal::{fields, readable};
+use crate::table::Table;
 use lockstep_api::admin::protocol::{
-    Applied, BookView, BoundsView, Command, Commanded, CounterView, DayView, FirmView,
-    InstrumentView, LevelView, LoginChange, LoginChanged, OrderView, PositionView, RecordOutcome,
-    SessionView, StatisticsView, StatusView,
+    Applied, BookView, BoundsView, CommandResult, CounterView, DayView, FirmView, InstrumentView,
+    LevelView, LoginChange, LoginChanged, OrderView, RecordOutcome, Reply, SessionView, StatusView,
+    TransferView,
 };
 use lockstep_record::Record;
 use lockstep_record::command::SetInstrumentState;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{self, Price, escaped};
-use serde_json::Value;
-
-/// Aligns rows in columns. The first row is the heading. Columns with only numbers are aligned right.
-pub(super) fn columns(rows: &[Vec<String>]) -> String {
-    let count = rows.iter().map(Vec::len).max().unwrap_or(0);
-    // Clients chose some of this text, so it must not control the terminal or break a row.
-    let cell = |row: &Vec<String>, i: usize| {
-        row.get(i)
-            .map_or(String::new(), |text| escaped(text).into_owned())
-    };
-    let widths: Vec<usize> = (0..count)
-        .map(|i| {
-            rows.iter()
-                .map(|r| cell(r, i).chars().count())
-                .max()
-                .unwrap_or(0)
-        })
-        .collect();
-    let is_number = |text: &str| {
-        text.bytes()
-            .all(|b| b.is_ascii_digit() || matches!(b, b'.' | b'-'))
-    };
-    let numeric: Vec<bool> = (0..count)
-        .map(|i| rows.iter().skip(1).all(|r| is_number(&cell(r, i))))
-        .collect();
-    let mut text = String::new();
-    for row in rows {
-        let cells: Vec<String> = (0..count)
-            .map(|i| {
-                let (cell, width) = (cell(row, i), widths[i]);
-                if numeric[i] {
-                    format!("{cell:>width$}")
-                } else {
-                    format!("{cell:<width$}")
-                }
-            })
-            .collect();
-        text.push_str(cells.join("  ").trim_end());
-        text.push('\n');
-    }
-    text
-}
-
-pub(super) fn heading(names: &[&str]) -> Vec<String> {
-    names.iter().map(|name| (*name).to_owned()).collect()
-}
 
 fn yes(value: bool) -> String {
     if value { "yes" } else { "no" }.to_owned()
@@ -71,38 +27,41 @@ fn price(value: u64) -> String {
     Price(value).to_string()
 }
 
-fn read<T: serde::de::DeserializeOwned>(answer: &Value) -> Result<T, Fatal> {
-    super::read(answer)
+/// Formats a reply. One without a text form here is shown as indented JSON.
+pub fn render(reply: &Reply) -> String {
+    match reply {
+        Reply::Records(result) => commanded(result),
+        Reply::Status(view) => status(view),
+        Reply::Day(view) => day(view),
+        Reply::Bounds(view) => bounds(view),
+        Reply::Counters(list) => counters(list),
+        Reply::Firms(list) => firms(list),
+        Reply::Sessions(list) => sessions(list),
+        Reply::Instruments(list) => instruments(list),
+        Reply::Book(view) => book(view),
+        Reply::Orders(view) => orders(&view.orders),
+        Reply::Firm(view) => detail::firm(view),
+        Reply::Session(view) => detail::session(view),
+        Reply::Instrument(view) => detail::instrument(view),
+        Reply::Positions(list) => detail::positions(list),
+        Reply::Statistics(list) => detail::statistics(list),
+        Reply::Trade(view) => super::confirm::trade_text(view) + "\n",
+        Reply::Bypass(view) => bypass::status(view),
+        Reply::Transfer(TransferView { from, to, .. }) if from == to => {
+            format!("node {to} already leads; nothing was changed\n")
+        }
+        Reply::Transfer(TransferView { from, to, after_ms }) => {
+            format!("node {to} leads, {after_ms} ms after node {from} was asked to hand over\n")
+        }
+        _ => serde_json::to_string_pretty(reply).unwrap_or_default() + "\n",
+    }
 }
 
-/// The answer to a command that only reads.
-pub fn view(command: &Command, answer: &Value) -> Result<String, Fatal> {
-    Ok(match command {
-        Command::ShowStatus => status(&read(answer)?),
-        Command::ShowDay => day(&read(answer)?),
-        Command::ShowBounds => bounds(&read(answer)?),
-        Command::ShowCounters => counters(&read::<Vec<CounterView>>(answer)?),
-        Command::ShowFirms => firms(&read::<Vec<FirmView>>(answer)?),
-        Command::ShowSessions => sessions(&read::<Vec<SessionView>>(answer)?),
-        Command::ShowInstruments => instruments(&read::<Vec<InstrumentView>>(answer)?),
-        Command::ShowBook(_) => book(&read(answer)?),
-        Command::ShowFirm(_) => detail::firm(&read(answer)?),
-        Command::ShowSession(_) => detail::session(&read(answer)?),
-        Command::ShowInstrument(_) => detail::instrument(&read(answer)?),
-        Command::ShowTrade(_) => format!("{}\n", super::confirm::trade_text(&read(answer)?)),
-        Command::ShowPositions(_) => detail::positions(&read::<Vec<PositionView>>(answer)?),
-        Command::ShowStatistics(_) => detail::statistics(&read::<Vec<StatisticsView>>(answer)?),
-        Command::ShowCarriers | Command::SetBypass(_) => super::carriers::table(&read(answer)?),
-        // This build has no table for this view.
-        _ => format!("{answer:#}\n"),
-    })
-}
-
+/// A table of names and values.
 fn pairs(rows: &[(&str, String)]) -> String {
-    let width = rows.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
-    rows.iter()
-        .map(|(name, value)| format!("{name:<width$}  {}\n", escaped(value)))
-        .collect()
+    let mut table = Table::default();
+    table.extend(rows.iter().map(|(name, value)| [*name, value.as_str()]));
+    table.to_string()
 }
 
 fn status(s: &StatusView) -> String {
@@ -205,10 +164,10 @@ fn counters(values: &[CounterView]) -> String {
 }
 
 fn firms(firms: &[FirmView]) -> String {
-    let mut rows = vec![heading(&["id", "code", "entry"])];
+    let mut table = Table::new(["id", "code", "entry"]).align_numbers();
     let row = |f: &FirmView| vec![f.id.to_string(), f.code.clone(), f.entry.clone()];
-    rows.extend(firms.iter().map(row));
-    columns(&rows)
+    table.extend(firms.iter().map(row));
+    table.to_string()
 }
 
 fn sessions(sessions: &[SessionView]) -> String {
@@ -227,8 +186,8 @@ fn sessions(sessions: &[SessionView]) -> String {
         "group",
         "self-trade",
     ];
-    let mut rows = vec![heading(&names)];
-    rows.extend(sessions.iter().map(|s| {
+    let mut table = Table::new(names).align_numbers();
+    table.extend(sessions.iter().map(|s| {
         let permitted: Vec<_> = s.permitted_firms.iter().map(u32::to_string).collect();
         vec![
             s.id.to_string(),
@@ -246,12 +205,12 @@ fn sessions(sessions: &[SessionView]) -> String {
             s.self_trade_mode.clone(),
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
 fn instruments(instruments: &[InstrumentView]) -> String {
-    let mut rows = vec![heading(&["id", "symbol", "tick", "lot", "state"])];
-    rows.extend(instruments.iter().map(|i| {
+    let mut table = Table::new(["id", "symbol", "tick", "lot", "state"]).align_numbers();
+    table.extend(instruments.iter().map(|i| {
         vec![
             i.id.to_string(),
             i.symbol.clone(),
@@ -264,13 +223,12 @@ fn instruments(instruments: &[InstrumentView]) -> String {
             },
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
-pub fn book(book: &BookView) -> String {
-    let mut rows = vec![heading(&[
-        "orders", "bid size", "bid", "ask", "ask size", "orders",
-    ])];
+fn book(book: &BookView) -> String {
+    let mut table =
+        Table::new(["orders", "bid size", "bid", "ask", "ask size", "orders"]).align_numbers();
     let side = |level: Option<&LevelView>| match level {
         Some(l) => {
             let orders = l.orders.map_or("many".to_owned(), |n| n.to_string());
@@ -281,7 +239,7 @@ pub fn book(book: &BookView) -> String {
     for i in 0..book.bids.len().max(book.asks.len()) {
         let [bid_orders, bid_size, bid] = side(book.bids.get(i));
         let [ask_orders, ask_size, ask] = side(book.asks.get(i));
-        rows.push(vec![bid_orders, bid_size, bid, ask, ask_size, ask_orders]);
+        table.row([bid_orders, bid_size, bid, ask, ask_size, ask_orders]);
     }
     let title = format!(
         "{} {} at sequence {}\n",
@@ -289,10 +247,10 @@ pub fn book(book: &BookView) -> String {
         book.state,
         book.sequence
     );
-    title + &columns(&rows)
+    title + &table.to_string()
 }
 
-pub fn orders(orders: &[OrderView]) -> String {
+fn orders(orders: &[OrderView]) -> String {
     let names = [
         "reference",
         "user ref",
@@ -309,8 +267,8 @@ pub fn orders(orders: &[OrderView]) -> String {
         "firm",
         "client order id",
     ];
-    let mut rows = vec![heading(&names)];
-    rows.extend(orders.iter().map(|o| {
+    let mut table = Table::new(names).align_numbers();
+    table.extend(orders.iter().map(|o| {
         vec![
             o.reference.to_string(),
             o.user_ref.to_string(),
@@ -328,7 +286,7 @@ pub fn orders(orders: &[OrderView]) -> String {
             o.client_order_id.clone(),
         ]
     }));
-    columns(&rows)
+    table.to_string()
 }
 
 /// The names of trading states by their letter in a record.
@@ -395,7 +353,7 @@ fn login_line(login: &LoginChanged) -> String {
 }
 
 /// The results of a command's records, one line each.
-pub fn commanded(commanded: &Commanded) -> String {
+pub fn commanded(commanded: &CommandResult) -> String {
     let mut text = String::new();
     for record in &commanded.records {
         let place = match record.sequence {
@@ -450,7 +408,7 @@ pub fn commanded(commanded: &Commanded) -> String {
 }
 
 /// Returns an error with exit code 1 unless every record was applied, or was only proposed.
-pub fn verdict(commanded: &Commanded) -> Result<(), Fatal> {
+pub fn verdict(commanded: &CommandResult) -> Result<(), Fatal> {
     let count = |result| commanded.count(result);
     let refused = count(RecordOutcome::Refused) + count(RecordOutcome::Reverted);
     let unknown = count(RecordOutcome::Unknown);
@@ -480,7 +438,7 @@ mod tests {
     /// the new rule was in force. Then it said "refused", and the demo took its own guard for a failure.
     #[test]
     fn a_change_that_was_taken_back_at_once_is_neither_applied_nor_refused() {
-        let commanded = |outcome: &str| -> Commanded {
+        let commanded = |outcome: &str| -> CommandResult {
             let record = format!(
                 r#"{{"kind":"activate_feature","sequence":7,"outcome":"{outcome}","record":""}}"#
             );

@@ -1,6 +1,6 @@
 //! What a loss of the site would cost now, and what would keep a standby from taking over, in `cluster status`.
 
-use lockstep_api::admin::protocol::{ClusterView, CutOffView, MemberView, PromotionView};
+use lockstep_api::admin::protocol::{ClusterView, FencedView, MemberView, PromotionView};
 use lockstep_runtime::clock::{SKEW_NS_MAX, signed_span};
 
 /// A standby that lacks records for longer does not keep up.
@@ -31,20 +31,20 @@ pub fn lines(view: &ClusterView) -> String {
     if !is_leader && view.leader.is_none() && text.is_empty() {
         text = view.promotion.as_ref().map(of_this).unwrap_or_default();
     }
-    view.cut_off.iter().for_each(|node| text += &cut_off(node));
+    view.fenced.iter().for_each(|node| text += &cut_off(node));
     text
 }
 
 /// A node of a site that was cut off, and what is left to do about it.
-fn cut_off(view: &CutOffView) -> String {
-    let CutOffView { node, told, .. } = view;
-    if *told {
+fn cut_off(view: &FencedView) -> String {
+    let FencedView { node, notified, .. } = view;
+    if *notified {
         return format!(
             "Node {node} was cut off, and has heard that the group has gone on without it. `lockstep cluster rejoin` there brings its machine \
              back. If it never comes back: `lockstep cluster remove {node}`.\n"
         );
     }
-    let when = match (&view.address, &view.trouble) {
+    let when = match (&view.address, &view.error) {
         (None, _) => {
             "nobody knows its address, so nobody can tell it: make sure that it does not start"
                 .to_owned()
@@ -78,7 +78,7 @@ fn of_standby(view: &ClusterView, member: &MemberView) -> String {
 
 /// What would be lost if this site were lost now, and the standby went on alone.
 pub fn loss(member: &MemberView) -> String {
-    match (member.lacks, member.lacks_ms) {
+    match (member.lag_records, member.lag_ms) {
         (Some(0), _) => "nothing would be lost".to_owned(),
         (Some(lacks), Some(ms)) => format!("{lacks} records of the last {ms} ms would be lost"),
         _ => "it is not known yet what would be lost".to_owned(),
@@ -90,13 +90,13 @@ pub fn hindrances(view: &ClusterView, standby: &MemberView) -> Vec<Hindrance> {
     let mut all = Vec::new();
     let mut add = |what: String, remedy| all.push(Hindrance { what, remedy });
     if !standby.connected {
-        let why = standby.trouble.clone();
+        let why = standby.error.clone();
         let why = why.unwrap_or_else(|| "it is not connected".to_owned());
         add(why, "Start it, or mend the network to it");
         return all;
     }
-    for ailment in &standby.ailments {
-        add(ailment.clone(), remedy(ailment));
+    for problem in &standby.problems {
+        add(problem.clone(), remedy(problem));
     }
     if standby.clients.is_empty() {
         let remedy = "Put it into `cluster.members` of this node's file, with `clients`";
@@ -110,7 +110,7 @@ pub fn hindrances(view: &ClusterView, standby: &MemberView) -> Vec<Hindrance> {
         let what = format!("it runs release {theirs}, and this node runs {ours}");
         add(what, "Install the same release on both (docs/upgrade.md)");
     }
-    if let Some(ms) = standby.lacks_ms.filter(|ms| *ms > LAG_MS_MAX) {
+    if let Some(ms) = standby.lag_ms.filter(|ms| *ms > LAG_MS_MAX) {
         let what = format!("it lacks records of the last {ms} ms");
         add(
             what,
@@ -120,24 +120,26 @@ pub fn hindrances(view: &ClusterView, standby: &MemberView) -> Vec<Hindrance> {
     all
 }
 
-/// What to do about a member's ailment, which its view names.
-fn remedy(ailment: &str) -> &'static str {
-    match ailment {
-        "engine lags" => "Its processor is too slow or too busy: look at its load",
-        "disk fails" => "Its disk hangs or is nearly full: make room, or replace it",
-        "clock is wrong" | "has no cluster time" => {
+/// What to do about a member's problem, which its view names.
+fn remedy(problem: &str) -> &'static str {
+    match problem {
+        MemberView::ENGINE_LAGGING => "Its processor is too slow or too busy: look at its load",
+        MemberView::DISK_FAILING => "Its disk hangs or is nearly full: make room, or replace it",
+        MemberView::CLOCK_SKEW | MemberView::NO_CLUSTER_TIME => {
             "Correct its time synchronisation (`chronyc tracking` there)"
         }
-        "is being filled" => "It still gets the log and the streams: wait until it has them",
-        "has not met all" => "Start the nodes that it has not met, or mend the network to them",
-        "may have forgotten" => "Leave it connected until it has caught up",
+        MemberView::CATCHING_UP => "It still gets the log and the streams: wait until it has them",
+        MemberView::BOOTSTRAPPING => {
+            "Start the nodes that it has not met, or mend the network to them"
+        }
+        MemberView::DATA_LOSS => "Leave it connected until it has caught up",
         _ => "Put a new node in its place (docs/cluster.md)",
     }
 }
 
 /// What an operator must know before anything else. For a node that has only lost its links, this is the usual case.
 pub fn may_trade(promotion: &PromotionView) -> String {
-    let away: Vec<_> = promotion.away.iter().map(u64::to_string).collect();
+    let away: Vec<_> = promotion.unreachable.iter().map(u64::to_string).collect();
     match away.is_empty() {
         true => String::new(),
         false => format!(
@@ -164,16 +166,16 @@ pub fn time_step(promotion: &PromotionView) -> String {
 
 /// As the node itself knows it.
 fn of_this(promotion: &PromotionView) -> String {
-    if !promotion.filled {
+    if !promotion.synced {
         return "This node could NOT go on alone: it does not have the group's log yet.\n"
             .to_owned();
     }
     let may_trade = may_trade(promotion);
-    let lost = match promotion.lacks {
+    let lost = match promotion.lag_records {
         0 => "no record that it knows of would be lost".to_owned(),
-        lacks => format!("{lacks} records of {} ms would be lost", promotion.lacks_ms),
+        lacks => format!("{lacks} records of {} ms would be lost", promotion.lag_ms),
     };
-    let silent = match promotion.silent_ms {
+    let silent = match promotion.last_contact_ms {
         Some(ms) => format!("voters were last heard {ms} ms ago"),
         None => "no voter was heard since its start".to_owned(),
     };

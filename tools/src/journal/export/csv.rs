@@ -1,10 +1,10 @@
 //! Writes rows as comma-separated values (RFC 4180, lines end in LF), with times in RFC 3339 and prices as decimals.
 
 use super::super::output::Failure;
-use super::super::time::Utc;
 use super::table::{Cell, ColumnType, Table, TableWriter};
 use super::{NewFile, Written};
 use lockstep_runtime::notation::Price;
+use lockstep_runtime::notation::utc::Utc;
 use std::io::{self, Write};
 
 pub struct CsvWriter {

@@ -1,9 +1,9 @@
 //! The lines of `lockstep feature history`, as text and as JSON.
 
-use crate::journal::time::Utc;
 use lockstep_core::{Feature, Guard, Guarded, Since, WITH_THE_DAY};
 use lockstep_record::event::{FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Timestamp};
+use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{duration, escaped, feature_value};
 use serde_json::{Value, json};
 

@@ -1,323 +1,384 @@
-//! Commands and answers about the group of nodes.
+//! The arguments and replies of cluster commands.
 
+use clap::{Arg, ArgAction, Args, ValueEnum};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::str::FromStr;
 
-/// Hands leadership to another node. Clients reconnect there.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
 pub struct TransferLeadership {
-    /// If left out: to the fittest node.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The next leader. Default: the best-suited voter.
+    #[arg(value_name = "NODE")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub to: Option<u64>,
 }
 
-/// A new node takes the place of another one. Each request takes the next step, if it is due, so repeat it until `done`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct AddNode {
+    /// The id of the new node. If omitted, the leader proposes the id of the joining node, or the next free one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub node: Option<u64>,
+    /// Add it as a standby: a non-voting node at another site, which never delays commits.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub standby: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct ReplaceNode {
-    /// It never comes back under its number.
+    /// The failed node. Its id is never reused.
     pub node: u64,
-    /// The number of the new node. If left out, the request changes nothing and is answered with `proposed`.
+    /// The id of the new node. If omitted, the leader proposes the id of the joining node, or the next free one.
+    #[arg(long, value_name = "NODE")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub by: Option<u64>,
 }
 
-/// A new node joins, and the group has one more. Repeat it like [`ReplaceNode`].
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
-pub struct AddNode {
-    /// If left out: as for [`ReplaceNode::by`].
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub node: Option<u64>,
-    /// It stays without a vote: a standby of another site.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub standby: bool,
-}
-
-/// Moves the votes to another site. Repeating it never moves them back.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct SwitchSite {
-    /// Any node of the site that is to vote.
-    pub to: u64,
-}
-
-/// The answer to `switch_site`.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct SwitchView {
-    /// The node that answers, and the leader.
-    pub from: u64,
-    pub to: u64,
-    pub after_ms: u64,
-    /// False: the site had the votes already, or an earlier request has moved them.
-    pub moved: bool,
-    pub voters: Vec<u64>,
-    /// Always `durable` after a move to a single voter.
-    pub policy: GroupPolicy,
-}
-
-/// The node goes on alone, because the others are lost. It answers before it leads: `serves` in [`ClusterView`] says when clients
-/// can log in.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
-pub struct PromoteNode {
-    /// How the others were cut off, so that they acknowledge nothing any more. It is kept in the log.
-    pub cut_off: String,
-    pub accept_loss: AcceptedLoss,
-    /// Confirms the host's clock, if the node has no cluster time and `time_step_ns` is beyond the limit.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub accept_clock: bool,
-    /// Only answer what would be lost, or why the promotion would be refused.
-    #[serde(skip_serializing_if = "std::ops::Not::not")]
-    pub only_check: bool,
-}
-
-/// The cluster continues with the longest available log, although a quorum may have lost acknowledged records.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
-pub struct AcceptLoss {
-    pub records: AcceptedLoss,
-}
-
-/// The answer to `promote_node`, and what a promotion of the node that answers would mean now.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct PromotionView {
-    /// The last record that this node has, and its time in ns since the Unix epoch.
-    pub sequence: u64,
-    pub timestamp: u64,
-    /// From that time to the one with which this node would continue.
-    pub time_step_ns: i64,
-    /// How far the host's clock is ahead of cluster time. Absent: the node has no cluster time, and would use the host's clock.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub clock_skew_ns: Option<i64>,
-    /// Records of which other nodes have told and which this one lacks; and how much later the last of them is.
-    pub lacks: u64,
-    pub lacks_ms: u64,
-    /// False: any number of further records may be lost.
-    pub loss_known: bool,
-    /// The other voters that this node does not reach. They may be trading without it.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub away: Vec<u64>,
-    /// Since another voter has told where its log ends. It may have acknowledged more since then. Absent: none has since this
-    /// node's start.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_ms: Option<u64>,
-    /// Batches that this node would have to apply before it serves clients.
-    pub unapplied: u64,
-    /// False: it belongs to no group yet, or lacks the log. It cannot go on alone.
-    pub filled: bool,
-    /// The promotion changes the policy from `replicated` to `durable`.
-    pub becomes_durable: bool,
-}
-
-/// The group has one node less. Repeat it like [`ReplaceNode`].
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct RemoveNode {
-    /// It never comes back under its number.
+    /// The node to remove. Its id is never reused.
     pub node: u64,
 }
 
-/// The answer to `replace_node`, `add_node` and `remove_node`.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct JoinView {
-    /// The node that joins or leaves.
-    pub node: u64,
-    /// The one whose place it takes.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub replaces: Option<u64>,
-    /// `proposed`: nothing was changed; repeat the request with `node` as the new node's id.
-    /// `awaited`: start the new node now. `copying`: it copies the files of another node, before it starts. `filling`: it gets the rest of
-    /// the log. `apart`: it has not reached all voters yet. `stuck`: it needs older batches than the leader's
-    /// journal has. `changing`: the group writes a change of its members. `done`.
-    pub state: String,
-    /// Batches that a node which is being filled lacks.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lacks: Option<u64>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copied: Option<CopiedView>,
-}
-
-/// How far a new node has copied the files of another one, in bytes.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct CopiedView {
-    pub done: u64,
-    pub all: u64,
-}
-
-/// Changes what the group acknowledges by, while it trades. Repeat it until the answer says `done`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetPolicy {
-    pub policy: GroupPolicy,
-    /// Start no change. Set it once an answer has said `started`, so that polling cannot undo a later change.
+    /// The new policy.
+    pub policy: ClusterPolicy,
+    /// Start no change. Set it once a reply has `started`, so that polling cannot undo a later change.
+    #[arg(skip)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub only_check: bool,
+    pub dry_run: bool,
 }
 
-/// Takes a record out of the log, because applying it aborts every node.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct SkipPoison {
-    pub sequence: u64,
-}
-
-/// What a group can acknowledge by.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// When a cluster acknowledges an order.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "snake_case")]
-pub enum GroupPolicy {
-    /// An order is on the disks of a majority.
+pub enum ClusterPolicy {
+    /// When it is on disk on a quorum.
     Durable,
-    /// An order is in the memory of a majority.
+    /// When it is in memory on a quorum; it can be lost if a quorum loses power.
     Replicated,
 }
 
-/// The answer to `set_policy`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct SwitchSite {
+    /// Any node of the site that is to take over.
+    #[arg(value_name = "NODE")]
+    pub to: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+#[command(arg = Arg::new("force").long("force").action(ArgAction::SetTrue).required(true)
+    .help("Accept that records which only the other nodes have are lost"))]
+pub struct PromoteNode {
+    /// How the other nodes were fenced, so that they acknowledge no more orders. Required, and recorded in the log;
+    /// the command line prompts for it.
+    #[arg(
+        long,
+        value_name = "TEXT",
+        default_value = "",
+        hide_default_value = true
+    )]
+    #[serde(default)]
+    pub fenced_by: String,
+    /// The maximum number of records that may be lost. A loss whose size cannot be determined requires `unknown`.
+    #[arg(long, value_name = "RECORDS|unknown", default_value = "0")]
+    #[serde(default)]
+    pub accept_loss: AcceptedLoss,
+    /// Trust this host's clock although no peer confirms it and venue time would step by more than -10 s or +5 min.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub accept_clock: bool,
+    /// Only report what would be lost, or why the promotion would be refused.
+    #[arg(skip)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub dry_run: bool,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct AcceptLoss {
+    /// The maximum number of records that may be lost. A loss whose size cannot be determined requires `unknown`.
+    #[arg(
+        long = "accept-loss",
+        value_name = "RECORDS|unknown",
+        default_value = "0"
+    )]
+    #[serde(default)]
+    pub records: AcceptedLoss,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct SkipPoison {
+    /// The sequence of the poison record, as the last start reported it.
+    pub sequence: u64,
+}
+
+/// The result of a leadership transfer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct TransferView {
+    /// The previous leader.
+    pub from: u64,
+    /// The new leader.
+    pub to: u64,
+    /// The time from the request until the new leader was known.
+    pub after_ms: u64,
+}
+
+/// The progress of adding, replacing or removing a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct MembershipChange {
+    /// The node that joins or leaves.
+    pub node: u64,
+    /// The node that it replaces. If this equals `node`, that node had left before and nothing was done.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub replaces: Option<u64>,
+    pub state: ChangeState,
+    /// While `catching_up`: the new node's replication lag.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub lag_batches: Option<u64>,
+    /// While `copying`: the progress of the state sync.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub copied: Option<SyncProgress>,
+}
+
+/// A step of a membership change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum ChangeState {
+    /// Nothing was changed. Repeat the request with `node` as the id of the new node.
+    Proposed,
+    /// Start the new node now.
+    AwaitingNode,
+    /// State sync: the new node copies the files of a peer before it starts.
+    Copying,
+    /// The new node receives the rest of the log.
+    CatchingUp,
+    /// The new node has not connected to all voters yet.
+    Connecting,
+    /// The new node needs older batches than the leader's journal has.
+    Stuck,
+    /// The cluster is committing the new membership.
+    Reconfiguring,
+    /// The change is complete.
+    Done,
+}
+
+/// The progress of a state sync, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SyncProgress {
+    pub done: u64,
+    pub total: u64,
+}
+
+/// The progress of a policy change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PolicyView {
-    pub policy: GroupPolicy,
-    /// This request has started the change.
+    pub policy: ClusterPolicy,
+    /// Whether this request started the change.
     pub started: bool,
-    /// False: the change is on its way into the log.
+    /// Whether the change is committed.
     pub done: bool,
 }
 
-/// The group as one node knows it. Positions are indices of batches.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The result of a site switchover.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SwitchView {
+    /// The responding node.
+    pub from: u64,
+    /// The leader.
+    pub to: u64,
+    pub after_ms: u64,
+    /// False if the site's nodes were already the voters. Any node can give this reply.
+    pub moved: bool,
+    pub voters: Vec<u64>,
+    /// Always `durable` after a switch to a single voter.
+    pub policy: ClusterPolicy,
+}
+
+/// The effect of a forced promotion of the responding node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PromotionView {
+    /// The sequence of this node's last record.
+    pub sequence: u64,
+    /// The time of that record.
+    pub timestamp: u64,
+    /// The step from `timestamp` to the time with which this node continues.
+    pub time_step_ns: i64,
+    /// How far the host's clock is ahead of cluster time. Absent if the node has no cluster time and would use the
+    /// host's clock.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub clock_skew_ns: Option<i64>,
+    /// Records that peers have reported and this node does not have.
+    pub lag_records: u64,
+    /// How much later than `timestamp` the last of those records is.
+    pub lag_ms: u64,
+    /// If false, any number of further records may be lost.
+    pub loss_known: bool,
+    /// The voters that this node cannot reach. They may still be trading.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub unreachable: Vec<u64>,
+    /// The time since another voter last reported the end of its log; it may have acknowledged more since. Absent if
+    /// none has since this node started.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub last_contact_ms: Option<u64>,
+    /// Batches that this node must apply before it serves clients.
+    pub unapplied: u64,
+    /// False if the node has not joined a cluster or not completed state sync. It then cannot be promoted.
+    pub synced: bool,
+    /// Whether the promotion changes the policy from `replicated` to `durable`.
+    pub becomes_durable: bool,
+}
+
+/// The cluster as seen by one node.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct ClusterView {
+    /// The responding node.
     pub node: u64,
-    /// `leader`, `candidate`, `follower`, `learner` (has no vote) or `recovering` (restricted until it has caught up: its
-    /// acknowledgements do not count, and its vote only in a unanimous election).
+    /// `leader`, `candidate`, `follower`, `learner` or `recovering`. Until a recovering node has caught up, its
+    /// acknowledgements do not count, and its vote counts only in a unanimous election.
     pub role: String,
     pub term: u64,
-    /// Absent: no node leads, as far as this one knows.
+    /// Absent if this node knows of no leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
     /// `durable` or `replicated`.
     pub policy: String,
-    /// The last batch that is committed.
+    /// The commit index.
     pub committed: u64,
-    /// The last batch that this node has applied.
+    /// The index of the last batch that this node has applied.
     pub applied: u64,
     /// Whether clients can log in at this node.
     #[serde(default)]
-    pub serves: bool,
-    /// The node was restored for a drill, and is isolated from production.
+    pub serving: bool,
+    /// Whether the node was restored for a drill, isolated from production.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub drill: bool,
-    /// What would be lost if this node went on alone now. Absent on the leader.
+    /// The effect of force-promoting this node now. Absent on the leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<PromotionView>,
-    /// Why `switch_site` would be refused now. Only the leader of a group with standbys knows.
+    /// Why `switch_site` would be refused now. Only on the leader of a cluster with standbys.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub switch_refused: Option<String>,
-    /// All nodes of the group, this one too.
+    /// All nodes of the cluster, including this one.
     pub members: Vec<MemberView>,
-    /// Nodes of a site that was cut off, until an operator has brought them back or removed them.
+    /// The nodes of a fenced site, until an operator rejoins or removes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub cut_off: Vec<CutOffView>,
+    pub fenced: Vec<FencedView>,
 }
 
-/// A node of a site that was cut off. The members tell it that the group has gone on without it, as soon as they reach it.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct CutOffView {
+/// A node of a fenced site. The cluster notifies it as soon as it is reachable.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FencedView {
     pub node: u64,
-    /// Its last known address. Absent: not known, so the group cannot tell it.
+    /// Its last known address. Without one, it cannot be notified.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub address: Option<String>,
-    /// Whether it has heard that the group has gone on without it. Otherwise it may serve clients when it comes back.
-    pub told: bool,
-    /// What answers at its address, if that is no node of this group.
+    /// Whether it has been notified that it is fenced. If not, it may serve clients when it restarts.
+    pub notified: bool,
+    /// Why the handshake fails, if something other than this node listens at its address.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
+    pub error: Option<String>,
 }
 
-/// One node of the group. Other nodes' positions, health and the effect of a loss are known to the leader only.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// One node of the cluster. Only the leader has the lag, health and quorum impact of other nodes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct MemberView {
     pub node: u64,
-    /// Where clients connect. Empty: the configuration of the node that answers does not name this one.
+    /// The address for clients. Empty if the responding node's configuration does not list this node.
     pub clients: String,
     /// False for a learner.
-    pub votes: bool,
-    /// A learner that stays without a vote.
+    pub voter: bool,
+    /// Whether it is a permanent learner.
     #[serde(default)]
     pub standby: bool,
-    /// Whether this node has a connection to it.
+    /// Whether the responding node is connected to it.
     pub connected: bool,
-    /// Why there is no connection, if a greeting was refused.
+    /// Why the handshake failed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trouble: Option<String>,
-    /// Of its program, if there was ever a connection.
+    pub error: Option<String>,
+    /// Its release, if it was ever connected.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub version: Option<String>,
-    /// Its last batch in memory, and on disk.
+    /// The index of its last batch in memory.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last: Option<u64>,
+    /// The index of its last batch on disk.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub stored: Option<u64>,
-    /// Its last record, and the time of its last batch in ns since the Unix epoch.
+    /// The sequence of its last record.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub sequence: Option<u64>,
+    /// The time of its last batch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub timestamp: Option<u64>,
-    /// Batches that it lacks of the leader's log.
+    /// Its replication lag behind the leader, in batches.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub behind: Option<u64>,
-    /// Records that it lacks, and the age of the first of them: what would be lost if this member went on alone now.
+    pub lag_batches: Option<u64>,
+    /// The records that a forced promotion of this node would lose now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lacks: Option<u64>,
+    pub lag_records: Option<u64>,
+    /// The age of the oldest of those records: the current RPO.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lacks_ms: Option<u64>,
-    /// Since the leader has heard from it.
+    pub lag_ms: Option<u64>,
+    /// The time since the leader last received a message from it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub silent_ms: Option<u64>,
-    /// What is wrong with it: `engine lags`, `disk fails`, `clock is wrong`, `has no cluster time`, `is being filled`, `has not met all`,
-    /// `may have forgotten`, `log tail truncated`, `lacks batches that no journal has`.
+    pub last_contact_ms: Option<u64>,
+    /// Failed health checks, such as `engine lagging`, `disk failing`, `clock skew`, `no cluster time`, `catching up`,
+    /// `bootstrapping`, `possible data loss`, `log tail truncated` or `behind the retained log`.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ailments: Vec<String>,
-    /// Of a new node that copies the files of another one, before it starts.
+    pub problems: Vec<String>,
+    /// The progress of its state sync, if it is a new node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub copied: Option<CopiedView>,
-    /// Whether the group would go on if this node died now.
+    pub copied: Option<SyncProgress>,
+    /// Whether the cluster would keep its quorum if this node failed now.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub is_expendable: Option<bool>,
+    pub quorum_survives: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub digest: Option<DigestView>,
 }
 
+/// The entries of [`MemberView::problems`].
 impl MemberView {
-    /// The ailment of a node that may have lost acknowledged batches with its memory, or by a rollback of its disk.
-    pub const DATA_LOSS: &str = "may have forgotten";
-    /// The ailment of a node whose recovery has truncated its log.
+    pub const ENGINE_LAGGING: &str = "engine lagging";
+    pub const DISK_FAILING: &str = "disk failing";
+    pub const CLOCK_SKEW: &str = "clock skew";
+    pub const NO_CLUSTER_TIME: &str = "no cluster time";
+    pub const CATCHING_UP: &str = "catching up";
+    /// The node has not connected to all its peers yet.
+    pub const BOOTSTRAPPING: &str = "bootstrapping";
+    /// The node may have lost acknowledged batches with its memory, or by a rollback of its disk.
+    pub const DATA_LOSS: &str = "possible data loss";
+    /// Recovery has truncated the node's log.
     pub const TRUNCATED_TAIL: &str = "log tail truncated";
+    /// The node needs batches that no journal retains.
+    pub const BEHIND_RETENTION: &str = "behind the retained log";
 }
 
-/// The digest of all events up to a batch, as a node has last told it.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The event digest that a node last reported.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DigestView {
+    /// The last batch that the digest covers.
     pub index: u64,
     /// In hexadecimal.
     pub digest: String,
-    /// The last batch after which it was the same as that of the node which answers; 0 = not yet known.
+    /// The last batch at which it matched the responding node's digest; 0 if not compared yet.
     pub same_index: u64,
-    /// The first batch after which it was another one. The states differ since then.
+    /// The first batch at which it differed. The states have diverged since then.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub other_index: Option<u64>,
+    pub diverged_index: Option<u64>,
 }
 
-/// The answer to `transfer_leadership`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct TransferView {
-    pub from: u64,
-    pub to: u64,
-    /// From the request until this node knew its successor.
-    pub after_ms: u64,
-}
-
-/// The value of `--accept-loss`. In JSON it is a number or `"unknown"`.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize)]
+/// The data loss that an operator accepts.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AcceptedLoss {
     /// Any loss, even if its size cannot be determined.

@@ -1,274 +1,424 @@
-//! The commands of the admin protocol and their fields.
+//! The list of admin commands, and the arguments of those that change trading.
 //!
-//! A change keeps every field that the command does not name. Where a missing field means something else, its comment
-//! says so.
+//! A doc comment here is both `--help` text and the entry in docs/admin-protocol.md. It names no unit for an argument,
+//! because the command line takes `30s` and `101.25` where JSON takes integers.
 
-use super::{
-    AcceptLoss, AddNode, ConfirmFeature, FeatureValue, FinaliseFeature, PromoteNode, RemoveNode,
-    ReplaceNode, RevertFeature, SetFeatureOperators, SetPolicy, ShowFeatureOrders, SkipPoison,
-    SwitchSite, TransferLeadership,
-};
-use crate::config::{AllocationConfig, CollarActionConfig, SelfTradeModeConfig};
+use super::declare::{OPERATE, VIEW, commands};
+use super::*;
+use clap::{Args, ValueEnum};
 use lockstep_core::inspect::Schedule;
-use serde::{Deserialize, Serialize};
+use lockstep_runtime::notation::{parse_clock_time, parse_duration, parse_price};
 
-/// All commands.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Command {
-    ShowStatus,
-    ShowDay,
-    ShowBounds,
-    ShowCounters,
-    ShowFirms,
-    ShowSessions,
-    ShowInstruments,
-    ShowFirm(ShowFirm),
-    ShowSession(ShowSession),
-    ShowInstrument(ShowInstrument),
-    ShowBook(ShowBook),
-    ShowOrders(ShowOrders),
-    ShowPositions(ShowPositions),
-    ShowStatistics(ShowStatistics),
-    ShowTrade(ShowTrade),
-    OpenDay,
-    OpenDayOf(OpenDayOf),
-    ReopenDay,
-    CloseDay,
-    CloseDayIn(CloseDayIn),
-    KeepDay,
-    SetState(SetState),
-    StartAuction(StartAuction),
-    SetSchedule(SetSchedule),
-    SetReferencePrice(SetReferencePrice),
-    DefineFirm(DefineFirm),
-    DefineSession(DefineSession),
-    DefineInstrument(DefineInstrument),
-    SetEntry(SetEntry),
-    DisconnectSession(DisconnectSession),
-    MassCancel(MassCancel),
-    CancelOrder(CancelOrder),
-    BreakTrade(BreakTrade),
-    SetLimits(SetLimits),
-    SetThrottle(SetThrottle),
-    SetProtection(SetProtection),
-    ResetProtection(ResetProtection),
-    SetPosition(SetPosition),
-    RetireInstrument(RetireInstrument),
-    SetGrace(SetGrace),
-    SetProtocolLevel(SetProtocolLevel),
-    ShowFeatures,
-    /// What the programs of the group's members have.
-    ShowFeatureMembers,
-    /// Which live orders a feature concerns.
-    ShowFeatureOrders(ShowFeatureOrders),
-    /// How many operators a change of the rules needs, and what waits for a confirmation.
-    ShowFeatureOperators,
-    CheckFeature(FeatureValue),
-    ActivateFeature(FeatureValue),
-    RevertFeature(RevertFeature),
-    FinaliseFeature(FinaliseFeature),
-    /// Confirms what another operator has asked for.
-    ConfirmFeature(ConfirmFeature),
-    /// How many operators a change of the rules needs.
-    SetFeatureOperators(SetFeatureOperators),
-    Reload(Reload),
-    TakeSnapshot,
-    ShowSnapshot(ShowSnapshot),
-    ShowCarriers,
-    SetBypass(SetBypass),
-    CapturePackets,
-    ShowCluster,
-    TransferLeadership(TransferLeadership),
-    ReplaceNode(ReplaceNode),
-    AddNode(AddNode),
-    RemoveNode(RemoveNode),
-    SetPolicy(SetPolicy),
-    /// Takes a record out of the log, because applying it aborts every node.
-    SkipPoison(SkipPoison),
-    /// The group goes on although too many nodes may have forgotten what they confirmed.
-    AcceptLoss(AcceptLoss),
-    /// The standbys become the voters, and the voters standbys.
-    SwitchSite(SwitchSite),
-    PromoteNode(PromoteNode),
-}
+commands! {
+    /// The subcommands of `lockstep admin`.
+    AdminCommand {
+        /// Open the trading day that is due by the calendar, or today's.
+        #[command(name = "open-day")]
+        OpenDay(OpenDay) -> CommandResult, OPERATE.verify("admin show day");
 
-/// Permits or ends kernel bypass. For one session this lasts until its connection ends.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct SetBypass {
-    /// False: the kernel carries the connection from now on.
-    pub permitted: bool,
-    /// `None`: every session, including those that log in later.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub session: Option<u32>,
-}
+        /// Close the trading day now: day orders are cancelled and streams end.
+        #[command(name = "close-day")]
+        CloseDay -> CommandResult, OPERATE.confirm("it closes the trading day").verify("admin show day");
 
-/// Opens a trading day with another date than the calendar's: for example an evening session that counts for tomorrow.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct OpenDayOf {
-    /// YYYYMMDD; must be after the last day's date.
-    pub date: u32,
-}
+        /// Close the trading day after a delay, during which `keep-day` can cancel the close.
+        ///
+        /// The announcement is in the log, so it survives a restart and a failover.
+        #[command(name = "close-day-in")]
+        CloseDayIn(CloseDayIn) -> CommandResult, OPERATE.verify("admin show day");
 
-/// Closes the day after a delay, in which `keep_day` can cancel the close.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct CloseDayIn {
-    /// At most an hour.
-    pub delay_ms: u64,
+        /// Cancel a close that `close-day-in` announced.
+        #[command(name = "keep-day")]
+        KeepDay -> CommandResult, OPERATE.verify("admin show day");
+
+        /// Reopen a day that was closed by mistake, as a new trading session (`20261217B`); its day orders are gone.
+        #[command(name = "reopen-day")]
+        ReopenDay -> CommandResult, OPERATE.verify("admin show day");
+
+        /// Halt one instrument or all: new orders and replaces are rejected, cancels are accepted.
+        #[command(name = "halt")]
+        Halt(Instruments) -> CommandResult, OPERATE.verify("admin show instruments");
+
+        /// Resume trading in one instrument or all.
+        #[command(name = "resume")]
+        Resume(Instruments) -> CommandResult, OPERATE.verify("admin show instruments");
+
+        /// Close one instrument or all: like a halt, but reported as closed.
+        #[command(name = "close")]
+        Close(Instruments) -> CommandResult, OPERATE.verify("admin show instruments");
+
+        /// Set any trading state of one instrument or all; an auction then ends only by another command.
+        #[command(name = "set-state")]
+        SetState(SetState) -> CommandResult, OPERATE.verify("admin show instruments");
+
+        /// Start an auction that ends automatically.
+        #[command(name = "start-auction")]
+        StartAuction(StartAuction) -> CommandResult, OPERATE.verify("admin show instruments");
+
+        /// Replace the daily schedule of an instrument; a transition without a time does not happen automatically.
+        #[command(name = "set-schedule")]
+        SetSchedule(SetSchedule) -> CommandResult, OPERATE;
+
+        /// Set the reference price, which centres the static collar and breaks ties between auction prices.
+        #[command(name = "set-reference-price")]
+        SetReferencePrice(SetReferencePrice) -> CommandResult, OPERATE;
+
+        /// Delist an instrument and cancel its open orders.
+        #[command(name = "retire")]
+        RetireInstrument(RetireInstrument) -> CommandResult,
+            OPERATE.confirm("it delists the instrument").verify("admin show instruments");
+
+        /// Define a firm.
+        #[command(skip)]
+        DefineFirm(DefineFirm) -> CommandResult, OPERATE;
+
+        /// Define a session, or change the given fields of one. Its password is only in the configuration file.
+        #[command(skip)]
+        DefineSession(DefineSession) -> CommandResult, OPERATE;
+
+        /// Define an instrument, or change the given fields of one.
+        #[command(skip)]
+        DefineInstrument(DefineInstrument) -> CommandResult, OPERATE;
+
+        /// Disable order entry; open orders stay.
+        #[command(name = "disable")]
+        Disable(Scope) -> CommandResult, OPERATE.verify("admin show sessions");
+
+        /// Kill switch: disable order entry and cancel all open orders.
+        #[command(name = "kill")]
+        Kill(Scope) -> CommandResult, OPERATE.confirm("it cancels all open orders").verify("admin show sessions");
+
+        /// Enable order entry again.
+        #[command(name = "enable")]
+        Enable(Scope) -> CommandResult, OPERATE.verify("admin show sessions");
+
+        /// Close a session's connection; cancel-on-disconnect applies at once, and the user may log in again.
+        #[command(name = "disconnect")]
+        DisconnectSession(DisconnectSession) -> CommandResult, OPERATE.verify("admin show sessions");
+
+        /// Cancel all open orders that match every given filter.
+        #[command(name = "mass-cancel")]
+        MassCancel(MassCancel) -> CommandResult,
+            OPERATE.confirm("it cancels the matching orders").verify("admin show orders SESSION");
+
+        /// Cancel the open quantity of one order.
+        #[command(name = "cancel-order")]
+        CancelOrder(CancelOrder) -> CommandResult,
+            OPERATE.confirm("it cancels the order").verify("admin show orders SESSION");
+
+        /// Break a trade of the current day; both sides are notified.
+        #[command(name = "break-trade")]
+        BreakTrade(BreakTrade) -> CommandResult, OPERATE.confirm("it breaks the trade");
+
+        /// Set risk limits of a session or a firm; 0 means no limit, and omitted limits are unchanged.
+        #[command(name = "set-limits")]
+        SetLimits(SetLimits) -> CommandResult, OPERATE;
+
+        /// Limit the request rate of a session.
+        #[command(name = "set-throttle")]
+        SetThrottle(SetThrottle) -> CommandResult, OPERATE;
+
+        /// Set the market-maker protection of a session or one of its groups; without limits, remove it.
+        #[command(name = "set-protection")]
+        SetProtection(SetProtection) -> CommandResult, OPERATE;
+
+        /// Reset a tripped market-maker protection, so that new orders are accepted again.
+        #[command(name = "reset-protection")]
+        ResetProtection(ResetProtection) -> CommandResult, OPERATE;
+
+        /// Set a firm's net position, excluding today's trades.
+        #[command(name = "set-position", allow_negative_numbers = true)]
+        SetPosition(SetPosition) -> CommandResult, OPERATE;
+
+        /// Set how long a session may stay disconnected after a failover or a day's start before its orders are cancelled.
+        #[command(name = "set-grace")]
+        SetGrace(SetGrace) -> CommandResult, OPERATE;
+
+        /// Set which optional fields a session receives; requires the feature `attribution`.
+        #[command(name = "set-protocol-level")]
+        SetProtocolLevel(SetProtocolLevel) -> CommandResult, OPERATE;
+
+        /// Compare the configuration file with the running venue, and optionally apply the differences.
+        ///
+        /// Without `apply` this is a query: it needs only the role `view` and runs on any node.
+        #[command(name = "reload")]
+        Reload(Reload) -> CommandResult, OPERATE.verify("admin reload");
+
+        /// Permit kernel bypass for one session or all, or make their connections fall back to the kernel.
+        ///
+        /// If a connection cannot fall back yet, the command is refused and the venue keeps retrying.
+        #[command(name = "bypass")]
+        SetBypass(SetBypass) -> BypassStatus, OPERATE.verify("admin show bypass");
+
+        /// Start capturing bypassed packets, and return those since the last request. Poll at least once a second; the
+        /// capture ends after five seconds without a request.
+        #[command(skip)]
+        CapturePackets -> PacketsView, OPERATE;
+
+        /// Request a snapshot. Fails with `not_found` on a node without the agent `snapshot`.
+        #[command(skip)]
+        TakeSnapshot -> SnapshotView, OPERATE.on_any_node();
+    }
+
+    /// The subcommands of `lockstep admin show`.
+    ShowCommand {
+        /// Version, log position, trading day, counts and free disk space.
+        #[command(name = "status")]
+        ShowStatus -> StatusView, VIEW;
+
+        /// The trading day.
+        #[command(name = "day")]
+        ShowDay -> DayView, VIEW;
+
+        /// The capacities in force: orders, instruments, sessions and so on.
+        #[command(name = "bounds")]
+        ShowBounds -> BoundsView, VIEW;
+
+        /// The node's counters.
+        #[command(name = "counters")]
+        ShowCounters -> Vec<CounterView>, VIEW;
+
+        /// All firms, by id.
+        #[command(name = "firms")]
+        ShowFirms -> Vec<FirmView>, VIEW;
+
+        /// All sessions, by id.
+        #[command(name = "sessions")]
+        ShowSessions -> Vec<SessionView>, VIEW;
+
+        /// All instruments, by id.
+        #[command(name = "instruments")]
+        ShowInstruments -> Vec<InstrumentView>, VIEW;
+
+        /// A firm with its risk limits and their usage.
+        #[command(name = "firm")]
+        ShowFirm(ShowFirm) -> FirmDetail, VIEW;
+
+        /// A session with its risk limits, throttle and protections, and their usage.
+        #[command(name = "session")]
+        ShowSession(ShowSession) -> SessionDetail, VIEW;
+
+        /// An instrument's rules, schedule, statistics and running auction.
+        #[command(name = "instrument")]
+        ShowInstrument(ShowInstrument) -> InstrumentDetail, VIEW;
+
+        /// The price levels of an order book, best first.
+        #[command(name = "book")]
+        ShowBook(ShowBook) -> BookView, VIEW;
+
+        /// A session's open orders, oldest order reference first.
+        #[command(name = "orders")]
+        ShowOrders(ShowOrders) -> OrdersView, VIEW;
+
+        /// Positions by firm, by instrument, or both.
+        #[command(name = "positions")]
+        ShowPositions(ShowPositions) -> Vec<PositionView>, VIEW;
+
+        /// The day's prices and volume, for one instrument or all.
+        #[command(name = "statistics")]
+        ShowStatistics(ShowStatistics) -> Vec<StatisticsView>, VIEW;
+
+        /// A trade of the current day that can still be broken.
+        #[command(name = "trade")]
+        ShowTrade(ShowTrade) -> TradeView, VIEW;
+
+        /// Which sessions use kernel bypass, and why the others do not.
+        #[command(name = "bypass")]
+        ShowBypass -> BypassStatus, VIEW;
+
+        /// The state of a requested snapshot. Poll until it is no longer `waiting`.
+        #[command(skip)]
+        ShowSnapshot(ShowSnapshot) -> SnapshotView, VIEW;
+    }
+
+    /// The subcommands of `lockstep cluster`.
+    ClusterCommand {
+        /// Show the leader, and each node's health and replication lag; the leader has the most complete view.
+        ///
+        /// A standalone node responds with `not_found`.
+        #[command(name = "status")]
+        ShowCluster -> ClusterView, VIEW;
+
+        /// Transfer leadership, for example before maintenance; run it on the leader.
+        ///
+        /// Responds when another node is the leader.
+        #[command(name = "transfer")]
+        TransferLeadership(TransferLeadership) -> TransferView, OPERATE;
+
+        /// Add an empty node while the cluster trades; run it on the leader.
+        ///
+        /// Each request advances the change by one step, until `state` is `done`. To resume after an interruption, repeat
+        /// the command with the node's id.
+        #[command(name = "add")]
+        AddNode(AddNode) -> MembershipChange, OPERATE;
+
+        /// Replace a failed node with an empty one while the cluster trades; run it on the leader.
+        ///
+        /// Each request advances the change by one step, until `state` is `done`; it is safe to repeat. Refused for the
+        /// leader, and for a node that is connected and healthy.
+        #[command(name = "replace")]
+        ReplaceNode(ReplaceNode) -> MembershipChange, OPERATE.confirm("the node is removed permanently");
+
+        /// Remove a node while the cluster trades; run it on the leader.
+        ///
+        /// Each request advances the change by one step, until `state` is `done`; it is safe to repeat. Refused for the
+        /// leader, and if too few of the remaining nodes respond.
+        #[command(name = "remove")]
+        RemoveNode(RemoveNode) -> MembershipChange, OPERATE.confirm("the node is removed permanently");
+
+        /// Set the acknowledgement policy (durability mode) while the cluster trades; run it on the leader.
+        ///
+        /// The change is committed when a reply has `done`.
+        #[command(name = "policy")]
+        SetPolicy(SetPolicy) -> PolicyView, OPERATE;
+
+        /// Switch over to the standby site without data loss; run it on the leader. It is safe to repeat.
+        ///
+        /// The standbys become voters and the voters standbys. Every standby must respond to a ping and have caught up.
+        /// Responds when a new voter is the leader. Once the change has begun, the only error is `timed_out`.
+        #[command(name = "switch-site")]
+        SwitchSite(SwitchSite) -> SwitchView, OPERATE.on_any_node();
+
+        /// Force-promote this node after quorum is lost and the other nodes are fenced.
+        ///
+        /// The node first probes its peers for at most 5 s. It refuses if it reaches a leader, a node that has a leader,
+        /// or a quorum; if a peer is alive but does not accept its connection; if a connected peer has a longer log; or
+        /// if the data loss exceeds the accepted one. Clients can log in once the cluster status has `serving`.
+        #[command(name = "promote")]
+        PromoteNode(PromoteNode) -> PromotionView, OPERATE.on_any_node();
+
+        /// Resume from the longest available log after a quorum may have lost acknowledged records.
+        ///
+        /// Run it on the node with the longest log.
+        #[command(name = "recover")]
+        AcceptLoss(AcceptLoss) -> (), OPERATE.on_any_node().confirm("acknowledged records may be lost");
+
+        /// Permanently skip a poison record, which aborts every node that applies it; run it on the leader.
+        ///
+        /// A standalone node must be stopped first. Refused if any node has applied the record, or if it was never
+        /// committed.
+        #[command(name = "skip")]
+        SkipPoison(SkipPoison) -> CommandResult, OPERATE.confirm("the record is never applied");
+    }
+
+    /// The subcommands of `lockstep feature`.
+    FeatureCommand {
+        /// List the features that this node supports, with their current values.
+        #[command(name = "list")]
+        ShowFeatures -> Vec<FeatureView>, VIEW;
+
+        /// Show each node's release and capabilities; a feature can be activated only if all nodes support it.
+        #[command(name = "nodes")]
+        ShowFeatureNodes -> Vec<NodeCapabilities>, VIEW;
+
+        /// Show how a feature affects the open orders. Fails with `not_found` on a node without the agent `snapshot`.
+        #[command(skip)]
+        ShowFeatureOrders(ShowFeatureOrders) -> FeatureOrders, VIEW;
+
+        /// Show how many operators a feature change requires, and the change that awaits confirmation.
+        #[command(skip)]
+        ShowFeatureOperators -> FeatureOperators, VIEW;
+
+        /// Check whether an activation would be accepted now; changes nothing.
+        #[command(skip)]
+        CheckFeature(FeatureValue) -> FeatureChecked, VIEW;
+
+        /// Set the value of a feature.
+        #[command(skip)]
+        ActivateFeature(FeatureValue) -> CommandResult, OPERATE.verify("feature list");
+
+        /// Revert the last change of a feature, from the next record on; also drops a scheduled change.
+        #[command(name = "revert")]
+        RevertFeature(RevertFeature) -> CommandResult, OPERATE.verify("feature list");
+
+        /// Make an active feature permanent: its value can no longer be changed or reverted.
+        #[command(name = "finalise")]
+        FinaliseFeature(FinaliseFeature) -> CommandResult,
+            OPERATE.confirm("the feature becomes permanent").verify("feature list");
+
+        /// Confirm a change that another operator requested.
+        #[command(name = "confirm")]
+        ConfirmFeature(ConfirmFeature) -> CommandResult, OPERATE.verify("feature list");
+
+        /// Set how many operators a feature change requires.
+        #[command(skip)]
+        SetFeatureOperators(SetFeatureOperators) -> CommandResult, OPERATE.verify("feature operators");
+    }
 }
 
 impl Command {
-    /// Returns whether the command only reads.
-    pub fn is_view(&self) -> bool {
+    /// The declared attributes. A reload that applies nothing is a query.
+    pub fn attributes(&self) -> Attributes {
         match self {
-            Self::ShowStatus
-            | Self::ShowDay
-            | Self::ShowBounds
-            | Self::ShowCounters
-            | Self::ShowFirms
-            | Self::ShowSessions
-            | Self::ShowInstruments
-            | Self::ShowFirm(_)
-            | Self::ShowSession(_)
-            | Self::ShowInstrument(_)
-            | Self::ShowBook(_)
-            | Self::ShowOrders(_)
-            | Self::ShowPositions(_)
-            | Self::ShowStatistics(_)
-            | Self::ShowTrade(_)
-            | Self::ShowFeatures
-            | Self::ShowFeatureMembers
-            | Self::ShowFeatureOrders(_)
-            | Self::ShowFeatureOperators
-            | Self::CheckFeature(_)
-            | Self::ShowSnapshot(_)
-            | Self::ShowCarriers
-            | Self::ShowCluster => true,
-            Self::Reload(reload) => !reload.apply,
-            _ => false,
+            Self::Reload(Reload { apply: false }) => VIEW.verify("admin reload"),
+            _ => self.declaration().attributes,
         }
     }
 
-    /// Returns whether the request can change anything. Besides views, the probing forms of cluster commands cannot.
+    /// Returns whether the command only reads.
+    pub fn is_view(&self) -> bool {
+        self.attributes().role == VIEW.role
+    }
+
+    /// Returns whether the request can change anything. Queries and the probing forms of cluster commands cannot.
     pub fn has_effect(&self) -> bool {
         match self {
             Self::ReplaceNode(replace) => replace.by.is_some(),
             Self::AddNode(add) => add.node.is_some(),
-            Self::SetPolicy(set) => !set.only_check,
-            Self::PromoteNode(promote) => !promote.only_check,
+            Self::SetPolicy(set) => !set.dry_run,
+            Self::PromoteNode(promote) => !promote.dry_run,
             _ => !self.is_view(),
         }
     }
 }
 
-/// Asks for the state of a requested snapshot.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
-pub struct ShowSnapshot {
-    /// From the answer to `take_snapshot`.
-    pub ticket: u64,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct ShowBook {
-    pub symbol: String,
-    /// Number of price levels on each side, at most [`LEVELS_MAX`](super::LEVELS_MAX).
-    pub levels: u32,
-    /// Only bids below this price, in 1/10,000.
+pub struct OpenDay {
+    /// Another date than the calendar's, such as tomorrow's for an evening session; it must be after the last day's.
+    #[arg(long, value_parser = parse::date)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub bids_behind: Option<u64>,
-    /// Only asks above this price.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asks_behind: Option<u64>,
+    pub date: Option<u32>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
-pub struct ShowInstrument {
-    pub symbol: String,
+pub struct CloseDayIn {
+    /// At most one hour.
+    #[arg(value_name = "DURATION", value_parser = parse::milliseconds::<u64>)]
+    pub delay_ms: u64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
-pub struct ShowSession {
-    pub id: u32,
-    /// Instead of `id`. Upper and lower case do not matter.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
-pub struct ShowFirm {
-    pub id: u32,
-    /// Instead of `id`. Upper and lower case do not matter.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub code: Option<String>,
-}
-
-/// Shows the positions of a firm, the positions in an instrument, or the one position of both. At least one must be
-/// given.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
-pub struct ShowPositions {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub firm: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+/// Selects one instrument or all.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+#[group(required = true, multiple = false)]
+pub struct Instruments {
+    /// The instrument.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
+    /// Select every instrument that is not retired, instead of one.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all: bool,
 }
 
-/// Shows prices and volume of the day; without a symbol, of every instrument.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
-pub struct ShowStatistics {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub symbol: Option<String>,
-}
-
-/// Shows a trade of the day that can be broken.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct ShowTrade {
-    #[serde(with = "super::id")]
-    pub match_number: u64,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct ShowOrders {
-    pub session: u32,
-    /// Shows only orders after this one: `next` of the answer before.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub after: Option<OrderCursor>,
-    /// Number of orders, at most [`ORDERS_MAX`](super::ORDERS_MAX).
-    pub count: u32,
-}
-
-/// A place in a session's list of orders, oldest order reference first.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields)]
-pub struct OrderCursor {
-    pub user_ref: u32,
-    #[serde(default)]
-    pub user_ref_index: u8,
-    #[serde(with = "super::id")]
-    pub reference: u64,
-}
-
-/// Sets the trading state of one instrument or, without a symbol, of all.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetState {
+    /// The new trading state.
+    pub state: State,
+    /// The instrument.
+    #[arg(required_unless_present = "all")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
-    pub state: State,
+    /// Select every instrument that is not retired, instead of one.
+    #[arg(long, conflicts_with = "symbol")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all: bool,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A trading state.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum State {
     Trading,
@@ -281,6 +431,7 @@ pub enum State {
 }
 
 impl State {
+    /// The code of this state in a record.
     pub fn letter(self) -> u8 {
         match self {
             Self::Trading => b'T',
@@ -294,82 +445,28 @@ impl State {
     }
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
-pub struct DefineFirm {
-    pub id: u32,
-    pub code: String,
+pub struct StartAuction {
+    /// The instrument.
+    pub symbol: String,
+    /// The kind of auction.
+    pub auction: Auction,
+    /// The length of the call phase.
+    #[arg(long = "duration", value_name = "DURATION", value_parser = parse::milliseconds::<u32>)]
+    pub duration_ms: u32,
+    /// The maximum random extension of the call phase.
+    #[arg(long = "random-end", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "0s")]
+    #[serde(default)]
+    pub random_end_ms: u32,
+    /// The state after the auction. Default: closed after a closing auction, otherwise trading.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next_state: Option<NextState>,
 }
 
-/// Defines a session, or changes the given fields of one. Its password is only in the configuration file.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields)]
-pub struct DefineSession {
-    pub id: u32,
-    /// A new session needs this and its firm.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub user: Option<String>,
-    /// Id of its firm.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub firm: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub permitted_firms: Option<Vec<u32>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cancel_on_disconnect: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub order_entry: Option<bool>,
-    /// 0 = a group of its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub self_trade_group: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub self_trade_mode: Option<SelfTradeModeConfig>,
-}
-
-/// The tick size from a price on, both in 1/10,000.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct TickBand {
-    pub from_price: u32,
-    pub tick_size: u32,
-}
-
-/// Defines an instrument, or changes the given fields of one. Prices and collars are in 1/10,000.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields)]
-pub struct DefineInstrument {
-    pub id: u32,
-    /// A new instrument needs it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub symbol: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tick_size: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lot_size: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tick_bands: Option<Vec<TickBand>>,
-    /// Must be given together with a minimum or a top share; those have no effect alone.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub allocation: Option<AllocationConfig>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub allocation_minimum: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub top_share: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub static_collar: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dynamic_collar: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub collar_action: Option<CollarActionConfig>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auction_duration_ms: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auction_random_end_ms: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub indication_interval_ms: Option<u32>,
-}
-
-/// The kinds of auctions.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A kind of auction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum Auction {
     Opening,
@@ -377,44 +474,55 @@ pub enum Auction {
     Closing,
 }
 
-/// The state after an auction.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The trading state after an auction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
 #[serde(rename_all = "snake_case")]
 pub enum NextState {
     Trading,
     Closed,
 }
 
-/// Starts an auction which ends by itself.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
-pub struct StartAuction {
+pub struct SetSchedule {
+    /// The instrument.
     pub symbol: String,
-    pub auction: Auction,
-    pub duration_ms: u32,
-    /// Highest random time that is added to the duration.
+    #[command(flatten)]
     #[serde(default)]
-    pub random_end_ms: u32,
-    /// If left out: closed after the closing auction, else trading.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub next_state: Option<NextState>,
+    pub schedule: ScheduleTimes,
+    /// Remove the schedule. Required if no time is given.
+    #[arg(long, conflicts_with = "ScheduleTimes",
+        required_unless_present_any = ["pre_open_ms", "opening_auction_ms", "trading_ms", "closing_auction_ms", "closed_ms"])]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub none: bool,
 }
 
-/// Times in ms after the venue's midnight. A change without a time does not happen by itself.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize, PartialEq, Eq)]
+/// The daily state transitions of an instrument, in the venue's time of day (in JSON: ms after midnight).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleTimes {
+    /// The start of the pre-open phase.
+    #[arg(long = "pre-open", value_name = "TIME", value_parser = parse_clock_time)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub pre_open_ms: Option<u32>,
+    /// The start of the opening auction.
+    #[arg(long = "opening-auction", value_name = "TIME", value_parser = parse_clock_time)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub opening_auction_ms: Option<u32>,
+    /// The start of continuous trading; ends the opening auction.
+    #[arg(long = "trading", value_name = "TIME", value_parser = parse_clock_time)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trading_ms: Option<u32>,
+    /// The start of the closing auction.
+    #[arg(long = "closing-auction", value_name = "TIME", value_parser = parse_clock_time)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closing_auction_ms: Option<u32>,
+    /// The close; ends the closing auction.
+    #[arg(long = "closed", value_name = "TIME", value_parser = parse_clock_time)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub closed_ms: Option<u32>,
-    /// Highest random time by which an auction ends later than scheduled.
+    /// The maximum random extension of an auction.
+    #[arg(long = "random-end", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "0s")]
     #[serde(default)]
     pub random_end_ms: u32,
 }
@@ -422,198 +530,273 @@ pub struct ScheduleTimes {
 impl ScheduleTimes {
     /// The schedule as the log stores it.
     pub fn schedule(&self) -> Schedule {
-        let times = [
+        Schedule::new(self.times(), self.random_end_ms)
+    }
+
+    /// Returns whether no transition has a time.
+    pub fn is_empty(&self) -> bool {
+        self.times() == [None; 5]
+    }
+
+    fn times(&self) -> [Option<u32>; 5] {
+        [
             self.pre_open_ms,
             self.opening_auction_ms,
             self.trading_ms,
             self.closing_auction_ms,
             self.closed_ms,
-        ];
-        Schedule::new(times, self.random_end_ms)
+        ]
     }
 }
 
-/// Sets the whole schedule of an instrument, in ms after the venue's midnight. A change without a time does not happen
-/// by itself.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct SetSchedule {
-    pub symbol: String,
-    pub schedule: ScheduleTimes,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetReferencePrice {
+    /// The instrument.
     pub symbol: String,
-    /// In 1/10,000, a multiple of the tick size; 0 = none.
+    /// A multiple of the tick size; 0 removes the reference price.
+    #[arg(value_parser = parse_price)]
     pub price: u64,
 }
 
-/// Sets how long a session may stay away after a change of leader or the start of a day before its orders are cancelled.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
-pub struct SetGrace {
-    /// 0 = until the next day opens.
-    pub grace_ns: u64,
+pub struct RetireInstrument {
+    /// The instrument.
+    pub symbol: String,
 }
 
-/// Sets which fields a session is sent. Needs the feature `attribution`.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// Selects exactly one of a session, a firm and the venue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
-pub struct SetProtocolLevel {
-    pub session: u32,
-    /// 0, or 1: it is told with which firm its orders trade.
-    pub level: u8,
+#[group(required = true, multiple = false)]
+pub struct Scope {
+    /// The session's user name or id.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<IdOrName>,
+    /// The firm's code or id.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firm: Option<IdOrName>,
+    /// The whole venue.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub venue: bool,
 }
 
-/// What a command for order entry or limits concerns.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "snake_case", deny_unknown_fields)]
-pub enum Scope {
-    Session(u32),
-    Firm(u32),
-    Venue,
+impl Scope {
+    /// The scope of one session.
+    pub fn session(id: u32) -> Self {
+        Self {
+            session: Some(id.into()),
+            ..Self::default()
+        }
+    }
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(rename_all = "snake_case")]
-pub enum Entry {
-    Enabled,
-    /// No new orders; live orders stay.
-    Disabled,
-    /// No new orders, and all live orders are cancelled.
-    Killed,
-}
-
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct SetEntry {
-    pub scope: Scope,
-    pub entry: Entry,
-}
-
-/// Ends a session's connection. Cancel-on-disconnect applies.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DisconnectSession {
-    pub id: u32,
+    /// The session's user name or id.
+    #[arg(long)]
+    pub session: IdOrName,
 }
 
-/// Cancels all live orders that match every given field. At least one field must be given, or `all` must be true.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-#[serde(deny_unknown_fields, default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
 pub struct MassCancel {
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub session: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub firm: Option<u32>,
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The session's user name or id.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<IdOrName>,
+    /// The firm's code or id.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firm: Option<IdOrName>,
+    /// The instrument.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
-    /// `B`, `S`, `T` or `E`.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// `B` buy, `S` sell, `T` sell short or `E` sell short exempt.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub side: Option<char>,
-    /// 0 = orders without a group.
-    #[serde(skip_serializing_if = "Option::is_none")]
+    /// The orders' group id; 0 selects orders without a group.
+    #[arg(long)]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<u16>,
+    /// Select every order of the venue. Required if no filter is given.
+    #[arg(long, required_unless_present_any = ["session", "firm", "symbol", "side", "group_id"])]
+    #[serde(default)]
     pub all: bool,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct CancelOrder {
-    pub session: u32,
+    /// The session's user name or id.
+    pub session: IdOrName,
+    /// The order's UserRefNum.
     pub user_ref: u32,
+    /// The order's UserRefIdx.
+    #[arg(long, default_value_t = 0)]
     #[serde(default)]
     pub user_ref_index: u8,
-    /// If not 0, it must be the order's reference.
+    /// Unless 0, cancel the order only if it has this order reference.
+    #[arg(long, default_value_t = 0)]
     #[serde(default)]
     #[serde(with = "super::id")]
+    #[schemars(with = "String")]
     pub reference: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct BreakTrade {
+    /// The trade's match number.
     #[serde(with = "super::id")]
+    #[schemars(with = "String")]
     pub match_number: u64,
-    /// `E` erroneous, `C` consent, `S` supervisory, `X` external.
+    /// `E` erroneous, `C` consent, `S` supervisory or `X` external.
+    #[arg(long, default_value_t = 'S')]
     pub reason: char,
 }
 
-/// Sets the given limits of a session or a firm; 0 = none.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetLimits {
-    pub scope: Scope,
+    /// The session's user name or id.
+    #[arg(long, required_unless_present = "firm")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<IdOrName>,
+    /// The firm's code or id, instead of a session.
+    #[arg(long, conflicts_with = "session")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub firm: Option<IdOrName>,
+    /// The maximum quantity of one order.
+    #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order_quantity_max: Option<u32>,
-    /// In 1/10,000.
+    /// The maximum notional (price times quantity) of one order.
+    #[arg(long, value_name = "AMOUNT", value_parser = parse_price)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub order_notional_max: Option<u64>,
+    /// The maximum number of open orders.
+    #[arg(long, value_name = "N")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_orders_max: Option<u32>,
+    /// The maximum notional of all open orders together.
+    #[arg(long, value_name = "AMOUNT", value_parser = parse_price)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub open_notional_max: Option<u64>,
-    /// Shares in one instrument; only for a firm.
+    /// The maximum long position in one instrument; only for a firm.
+    #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub long_max: Option<u64>,
+    /// The maximum short position in one instrument; only for a firm.
+    #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub short_max: Option<u64>,
+    /// The maximum gross position in one instrument; only for a firm.
+    #[arg(long, value_name = "QUANTITY")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub gross_max: Option<u64>,
 }
 
-/// Limits a session's requests in a time window; 0 messages = no limit.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetThrottle {
-    pub session: u32,
+    /// The session's user name or id.
+    pub session: IdOrName,
+    /// The maximum number of requests per window; 0 means no limit.
     pub messages_max: u32,
+    /// The length of the window.
+    #[arg(long = "window", value_name = "DURATION", value_parser = parse_duration, default_value = "1s")]
     pub window_ns: u64,
 }
 
-/// Sets a market-maker protection. If both limits are 0, it is removed.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetProtection {
-    pub session: u32,
+    /// The session's user name or id.
+    pub session: IdOrName,
+    /// The order group to protect. Default: all orders of the session.
+    #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<u16>,
+    /// The length of the window.
+    #[arg(long = "window", value_name = "DURATION", value_parser = parse_duration, default_value = "1s")]
     pub window_ns: u64,
+    /// The maximum number of executions per window; 0 means no limit.
+    #[arg(long, value_name = "N", default_value_t = 0)]
     #[serde(default)]
     pub executions_max: u32,
+    /// The maximum executed quantity per window; 0 means no limit.
+    #[arg(long, value_name = "QUANTITY", default_value_t = 0)]
     #[serde(default)]
     pub quantity_max: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct ResetProtection {
-    pub session: u32,
+    /// The session's user name or id.
+    pub session: IdOrName,
+    /// The protected order group. Default: the protection of all orders of the session.
+    #[arg(long)]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<u16>,
 }
 
-/// Sets a firm's net position without today's trades. A negative value is a short position.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct SetPosition {
-    pub firm: u32,
+    /// The firm's code or id.
+    pub firm: IdOrName,
+    /// The instrument.
     pub symbol: String,
+    /// The net position; negative for a short position.
     pub position: i64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
-pub struct RetireInstrument {
-    pub symbol: String,
+pub struct SetGrace {
+    /// The grace period; zero means until the next day opens.
+    #[arg(value_name = "DURATION", value_parser = parse_duration)]
+    pub grace_ns: u64,
 }
 
-/// Reads the configuration file again and compares its definitions with the state.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct SetProtocolLevel {
+    /// The session's user name or id.
+    pub session: IdOrName,
+    /// 0, or 1 to receive the counterparty firm of each execution.
+    pub level: u8,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct Reload {
-    /// True: send the differences to the log. False: only show them.
+    /// Apply the differences in definitions, calendar and passwords, instead of only showing them.
+    #[arg(long)]
     pub apply: bool,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+#[serde(deny_unknown_fields)]
+pub struct SetBypass {
+    /// Whether kernel bypass is permitted. For one session, the setting lasts until its connection ends.
+    #[arg(value_name = "SETTING", action = clap::ArgAction::Set, value_parser = parse::on_off())]
+    pub permitted: bool,
+    /// The session's user name or id.
+    #[arg(required_unless_present = "all")]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub session: Option<IdOrName>,
+    /// Select every session instead of one, including those that log in later.
+    #[arg(long, conflicts_with = "session")]
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub all: bool,
 }

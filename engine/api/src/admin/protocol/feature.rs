@@ -1,115 +1,203 @@
-//! Commands and views about features of matching. Values are text, as people write them, because a program cannot know
-//! the type of a feature that is newer than itself.
+//! The arguments and replies of feature commands. Values are text, because a client cannot know the type of a feature
+//! that is newer than itself.
 
+use clap::Args;
+use lockstep_record::event::RejectReason;
+use lockstep_runtime::notation::{parse_duration, utc};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::str::FromStr;
 
-/// Gives a feature a value. As a view: would that be possible now?
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
+/// A value for a feature, with the conditions of its activation.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct FeatureValue {
+    /// The feature.
+    #[arg(skip)]
     pub name: String,
-    /// `50000`, `on`, or a price as `199.99`.
+    /// `50000`, `on`, or a price such as `199.99`.
+    #[arg(skip)]
     pub value: String,
-    /// Only for this instrument. If left out: for the whole venue.
+    /// Set it for this instrument only: immediately, and without guards.
+    #[arg(long, conflicts_with_all = ["at", "guards"])]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
-    /// If left out: from the next record of the log on.
+    /// Schedule the change for a time, or for the opening of the next day. Default: from the next record on.
+    #[arg(long, value_name = "TIME|day-open")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<FeatureTime>,
-    /// At most four.
+    /// Revert the change automatically if it causes too many events; at most four guards.
+    #[arg(long = "guard", value_name = "EVENT=THRESHOLD/WINDOW[,OPTION]...", long_help = GUARD_HELP)]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<FeatureGuard>,
-    /// With the value in force: removes its guards.
+    /// With the current value: remove its guards.
+    #[arg(long, conflicts_with_all = ["symbol", "at", "guards"])]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub no_guards: bool,
-    /// Nodes of the group that need not have the feature. They stop when it is activated.
+    /// Nodes that need not support the feature. They stop at this command, even if the change is scheduled.
+    #[arg(long, value_name = "NODE")]
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub without: Vec<u64>,
 }
 
-/// Takes back the last change of a feature, so the value before it is in force again. Also drops a planned change.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+const GUARD_HELP: &str = "Revert the change automatically if it causes too many events; at most four guards: \
+    rejects=100/10s, reject-0x13=5/1s, collar-cancels=10/1m, trades-through=5/1s or volatility-auctions=3/10m. Options \
+    follow after commas: firms=N, the number of firms that the events must come from (3); for=DURATION, the guard's \
+    lifetime (24h); warn, to log a warning instead of reverting";
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct RevertFeature {
+    /// The feature.
     pub name: String,
-    /// Only the value that this instrument has of its own.
+    /// Revert only this instrument's override.
+    #[arg(long, conflicts_with = "at")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub symbol: Option<String>,
-    /// Only together with `default`.
+    /// Schedule the revert for a time, or for the opening of the next day. Requires `default`.
+    #[arg(long, value_name = "TIME|day-open", requires = "default")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub at: Option<FeatureTime>,
-    /// Takes back all changes: matching works as without the feature, or the instrument has the venue's value.
+    /// Revert all changes: matching works as without the feature, or the instrument inherits the venue's value.
+    #[arg(long)]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub default: bool,
-    /// Drops only what is planned or waits for a second operator. The value in force stays.
+    /// Drop only a change that is scheduled or awaits confirmation; the current value stays.
+    #[arg(long, conflicts_with_all = ["at", "default"])]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub planned: bool,
 }
 
-/// Makes an active feature permanent.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct FinaliseFeature {
+    /// The feature.
     pub name: String,
 }
 
-/// Confirms what another operator has asked for: an activation, that a feature becomes final, or the change back to one operator.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct ConfirmFeature {
-    /// `None`: one operator shall be enough again.
+    /// The feature. Omit it to confirm the return to a single operator.
+    #[arg(
+        required = true,
+        help = "The feature, or `operators` to confirm the return to a single operator"
+    )]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
-    /// Only if this record has asked for it, as `show_feature_operators` says. So nobody confirms what he has not seen.
+    /// Confirm only the request with this sequence, so that an unseen request cannot be confirmed by accident.
+    #[arg(long, value_name = "SEQUENCE")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<u64>,
 }
 
-/// Asks which live orders a feature concerns.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct ShowFeatureOrders {
+    /// The feature.
     pub name: String,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct SetFeatureOperators {
     /// 1 or 2.
     pub operators: u8,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// When a scheduled change takes effect.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FeatureTime {
     /// When the next trading day opens.
     DayOpen,
-    /// In ns since the Unix epoch.
+    /// At this time.
     Time(u64),
 }
 
-/// Reverts a change when it causes more than `most` events in a window.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+impl FromStr for FeatureTime {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        match text {
+            "day-open" => Ok(Self::DayOpen),
+            text => utc::parse(text).map(|at| Self::Time(at.0)),
+        }
+    }
+}
+
+/// Reverts a change that causes more than `threshold` events in a window.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub struct FeatureGuard {
     pub counts: FeatureEvent,
-    /// Only rejects with this code.
+    /// Count only rejects with this code.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<u16>,
-    pub most: u32,
+    pub threshold: u32,
     pub window_ns: u64,
-    /// The events must come from so many firms, 1 to 8. If left out: 3.
+    /// The number of firms that the events must come from, 1 to 8. Default: 3.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub firms: Option<u8>,
-    /// It expires so long after it takes effect. If left out: 24 hours.
+    /// The time from taking effect until the guard expires. Default: 24 hours.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub lifetime_ns: Option<u64>,
-    /// It only writes a warning to the event log and the history.
+    /// Only write a warning to the event log and the history.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub warn_only: bool,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+impl FromStr for FeatureGuard {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let invalid = || format!("`{text}`: write it as rejects=100/10s");
+        let duration = |text| parse_duration(text).map_err(|e| e.to_string());
+        let mut options = text.split(',');
+        let rule = options.next().and_then(|first| first.split_once('='));
+        let (event, rate) = rule.ok_or_else(invalid)?;
+        let (threshold, window) = rate.split_once('/').ok_or_else(invalid)?;
+        let (counts, reason) = match event {
+            "rejects" => (FeatureEvent::Rejects, None),
+            "collar-cancels" => (FeatureEvent::CollarCancels, None),
+            "volatility-auctions" => (FeatureEvent::VolatilityAuctions, None),
+            "trades-through" => (FeatureEvent::TradesThrough, None),
+            _ => {
+                let code = event.strip_prefix("reject-0x").ok_or_else(invalid)?;
+                let code = u16::from_str_radix(code, 16).map_err(|_| invalid())?;
+                if !RejectReason::ALL.iter().any(|known| *known as u16 == code) {
+                    return Err(format!(
+                        "`{event}`: no request is rejected with this code; docs/wire-protocol.md lists all"
+                    ));
+                }
+                (FeatureEvent::Rejects, Some(code))
+            }
+        };
+        let mut guard = Self {
+            counts,
+            reason,
+            threshold: threshold.parse().map_err(|_| invalid())?,
+            window_ns: duration(window)?,
+            firms: None,
+            lifetime_ns: None,
+            warn_only: false,
+        };
+        for option in options {
+            let unknown =
+                || format!("`{option}`: the options of a guard are firms=3, for=24h and warn");
+            match option.split_once('=') {
+                Some(("firms", firms)) => guard.firms = Some(firms.parse().map_err(|_| unknown())?),
+                Some(("for", lifetime)) => guard.lifetime_ns = Some(duration(lifetime)?),
+                None if option == "warn" => guard.warn_only = true,
+                _ => return Err(unknown()),
+            }
+        }
+        Ok(guard)
+    }
+}
+
+/// The kind of event that a guard counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum FeatureEvent {
     Rejects,
@@ -118,185 +206,217 @@ pub enum FeatureEvent {
     TradesThrough,
 }
 
-/// A feature that this node has, with its present value.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A feature that this node supports, with its current value.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FeatureView {
     pub number: u32,
     pub name: String,
-    pub text: String,
+    pub description: String,
     /// `flag`, `number` or `price`.
     #[serde(rename = "type")]
     pub value_type: String,
     pub value: String,
-    /// The value without the feature.
+    /// The value while the feature is inactive.
     pub default: String,
-    pub lowest: String,
-    pub highest: String,
-    /// The first release that has the feature.
+    pub min: String,
+    pub max: String,
+    /// The first release that supports the feature.
     pub release: String,
-    /// The value that is in force again if a guard or `revert_feature` takes back the last change. Absent if the feature is not
-    /// active or is final, or if this has happened already.
+    /// The value that a guard or `revert_feature` restores. Absent if the feature is inactive or final, or if its last
+    /// change is already reverted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub earlier: Option<String>,
-    /// Absent if the feature is not active.
+    pub previous: Option<String>,
+    /// Absent if the feature is inactive.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<SinceView>,
-    /// It keeps its value for ever.
+    /// Whether the value is permanent.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_final: bool,
-    /// Instruments that have a value of their own.
+    /// Per-instrument overrides.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub instruments: Vec<OwnValueView>,
+    pub instruments: Vec<OverrideView>,
+    /// The guards that have not expired.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<FeatureGuard>,
-    /// When the guards took effect, in ns since the Unix epoch.
+    /// When the guards took effect.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub guards_since: Option<u64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub planned: Option<PlannedView>,
-    /// A change that waits for a second operator.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<AskedView>,
+    pub pending: Option<PendingChange>,
 }
 
-/// A member of the group, and what its program has, as the log knows it.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct FeatureMember {
+/// A node's release and capabilities, as recorded in the log.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NodeCapabilities {
     pub node: u64,
-    /// Absent if it has not said anything yet.
+    /// Absent if the node has not reported yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub release: Option<String>,
-    /// The first 32 digits of the program's SHA-256.
+    /// The first 32 hexadecimal digits of the binary's SHA-256.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub program: Option<String>,
-    /// The newest layout of snapshots that it reads.
+    pub binary_hash: Option<String>,
+    /// The newest snapshot layout that it can read.
     pub image_version: u16,
-    /// The record with which it said this. Absent for a node that runs alone.
+    /// The sequence of its report. Absent for a standalone node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub since: Option<u64>,
-    /// Features of this node's program that it lacks. None of them can be activated.
+    /// Features that the responding node supports and this one does not. They cannot be activated.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub lacks: Vec<String>,
-    /// Features that an operator activated, or will activate, without this member.
+    pub unsupported: Vec<String>,
+    /// Features that an operator activated or scheduled without this node.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub excepted: Vec<String>,
 }
 
 /// The value of a feature for one instrument.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct OwnValueView {
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct OverrideView {
     pub symbol: String,
     pub value: String,
-    /// The value that `revert_feature` restores for the instrument. Absent if its last change was reverted already.
+    /// The value that `revert_feature` restores. Absent if the last change is already reverted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub earlier: Option<String>,
+    pub previous: Option<String>,
 }
 
-/// What an operator has asked for, and another one has to confirm.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct AskedView {
-    pub what: AskedFor,
-    /// What the activation or revert will set, as in `activate_feature`. Of a feature that becomes final: its present value. Absent for
-    /// `one_operator`.
+/// A change that awaits confirmation by a second operator.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct PendingChange {
+    pub action: PendingAction,
+    /// What the activation or revert will set; for `finalise`, the current value. Absent for `one_operator`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub feature: Option<FeatureValue>,
-    /// Who asked for it.
+    /// The requesting operator.
     pub by: String,
-    /// The record with which he did.
+    /// The sequence of the request.
     pub record: u64,
-    /// When this is void, in ns since the Unix epoch.
+    /// When the request expires.
     pub until: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The kind of a pending change. `one_operator` is the return to a single operator.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
-pub enum AskedFor {
+pub enum PendingAction {
     Activate,
     Revert,
     Finalise,
-    /// From then on, one operator is enough.
     OneOperator,
 }
 
-/// How many operators a change of the rules needs, and what waits for the second one.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The approval rule for feature changes.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FeatureOperators {
+    /// How many operators a change requires.
     pub operators: u8,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub asked: Option<AskedView>,
+    pub pending: Option<PendingChange>,
 }
 
-/// A change that waits for its time.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A scheduled change.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct PlannedView {
     pub value: String,
     pub at: FeatureTime,
-    /// They count from then on.
+    /// The guards that take effect with it.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub guards: Vec<FeatureGuard>,
 }
 
-/// The record from which on a feature has its present value.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The record after which a feature has its current value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SinceView {
     pub sequence: u64,
-    /// ns since the Unix epoch.
     pub timestamp: u64,
 }
 
-/// The answer to `check_feature`.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The result of a dry run of an activation.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FeatureChecked {
     pub name: String,
     pub before: String,
     pub after: String,
-    /// Why the activation would be refused. Absent if it would not.
+    /// Why the activation would be refused. Absent if it would be accepted.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub refusal: Option<String>,
     /// Why the activation is probably a mistake, although it would be accepted.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub warnings: Vec<String>,
-    /// What it means for the live orders. Absent if the feature concerns only new requests, or if `not_tried` says why.
+    /// The effect on open orders. Absent if the feature affects only new requests, or with `not_checked`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub orders: Option<FeatureOrders>,
-    /// Why the live orders were not looked at.
+    /// Why the open orders could not be checked.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub not_tried: Option<String>,
-}
-
-/// What a feature means for the live orders.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq, Default)]
-pub struct FeatureOrders {
-    /// The last record before which the orders were live.
-    pub sequence: u64,
-    pub tried: u64,
-    /// Orders that cannot get the feature's new field. If there are any, the feature must not be activated.
-    pub without_new_form: u64,
-    /// Orders that are cancelled if the feature is reverted, because only the feature knows them.
-    pub without_old_form: u64,
-    /// These orders by instrument and firm; at most 32 rows.
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub rows: Vec<FeatureOrdersRow>,
-}
-
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct FeatureOrdersRow {
-    pub symbol: String,
-    pub firm: String,
-    pub orders: u64,
-    /// The order references of some of them.
-    pub first: Vec<String>,
+    pub not_checked: Option<String>,
 }
 
 impl FeatureChecked {
     /// An order that cannot get its new form forbids the activation.
     pub fn add_orders(&mut self, orders: FeatureOrders) {
-        if orders.without_new_form != 0 && self.refusal.is_none() {
+        if orders.unmigratable != 0 && self.refusal.is_none() {
             self.refusal = Some(format!(
                 "{} live orders cannot get the new field: cancel them first, and report this",
-                orders.without_new_form
+                orders.unmigratable
             ));
         }
         self.orders = Some(orders);
+    }
+}
+
+/// The effect of a feature on the open orders.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FeatureOrders {
+    /// The record after which the orders were checked.
+    pub sequence: u64,
+    /// The number of orders checked.
+    pub checked: u64,
+    /// Orders that cannot be migrated to the feature's new field. Any such order blocks the activation.
+    pub unmigratable: u64,
+    /// Orders that a revert would cancel, because they cannot exist without the feature.
+    pub cancelled_by_revert: u64,
+    /// The affected orders by instrument and firm; at most 32 rows.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub rows: Vec<FeatureOrdersRow>,
+}
+
+/// The affected orders of one firm in one instrument.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct FeatureOrdersRow {
+    pub symbol: String,
+    pub firm: String,
+    pub orders: u64,
+    /// The order references of the first few.
+    pub first: Vec<String>,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parses_guards() {
+        let guard = FeatureGuard::from_str;
+        let read = guard("reject-0x13=5/1m").unwrap();
+        assert_eq!(
+            (read.counts, read.reason),
+            (FeatureEvent::Rejects, Some(0x13))
+        );
+        assert_eq!((read.threshold, read.window_ns), (5, 60_000_000_000));
+        let read = guard("rejects=5/1m,firms=2,for=1h,warn").unwrap();
+        assert_eq!(
+            (read.firms, read.lifetime_ns, read.warn_only),
+            (Some(2), Some(3_600_000_000_000), true)
+        );
+        for wrong in [
+            "rejects=5/1m,firm=2",
+            "rejects",
+            "rejects=5",
+            "rejects=5/",
+            "fills=1/1s",
+            "rejects=-1/1s",
+        ] {
+            assert!(guard(wrong).is_err(), "{wrong}");
+        }
     }
 }

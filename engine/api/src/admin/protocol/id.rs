@@ -1,8 +1,46 @@
-//! Order references and match numbers in JSON. They are strings, because many parsers round integers above 2^53. Requests may
-//! also give them as integers.
+//! Identifiers in JSON. Order references and match numbers are strings, because many parsers round integers above
+//! 2^53. Requests may also give them as integers.
 
+use schemars::JsonSchema;
 use serde::de::Error;
-use serde::{Deserialize, Deserializer, Serializer};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::convert::Infallible;
+use std::fmt;
+use std::str::FromStr;
+
+/// A firm or session, by numeric id or by name (firm code or user, case-insensitive).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(untagged, expecting = "a 32-bit id or a name")]
+pub enum IdOrName {
+    Id(u32),
+    Name(String),
+}
+
+impl From<u32> for IdOrName {
+    fn from(id: u32) -> Self {
+        Self::Id(id)
+    }
+}
+
+impl FromStr for IdOrName {
+    type Err = Infallible;
+
+    /// Digits are always an id. It needs no lookup, so an emergency command depends on as little as possible.
+    fn from_str(text: &str) -> Result<Self, Infallible> {
+        let is_number = text.bytes().all(|b| b.is_ascii_digit());
+        let id = text.parse().ok().filter(|_| is_number);
+        Ok(id.map_or_else(|| Self::Name(text.to_owned()), Self::Id))
+    }
+}
+
+impl fmt::Display for IdOrName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Id(id) => write!(f, "{id}"),
+            Self::Name(name) => write!(f, "{name:?}"),
+        }
+    }
+}
 
 #[derive(Deserialize)]
 #[serde(untagged, expecting = "a 64-bit number in a string")]

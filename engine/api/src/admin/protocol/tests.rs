@@ -12,7 +12,7 @@ fn requests_are_what_the_document_says() {
         (request.version, request.id, request.command),
         (0, 0, Command::ShowStatus)
     );
-    let text = r#"{"version":0,"id":3,"note":"news","command":{"set_state":{"symbol":"AAPL","state":"halted"}}}"#;
+    let text = r#"{"version":0,"id":3,"note":"news","command":{"set_state":{"state":"halted","symbol":"AAPL"}}}"#;
     let request = parse(text).unwrap();
     assert_eq!(request.content(), text.as_bytes());
     let Command::SetState(set) = request.command else {
@@ -48,21 +48,103 @@ fn what_is_not_a_request_is_an_error() {
 }
 
 #[test]
-fn answers_are_decoded_as_encoded() {
-    let problem = Problem::new(ProblemCode::NotFound, "no such symbol");
-    for outcome in [
-        Outcome::Ok(serde_json::json!({"a": [1, 2]})),
-        Outcome::Error(problem),
-    ] {
-        let answer = Answer {
+fn decodes_a_response_by_the_type_of_its_command() {
+    let firm = FirmView {
+        id: 1,
+        code: "ACME".into(),
+        entry: "enabled".into(),
+    };
+    let firms = Outcome::Ok(vec![firm].into());
+    let problem = Outcome::Error(Problem::new(ProblemCode::NotFound, "no such symbol"));
+    let accept_loss = Command::AcceptLoss(AcceptLoss::default());
+    let round_trip = |command: &Command, outcome: &Outcome| {
+        let response = Response {
             version: VERSION,
             id: 9,
-            outcome,
+            outcome: outcome.clone(),
             next: Some(7),
         };
-        let text = serde_json::to_string(&answer).unwrap();
-        assert_eq!(serde_json::from_str::<Answer>(&text).unwrap(), answer);
+        let decoded =
+            (command.declaration().decode_response)(&serde_json::to_vec(&response).unwrap());
+        decoded.is_ok_and(|decoded| decoded == response)
+    };
+    assert!(round_trip(&Command::ShowFirms, &firms));
+    assert!(round_trip(&Command::ShowFirms, &problem));
+    assert!(round_trip(&accept_loss, &Outcome::Ok(().into())));
+    assert!(!round_trip(&Command::ShowSessions, &firms));
+}
+
+/// Parses a command line of one group, as JSON.
+fn command_line<G: clap::Subcommand + Into<Command>>(line: &str) -> Result<String, clap::Error> {
+    let parser = G::augment_subcommands(clap::Command::new("lockstep").no_binary_name(true));
+    parser.clone().debug_assert();
+    let command: Command =
+        G::from_arg_matches(&parser.try_get_matches_from(line.split(' '))?)?.into();
+    Ok(serde_json::to_string(&command).unwrap())
+}
+
+#[test]
+fn command_lines_become_requests() {
+    let admin = command_line::<AdminCommand>;
+    for (parsed, json) in [
+        (admin("halt --all"), r#"{"halt":{"all":true}}"#),
+        (admin("kill --firm acme"), r#"{"kill":{"firm":"acme"}}"#),
+        (
+            admin("close-day-in 1m"),
+            r#"{"close_day_in":{"delay_ms":60000}}"#,
+        ),
+        (
+            admin("bypass off 7"),
+            r#"{"set_bypass":{"permitted":false,"session":7}}"#,
+        ),
+        (
+            admin("break-trade 5"),
+            r#"{"break_trade":{"match_number":"5","reason":"S"}}"#,
+        ),
+        (
+            admin("mass-cancel --side B"),
+            r#"{"mass_cancel":{"side":"B","all":false}}"#,
+        ),
+        (
+            admin("set-position 1 A -5"),
+            r#"{"set_position":{"firm":1,"symbol":"A","position":-5}}"#,
+        ),
+        (
+            admin("set-reference-price A 101.25"),
+            r#"{"set_reference_price":{"symbol":"A","price":1012500}}"#,
+        ),
+        (
+            admin("set-schedule A --none"),
+            r#"{"set_schedule":{"symbol":"A","schedule":{"random_end_ms":0},"none":true}}"#,
+        ),
+        (
+            command_line::<ShowCommand>("orders T1 --limit 3"),
+            r#"{"show_orders":{"session":"T1","limit":3}}"#,
+        ),
+        (
+            command_line::<ClusterCommand>("promote --force --accept-loss 9"),
+            r#"{"promote_node":{"fenced_by":"","accept_loss":9}}"#,
+        ),
+        (
+            command_line::<FeatureCommand>("revert f --planned"),
+            r#"{"revert_feature":{"name":"f","planned":true}}"#,
+        ),
+    ] {
+        assert_eq!(parsed.unwrap(), json);
     }
+    for line in [
+        "halt",
+        "halt A --all",
+        "kill",
+        "mass-cancel",
+        "close-day-in 60",
+        "set-limits --venue",
+        "set-schedule A",
+        "set-schedule A --none --closed 16:00",
+    ] {
+        assert!(admin(line).is_err(), "{line}");
+    }
+    assert!(command_line::<ClusterCommand>("promote").is_err());
 }
 
 #[test]
@@ -70,7 +152,7 @@ fn views_never_command() {
     assert!(Command::ShowStatus.is_view());
     assert!(Command::Reload(Reload { apply: false }).is_view());
     assert!(!Command::Reload(Reload { apply: true }).is_view());
-    assert!(!Command::OpenDay.is_view());
+    assert!(!Command::CloseDay.is_view());
     let symbol = || "A".to_owned();
     let reference = SetReferencePrice {
         symbol: symbol(),
@@ -80,8 +162,8 @@ fn views_never_command() {
     assert!(Command::ShowInstrument(ShowInstrument { symbol: symbol() }).is_view());
     assert!(Command::ShowPositions(ShowPositions::default()).is_view());
     assert!(Command::ShowStatistics(ShowStatistics::default()).is_view());
-    assert!(Command::ShowFirm(ShowFirm::default()).is_view());
-    assert!(Command::ShowSession(ShowSession::default()).is_view());
+    assert!(Command::ShowFirm(ShowFirm { firm: 1.into() }).is_view());
+    assert!(Command::ShowSession(ShowSession { session: 1.into() }).is_view());
 }
 
 /// A refusal after the first thousand records must not vanish among those that are only counted.
@@ -99,12 +181,12 @@ fn a_long_response_lists_its_failures_and_counts_every_record() {
         symbol: None,
         record: String::new(),
     };
-    let whole = Commanded {
+    let whole = CommandResult {
         records: (1..=3_000).map(record).collect(),
-        ..Commanded::default()
+        ..CommandResult::default()
     };
     let sent = serde_json::to_value(whole.bounded()).unwrap();
-    let read: Commanded = serde_json::from_value(sent).unwrap();
+    let read: CommandResult = serde_json::from_value(sent).unwrap();
     assert_eq!(
         (read.records.len(), read.records[0].sequence),
         (ENTRIES_MAX, 2_500)

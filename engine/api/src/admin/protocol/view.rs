@@ -1,9 +1,11 @@
-//! The answers to questions about the state.
+//! The replies to queries about the state.
 
 use super::{DefineInstrument, OrderCursor, ScheduleTimes};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The state of a node.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct StatusView {
     pub version: String,
     pub pid: u32,
@@ -27,15 +29,15 @@ pub struct StatusView {
     pub stale: u64,
     pub refused: u64,
     pub silent: u64,
-    /// What the operator permits to the whole venue: `enabled`, `disabled` or `killed`.
+    /// The order entry state of the venue: `enabled`, `disabled` or `killed`.
     pub entry: String,
     /// True if the node itself refuses new orders because the disk is nearly full, whatever `entry` says.
     pub is_cancel_only: bool,
     /// Free bytes on the disk of journal or streams, whichever has less. Absent if it cannot be read.
     pub disk_free_bytes: Option<u64>,
-    /// Days that this lasts at the rate of the last 24 hours. Absent if nothing grows.
+    /// Days until the disk is full, at the rate of the last 24 hours. Absent if usage does not grow.
     pub disk_days_left: Option<u64>,
-    /// How long a session may stay away after a change of leader, in ns; 0 = without end.
+    /// How long a session may stay disconnected after a failover; 0 = until the next day opens.
     pub grace_ns: u64,
     /// How far venue time is ahead of the host's clock, in ns; 0 = not ahead.
     pub clock_ahead_ns: u64,
@@ -44,8 +46,8 @@ pub struct StatusView {
     pub day: DayView,
 }
 
-/// The answer to `take_snapshot` and `show_snapshot`.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A requested snapshot.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct SnapshotView {
     pub ticket: u64,
     pub state: SnapshotState,
@@ -53,17 +55,20 @@ pub struct SnapshotView {
     pub index: u64,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The progress of a requested snapshot.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
 pub enum SnapshotState {
-    /// The agent has not reached it yet, or is writing it.
+    /// Not started yet, or being written.
     Waiting,
+    /// Written to disk.
     Taken,
     /// It failed. The node's event log has the reason.
     Failed,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The open trading day, or the last one.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct DayView {
     pub open: bool,
     /// YYYYMMDD; 0 = none yet.
@@ -81,7 +86,8 @@ pub struct DayView {
     pub opens_at: Option<u64>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The capacities recorded in the log.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct BoundsView {
     pub open_orders_max: u32,
     pub instruments_max: u32,
@@ -93,22 +99,25 @@ pub struct BoundsView {
     pub protections_max: u32,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A counter of the node.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct CounterView {
     pub id: u32,
     pub name: String,
     pub value: u64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A firm.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct FirmView {
     pub id: u32,
     pub code: String,
-    /// What the operator permits the firm to enter: `enabled`, `disabled` or `killed`.
+    /// The order entry state: `enabled`, `disabled` or `killed`.
     pub entry: String,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A session.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct SessionView {
     pub id: u32,
     pub user: String,
@@ -119,37 +128,38 @@ pub struct SessionView {
     pub epoch: u32,
     pub next_outbound: u64,
     pub open_orders: u32,
-    /// What its definition permits.
+    /// Whether its definition permits order entry.
     pub order_entry: bool,
-    /// What the operator permits the session to enter: `enabled`, `disabled` or `killed`.
+    /// The order entry state: `enabled`, `disabled` or `killed`.
     pub entry: String,
     pub cancel_on_disconnect: bool,
     /// 0 = a group of its own.
     pub self_trade_group: u32,
     /// As in the configuration: `none`, `newest`, `oldest`, `both` or `decrement`.
     pub self_trade_mode: String,
-    /// Which fields it is sent.
+    /// Which optional fields it receives.
     #[serde(default)]
     pub protocol_level: u8,
 }
 
-/// The answer to `show_carriers` and `set_bypass`. Counters are those since the start.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct CarriersView {
-    /// The network card whose packets can go around the kernel.
+/// The state of kernel bypass. Counters run from the start of the node. Without kernel bypass, the response is `not_found`.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+pub struct BypassStatus {
+    /// The network interface.
     pub interface: String,
-    /// True if the card's driver runs the XDP program; false if the kernel does.
+    /// True for native XDP, false for generic XDP.
     pub native: bool,
-    /// Why the card's driver did not accept the program.
+    /// Why the NIC driver refused native XDP.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub native_refused: Option<String>,
     pub zero_copy: bool,
     /// Number of connections with kernel bypass now.
-    pub carried: u64,
-    /// How often a connection left the kernel, and how often one returned.
-    pub taken: u64,
-    pub returned: u64,
-    /// Failed attempts to fall back to the kernel. `returned` does not include them.
+    pub bypassed: u64,
+    /// Connections taken over from the kernel.
+    pub takeovers: u64,
+    /// Successful fallbacks to the kernel.
+    pub fallbacks: u64,
+    /// Failed attempts to fall back to the kernel.
     pub fallbacks_failed: u64,
     /// The failing step and the error of the last such attempt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -157,34 +167,36 @@ pub struct CarriersView {
     pub packets_received: u64,
     pub packets_sent: u64,
     /// Packets that the venue passed to the kernel.
-    pub packets_returned: u64,
-    /// Packets that were lost because the venue was slow or had no room.
+    pub packets_passed: u64,
+    /// Packets dropped because the venue was too slow or its buffers were full.
     pub packets_lost: u64,
     /// The sessions that are logged in, by id.
-    pub sessions: Vec<CarrierView>,
+    pub sessions: Vec<BypassSession>,
 }
 
-/// The answer to `capture_packets`.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// Captured packets.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct PacketsView {
     /// Records of a pcap file, in hexadecimal.
     pub packets: String,
-    /// Number of packets since the last request for which there was no room.
+    /// Packets dropped since the last request because the capture buffer was full.
     pub missed: u64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
-pub struct CarrierView {
+/// The data path of a logged-in session.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+pub struct BypassSession {
     pub session: u32,
     pub user: String,
-    /// True: with kernel bypass. False: the kernel carries the connection.
+    /// True for kernel bypass, false for the kernel data path.
     pub bypass: bool,
-    /// Why the kernel got it the last time.
+    /// The reason for its last fallback.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reason: Option<String>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// An instrument.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct InstrumentView {
     pub id: u32,
     pub symbol: String,
@@ -192,11 +204,12 @@ pub struct InstrumentView {
     pub tick_size: u32,
     pub lot_size: u32,
     pub state: String,
-    /// True if it was removed from trading. It is forgotten when the next day opens.
+    /// Whether it is delisted. It is deleted when the next day opens.
     pub retired: bool,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// Price levels of an order book.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct BookView {
     pub symbol: String,
     pub state: String,
@@ -207,17 +220,18 @@ pub struct BookView {
     pub asks: Vec<LevelView>,
 }
 
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A price level.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct LevelView {
     /// In 1/10,000.
     pub price: u64,
     pub quantity: u64,
-    /// Number of orders. Absent if there are more than a view counts.
+    /// Number of orders. Null if there are more than 512.
     pub orders: Option<u32>,
 }
 
-/// All settings of an instrument, and its present trading state.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The settings and trading state of an instrument.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct InstrumentDetail {
     /// Its rules, named like the configuration's keys.
     pub definition: DefineInstrument,
@@ -226,7 +240,7 @@ pub struct InstrumentDetail {
     pub state: String,
     /// In 1/10,000; 0 = none.
     pub reference_price: u64,
-    /// When the auction ends, including its random part, in ns since the Unix epoch; 0 = not by itself.
+    /// When the auction ends, including its random part, in ns since the Unix epoch; 0 = only by command.
     pub call_ends: u64,
     /// What would trade now. Absent if nothing would.
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -234,19 +248,21 @@ pub struct InstrumentDetail {
     pub statistics: StatisticsView,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The indicative result of a running auction.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct OutcomeView {
     /// In 1/10,000.
     pub price: u64,
-    /// Shares that would trade.
+    /// The matched quantity.
     pub quantity: u64,
-    /// Shares at this price or better which find no counterpart, and their side: `B`, `S`, `N`.
+    /// The unmatched quantity at this price or better.
     pub imbalance: u64,
+    /// `B`, `S`, or `N` for none.
     pub imbalance_side: String,
 }
 
 /// Results of the trading day. Prices are in 1/10,000; 0 = none.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct StatisticsView {
     pub symbol: String,
     pub open_price: u32,
@@ -256,12 +272,11 @@ pub struct StatisticsView {
     pub closing_price: u32,
     pub previous_close_price: u32,
     pub trade_count: u32,
-    /// Shares.
     pub volume: u64,
 }
 
-/// Limits of a session or a firm (0 = no limit), and the totals of its live orders.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The risk limits of a session or a firm (0 means no limit), and their usage.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct LimitsView {
     pub order_quantity_max: u32,
     /// In 1/10,000.
@@ -276,14 +291,16 @@ pub struct LimitsView {
     pub used: Option<ExposureView>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The totals of all open orders.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct ExposureView {
     pub open_orders: u32,
     /// In 1/10,000, as decimal text, because it may need more than 64 bits.
     pub open_notional: String,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A firm with its risk limits.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct FirmDetail {
     pub firm: FirmView,
     pub limits: LimitsView,
@@ -292,7 +309,8 @@ pub struct FirmDetail {
     pub open_orders: u64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A session with its risk limits, throttle and protections.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct SessionDetail {
     pub session: SessionView,
     pub limits: LimitsView,
@@ -300,12 +318,12 @@ pub struct SessionDetail {
     pub throttle: Option<ThrottleView>,
     /// The protection for all orders first, then by group.
     pub protections: Vec<ProtectionView>,
-    /// True if there are more than fit into one answer.
+    /// True if there are more than the 256 listed.
     pub more_protections: bool,
 }
 
-/// A throttle, and how much of it is used in the present window.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A throttle, and its usage in the current window.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct ThrottleView {
     pub messages_max: u32,
     pub window_ns: u64,
@@ -314,14 +332,14 @@ pub struct ThrottleView {
     pub window_start: u64,
 }
 
-/// A market-maker protection, and what it has counted in the present window.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A market-maker protection, and its counts in the current window.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct ProtectionView {
     /// Absent: all orders of the session.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub group_id: Option<u16>,
     pub window_ns: u64,
-    /// Highest number of executions in a window; 0 = no limit.
+    /// The maximum number of executions in a window; 0 = no limit.
     pub executions_max: u32,
     pub quantity_max: u64,
     pub executions: u32,
@@ -333,18 +351,19 @@ pub struct ProtectionView {
 }
 
 /// A trade that can be broken. `journal trace` shows its price.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct TradeView {
     #[serde(with = "super::id")]
+    #[schemars(with = "String")]
     pub match_number: u64,
     pub symbol: String,
-    /// Shares.
     pub quantity: u32,
     pub buyer: TradeSideView,
     pub seller: TradeSideView,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// The buyer or seller of a trade.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct TradeSideView {
     pub session: u32,
     pub user: String,
@@ -353,23 +372,24 @@ pub struct TradeSideView {
     pub user_ref: u32,
 }
 
-/// A position in shares. Numbers that may need more than 64 bits are decimal text.
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// A firm's position in an instrument.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct PositionView {
     pub firm: u32,
     pub firm_code: String,
     pub symbol: String,
-    /// A negative value is a short position.
+    /// Negative for a short position. Decimal text, because it may need more than 64 bits.
     pub net: String,
-    /// Shares bought today, without broken trades.
+    /// The quantity bought today, excluding broken trades.
     pub bought: u64,
     pub sold: u64,
-    /// Open shares of live buy orders.
+    /// The open quantity of buy orders.
     pub open_buy: u64,
     pub open_sell: u64,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// One page of a session's open orders.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct OrdersView {
     pub orders: Vec<OrderView>,
     /// Present if there are more orders: use it as `after` in the next request.
@@ -377,11 +397,13 @@ pub struct OrdersView {
     pub next: Option<OrderCursor>,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize, PartialEq, Eq)]
+/// An open order.
+#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
 pub struct OrderView {
     pub user_ref: u32,
     pub user_ref_index: u8,
     #[serde(with = "super::id")]
+    #[schemars(with = "String")]
     pub reference: u64,
     pub instrument: u32,
     pub symbol: String,
@@ -393,9 +415,9 @@ pub struct OrderView {
     pub executed: u32,
     pub time_in_force: String,
     pub display: String,
-    /// `N`, or the letter of the auction for which the order is.
+    /// `N`, or the code of the auction that the order is restricted to.
     pub cross_type: String,
-    /// For a stop that waits: its present trigger price, in 1/10,000.
+    /// For an untriggered stop: its current trigger price, in 1/10,000.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub trigger: Option<u64>,
     pub firm: u32,

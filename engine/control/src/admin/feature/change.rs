@@ -1,14 +1,13 @@
 //! Carries out the commands that change features, one at a time, and says what became of each.
 
-use super::present::{Present, symbol_of};
-use super::story::{Changed, Teller, explain, place, reverted_at_once};
+use super::explain::{Explainer, explain, place, reverted_at_once};
+use super::state::{FeatureSnapshot, symbol_of};
 use super::{check, feature_of};
-use crate::admin::commands::{Reply, json};
-use crate::admin::server::CommandContext;
+use crate::admin::context::{CommandContext, FeatureChanged};
 use crate::admin::views;
 use lockstep_api::admin::protocol::{
-    AskedFor, AskedView, Command, Commanded, FeatureChecked, Problem, ProblemCode, RecordOutcome,
-    RevertFeature,
+    Command, CommandResult, FeatureChecked, PendingAction, PendingChange, Problem, ProblemCode,
+    RecordOutcome, RevertFeature,
 };
 use lockstep_core::{Feature, StateMachine};
 use lockstep_pipeline::questions::EngineQueries;
@@ -18,8 +17,8 @@ use lockstep_record::event::Refusal;
 const REMEMBERED_MAX: usize = 32;
 
 impl CommandContext {
-    pub(super) fn teller(&self) -> Teller<'_> {
-        Teller {
+    pub(super) fn explainer(&self) -> Explainer<'_> {
+        Explainer {
             day: &self.config.day,
             by: &self.featured,
         }
@@ -29,7 +28,7 @@ impl CommandContext {
         &mut self,
         command: &Command,
         identity: &str,
-    ) -> Reply {
+    ) -> Result<CommandResult, Problem> {
         if let Command::ActivateFeature(_) = command
             && self.group.is_some()
         {
@@ -37,10 +36,10 @@ impl CommandContext {
             self.report_members().await;
         }
         let command = &with_known_symbol(&self.queries, command).await?;
-        let before = Present::now(&self.queries).await?;
+        let before = FeatureSnapshot::now(&self.queries).await?;
         let checked = match command {
             Command::ActivateFeature(wanted) => {
-                Some(check(&self.queries, &self.teller(), wanted).await?)
+                Some(check(&self.queries, &self.explainer(), wanted).await?)
             }
             _ => None,
         };
@@ -48,9 +47,9 @@ impl CommandContext {
         let mut applied = self.log(command, identity).await?;
         let (mut notes, mut waits) = (Vec::new(), false);
         // If the engine does not answer any more, the result of the records is still known.
-        if let Ok(after) = Present::now(&self.queries).await {
-            let teller = self.teller();
-            explain(&teller, command, &after, &mut applied);
+        if let Ok(after) = FeatureSnapshot::now(&self.queries).await {
+            let explainer = self.explainer();
+            explain(&explainer, command, &after, &mut applied);
             if let Some(why) = reverted_at_once(command, &after) {
                 // A script must not believe that the new rule is in force.
                 let done = applied
@@ -62,7 +61,7 @@ impl CommandContext {
             }
             let mut all = applied.iter();
             if all.all(|record| record.outcome == RecordOutcome::Applied) {
-                notes = teller.outcome(command, &before, &after, &applied);
+                notes = explainer.outcome(command, &before, &after, &applied);
                 notes.extend(checked.into_iter().flat_map(|checked| checked.warnings));
                 waits = after.waiting_of(&applied).is_some();
             }
@@ -71,7 +70,7 @@ impl CommandContext {
             .iter()
             .filter(|record| record.outcome == RecordOutcome::Applied);
         let feature = place(command).map_or(0, |(feature, _)| feature.number);
-        let done = done.map(|record| Changed {
+        let done = done.map(|record| FeatureChanged {
             record: record.sequence,
             feature,
             by: identity.to_owned(),
@@ -79,11 +78,11 @@ impl CommandContext {
         self.featured.extend(done);
         let forgotten = self.featured.len().saturating_sub(REMEMBERED_MAX);
         self.featured.drain(..forgotten);
-        json(&Commanded {
+        Ok(CommandResult {
             records: applied,
             notes,
-            waits,
-            ..Commanded::default()
+            pending: waits,
+            ..CommandResult::default()
         })
     }
 
@@ -92,7 +91,7 @@ impl CommandContext {
     fn check_request(
         &self,
         command: &Command,
-        present: &Present,
+        present: &FeatureSnapshot,
         checked: Option<&FeatureChecked>,
     ) -> Result<(), Problem> {
         let refused = |what: String| Err(Problem::new(ProblemCode::Refused, what));
@@ -103,7 +102,7 @@ impl CommandContext {
             }
             Command::FinaliseFeature(wanted) if present.needs_confirmation => {
                 let why = why_not_final(present, feature_of(&wanted.name)?);
-                let why = why.map(|why| self.teller().refusal(why, command, present));
+                let why = why.map(|why| self.explainer().refusal(why, command, present));
                 why.map_or(Ok(()), refused)
             }
             Command::RevertFeature(RevertFeature {
@@ -121,7 +120,7 @@ impl CommandContext {
                     present.value(feature_of(name)?, None)
                 )),
             },
-            Command::ConfirmFeature(confirmed) => match &present.asked {
+            Command::ConfirmFeature(confirmed) => match &present.pending {
                 Some(asked)
                     if confirmed
                         .record
@@ -129,10 +128,10 @@ impl CommandContext {
                 {
                     refused(format!(
                         "another change waits now: {}; nothing was confirmed",
-                        self.teller().asked(asked)
+                        self.explainer().asked(asked)
                     ))
                 }
-                Some(asked) if asked.what == AskedFor::Finalise => {
+                Some(asked) if asked.action == PendingAction::Finalise => {
                     changed_since(present, asked).map_or(Ok(()), refused)
                 }
                 _ => Ok(()),
@@ -166,7 +165,7 @@ async fn with_known_symbol(queries: &EngineQueries, command: &Command) -> Result
 }
 
 /// A request to make a feature final has no value of its own. So it does not count any more after the value has changed.
-fn changed_since(present: &Present, asked: &AskedView) -> Option<String> {
+fn changed_since(present: &FeatureSnapshot, asked: &PendingChange) -> Option<String> {
     let name = &asked.feature.as_ref()?.name;
     let feature = Feature::of_name(name)?;
     let since = present.state(feature).active?.since;
@@ -181,7 +180,7 @@ fn changed_since(present: &Present, asked: &AskedView) -> Option<String> {
 }
 
 /// Why a feature cannot become final now.
-fn why_not_final(present: &Present, feature: &Feature) -> Option<Refusal> {
+fn why_not_final(present: &FeatureSnapshot, feature: &Feature) -> Option<Refusal> {
     let needed = Feature::of_number(feature.needs);
     if present.state(feature).active.is_none() {
         Some(Refusal::FeatureInactive)

@@ -1,11 +1,11 @@
 //! What a feature means for the live orders. The snapshot agent finds out on its own state, so no order waits for it.
 
-use super::present::Present;
+use super::state::FeatureSnapshot;
 use super::{check, feature_of};
-use crate::admin::server::CommandContext;
+use crate::admin::context::CommandContext;
 use crate::admin::views;
 use lockstep_api::admin::protocol::{
-    AskedView, Command, FeatureChecked, FeatureOrders, FeatureOrdersRow, FeatureValue, Problem,
+    Command, FeatureChecked, FeatureOrders, FeatureOrdersRow, FeatureValue, PendingChange, Problem,
 };
 use lockstep_core::{Feature, StateMachine};
 use lockstep_record::event::Refusal;
@@ -23,23 +23,23 @@ impl CommandContext {
         wanted: &FeatureValue,
         identity: &str,
     ) -> Result<FeatureChecked, Problem> {
-        let mut checked = check(&self.queries, &self.teller(), wanted).await?;
-        let present = Present::now(&self.queries).await?;
+        let mut checked = check(&self.queries, &self.explainer(), wanted).await?;
+        let present = FeatureSnapshot::now(&self.queries).await?;
         let user = |identity: &str| identity.split([' ', ':']).nth(1).map(str::to_owned);
-        let by_other = |asked: &AskedView| user(&asked.by) != user(identity);
+        let by_other = |asked: &PendingChange| user(&asked.by) != user(identity);
         if checked.refusal.is_none()
             && present.needs_confirmation
-            && present.asked.as_ref().is_some_and(by_other)
+            && present.pending.as_ref().is_some_and(by_other)
         {
             let command = Command::ActivateFeature(wanted.clone());
             let why = Refusal::FeatureAsked;
-            checked.refusal = Some(self.teller().refusal(why, &command, &present));
+            checked.refusal = Some(self.explainer().refusal(why, &command, &present));
         }
         let feature = feature_of(&wanted.name)?;
         if wanted.symbol.is_none() && feature.concerns_live_orders() {
             match self.try_orders(feature).await {
                 Ok(orders) => checked.add_orders(orders),
-                Err(why) => checked.not_tried = Some(why.to_owned()),
+                Err(why) => checked.not_checked = Some(why.to_owned()),
             }
         }
         Ok(checked)
@@ -63,7 +63,7 @@ impl CommandContext {
     ) -> Result<FeatureOrders, &'static str> {
         let Some(request) = &self.snapshots else {
             return Err(
-                "this node runs no agent `snapshot`, which would try them; `--journal DIR` with its data directory does it",
+                "this node runs no agent `snapshot`, which would try them; `--dir DIR` with its data directory does it",
             );
         };
         let steps = self.queries.steps();
@@ -102,9 +102,9 @@ fn view(tried: TriedOrders) -> FeatureOrders {
     rows.sort_by_key(|row| std::cmp::Reverse(row.orders));
     FeatureOrders {
         sequence: tried.sequence,
-        tried: tried.tried,
-        without_new_form: tried.without_new_form,
-        without_old_form: tried.without_old_form,
+        checked: tried.tried,
+        unmigratable: tried.unmigratable,
+        cancelled_by_revert: tried.cancelled_by_revert,
         rows,
     }
 }

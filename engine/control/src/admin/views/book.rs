@@ -80,7 +80,7 @@ pub async fn book(queries: &EngineQueries, asked: &ShowBook) -> Result<BookView,
         behind: behind.map(Price),
         levels: asked.levels as usize,
     };
-    let (mut bids, mut asks) = (want(asked.bids_behind), want(asked.asks_behind));
+    let (mut bids, mut asks) = (want(asked.bids_below), want(asked.asks_above));
     let mut whole = Page::default();
     loop {
         let page = page_of(queries, id, bids, asks).await?;

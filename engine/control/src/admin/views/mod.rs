@@ -18,9 +18,10 @@ use lockstep_core::{StateMachine, inspect};
 use lockstep_pipeline::questions::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, SessionId};
+use lockstep_runtime::notation::escaped;
 pub use orders::orders;
-pub use risk::{firm, positions, trade};
-pub use session::{session, sessions, users};
+pub use risk::{find_firm, firm, positions, trade};
+pub use session::{find_session, session, session_id, sessions, users};
 use std::collections::BTreeMap;
 
 pub fn timed_out() -> Problem {
@@ -30,6 +31,14 @@ pub fn timed_out() -> Problem {
 
 pub fn not_found(what: impl Into<String>) -> Problem {
     Problem::new(ProblemCode::NotFound, what)
+}
+
+pub fn unknown_user(user: &str) -> Problem {
+    not_found(format!("no session with user {}", escaped(user)))
+}
+
+pub fn unknown_firm(code: &str) -> Problem {
+    not_found(format!("no firm {}", escaped(code)))
 }
 
 /// Text without the padding on its right.

@@ -1,6 +1,6 @@
 //! Shows a session's live orders, in pages.
 
-use super::{letter, not_found, text, timed_out};
+use super::{letter, not_found, session_id, text, timed_out};
 use lockstep_api::admin::protocol::{
     ORDERS_MAX, OrderCursor, OrderView, OrdersView, Problem, ShowOrders,
 };
@@ -63,8 +63,8 @@ async fn orders_page(
 }
 
 pub async fn orders(queries: &EngineQueries, asked: &ShowOrders) -> Result<OrdersView, Problem> {
-    let count = asked.count.clamp(1, ORDERS_MAX) as usize;
-    let session = SessionId(asked.session);
+    let count = asked.limit.unwrap_or(ORDERS_MAX).clamp(1, ORDERS_MAX) as usize;
+    let session = SessionId(session_id(queries, &asked.session).await?);
     let start = asked.after.unwrap_or_default();
     let mut above = OrderReference(start.reference);
     let mut at = asked.after.map(|after| UserRef {
@@ -76,7 +76,7 @@ pub async fn orders(queries: &EngineQueries, asked: &ShowOrders) -> Result<Order
     for _ in 0..ORDER_PAGES_MAX {
         let page = orders_page(queries, session, at, above).await?;
         if !page.defined {
-            return Err(not_found(format!("no session {}", asked.session)));
+            return Err(not_found(format!("no session {}", session.0)));
         }
         orders.extend(page.orders);
         above = orders.last().map_or(above, |(order, _)| order.reference);

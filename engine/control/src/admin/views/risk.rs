@@ -2,17 +2,16 @@
 
 use super::{
     Page, bounds, by_id, find_instrument, firm_view, id_named, not_found, refusal_text, scan, text,
-    timed_out,
+    timed_out, unknown_firm,
 };
 use lockstep_api::admin::protocol::{
-    ExposureView, FirmDetail, LimitsView, PositionView, Problem, ProblemCode, ShowFirm,
+    ExposureView, FirmDetail, IdOrName, LimitsView, PositionView, Problem, ProblemCode, ShowFirm,
     ShowPositions, TradeSideView, TradeView,
 };
 use lockstep_core::{Exposure, Limits, StateMachine, inspect};
 use lockstep_pipeline::questions::EngineQueries;
 use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId};
-use lockstep_runtime::notation::escaped;
 
 /// Limits of a session or a firm, and the totals that count against them.
 #[derive(Clone, Copy, Default)]
@@ -38,16 +37,23 @@ pub fn limits_view(account: &Account) -> LimitsView {
     }
 }
 
+pub async fn find_firm(queries: &EngineQueries, code: &str) -> Result<Option<u32>, Problem> {
+    let code_of = |machine: &StateMachine, id| Some(machine.firm_of(id)?.code);
+    id_named(queries, bounds(queries).await?.firms_max, code, code_of).await
+}
+
+async fn firm_id(queries: &EngineQueries, firm: &IdOrName) -> Result<u32, Problem> {
+    match firm {
+        IdOrName::Id(id) => Ok(*id),
+        IdOrName::Name(code) => find_firm(queries, code)
+            .await?
+            .ok_or_else(|| unknown_firm(code)),
+    }
+}
+
 pub async fn firm(queries: &EngineQueries, asked: &ShowFirm) -> Result<FirmDetail, Problem> {
     let bounds = bounds(queries).await?;
-    let id = match &asked.code {
-        Some(code) => {
-            let code_of = |machine: &StateMachine, id| Some(machine.firm_of(id)?.code);
-            let found = id_named(queries, bounds.firms_max, code, code_of).await?;
-            found.ok_or_else(|| not_found(format!("there is no firm {}", escaped(code))))?
-        }
-        None => asked.id,
-    };
+    let id = firm_id(queries, &asked.firm).await?;
     let seen = (None, Account::default());
     let seen = queries
         .ask(seen, move |machine: &StateMachine, (firm, account)| {
@@ -165,7 +171,11 @@ pub async fn positions(
     after: u32,
 ) -> Result<Page<PositionView>, Problem> {
     let bounds = bounds(queries).await?;
-    if let Some(id) = asked.firm {
+    let firm = match &asked.firm {
+        Some(firm) => Some(firm_id(queries, firm).await?),
+        None => None,
+    };
+    if let Some(id) = firm {
         let exists = queries.ask(false, move |machine, exists| {
             *exists = machine.firm_of(id).is_some()
         });
@@ -178,7 +188,7 @@ pub async fn positions(
         Some(symbol) => Some(find_instrument(queries, symbol).await?),
         None => None,
     };
-    let (pairs, last) = match (asked.firm.map(FirmId), instrument) {
+    let (pairs, last) = match (firm.map(FirmId), instrument) {
         (Some(firm), Some(instrument)) => (Pairs::One(firm, instrument), 1),
         (Some(firm), None) => (Pairs::OfFirm(firm), bounds.instruments_max),
         (None, Some(instrument)) => (Pairs::OfInstrument(instrument), bounds.firms_max),

@@ -1,15 +1,17 @@
 //! Shows sessions: a list by id, and one with its limits and their use.
 
 use super::risk::{Account, limits_view};
-use super::{Page, bounds, by_id, id_named, lower, names, not_found, text, timed_out};
+use super::{
+    Page, bounds, by_id, id_named, lower, names, not_found, text, timed_out, unknown_user,
+};
 use lockstep_api::admin::protocol::{
-    Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
+    IdOrName, Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
 };
 use lockstep_api::config::SelfTradeModeConfig;
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
 use lockstep_pipeline::questions::{EngineQueries, PAGE_SCAN};
 use lockstep_record::SessionId;
-use lockstep_runtime::notation::escaped;
+
 use std::collections::BTreeMap;
 
 #[derive(Clone, Copy)]
@@ -82,6 +84,19 @@ pub async fn users(queries: &EngineQueries, ids: &[u32]) -> Result<BTreeMap<u32,
     names(queries, ids, user_of).await
 }
 
+pub async fn find_session(queries: &EngineQueries, user: &str) -> Result<Option<u32>, Problem> {
+    id_named(queries, bounds(queries).await?.sessions_max, user, user_of).await
+}
+
+pub async fn session_id(queries: &EngineQueries, session: &IdOrName) -> Result<u32, Problem> {
+    match session {
+        IdOrName::Id(id) => Ok(*id),
+        IdOrName::Name(user) => find_session(queries, user)
+            .await?
+            .ok_or_else(|| unknown_user(user)),
+    }
+}
+
 struct Seen {
     session: Option<SessionEntry>,
     account: Account,
@@ -94,16 +109,7 @@ pub async fn session(
     queries: &EngineQueries,
     asked: &ShowSession,
 ) -> Result<SessionDetail, Problem> {
-    let id = match &asked.user {
-        Some(user) => {
-            let last = bounds(queries).await?.sessions_max;
-            let found = id_named(queries, last, user, user_of).await?;
-            found.ok_or_else(|| {
-                not_found(format!("there is no session of user {}", escaped(user)))
-            })?
-        }
-        None => asked.id,
-    };
+    let id = session_id(queries, &asked.session).await?;
     let most = PAGE_SCAN as usize;
     let seen = Seen {
         session: None,

@@ -1,11 +1,12 @@
-//! Carries out each admin command: it shows a part of the state, or sends records to the log and reports their results.
+//! Routes each command to its handler. A command that only appends records needs no entry here: see `translate.rs`.
 
-use super::asked::AskedState;
-use super::server::CommandContext;
+use super::context::CommandContext;
+use super::engine_state::EngineState;
+use super::records::{kind_name, malformed};
 use super::views::Page;
 use super::{feature, translate, views};
 use lockstep_api::admin::protocol::{
-    Applied, Command, Commanded, CounterView, Outcome, Problem, ProblemCode, RecordOutcome,
+    Applied, Command, CommandResult, CounterView, Outcome, Problem, RecordOutcome, Reply, SetState,
     SnapshotState, SnapshotView, StatusView,
 };
 use lockstep_api::config;
@@ -13,18 +14,10 @@ use lockstep_api::config::AcknowledgePolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_order_entry::credentials;
 use lockstep_pipeline::questions;
-use lockstep_record::{Kind, RECORD_HEADER_LENGTH};
+
 use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
 use lockstep_wire::soup::User;
-use serde::Serialize;
-
-pub type Reply = Result<serde_json::Value, Problem>;
-
-pub(super) fn json(value: &impl Serialize) -> Reply {
-    serde_json::to_value(value)
-        .map_err(|e| Problem::new(ProblemCode::Unreported, format!("answer: {e}")))
-}
 
 impl CommandContext {
     /// Executes one command of the operator with this identity. Of a list, it returns the first page.
@@ -50,109 +43,140 @@ impl CommandContext {
         command: &Command,
         after: u32,
         identity: &str,
-    ) -> Result<(serde_json::Value, Option<u32>), Problem> {
-        fn listed<T: Serialize>(
-            page: &Page<T>,
-        ) -> Result<(serde_json::Value, Option<u32>), Problem> {
-            Ok((json(&page.entries)?, page.next))
+    ) -> Result<(Reply, Option<u32>), Problem> {
+        fn listed<T>(page: Page<T>) -> (Reply, Option<u32>)
+        where
+            Reply: From<Vec<T>>,
+        {
+            (page.entries.into(), page.next)
         }
         let queries = &self.queries;
-        match command {
-            Command::ShowFirms => listed(&views::firms(queries, after).await?),
-            Command::ShowSessions => listed(&views::sessions(queries, after).await?),
-            Command::ShowInstruments => listed(&views::instruments(queries, after).await?),
-            Command::ShowPositions(asked) => {
-                listed(&views::positions(queries, asked, after).await?)
-            }
-            Command::ShowStatistics(asked) => {
-                listed(&views::statistics(queries, asked, after).await?)
-            }
-            Command::ShowCarriers => {
-                let (view, next) = self.show_carriers(after).await?;
-                Ok((json(&view)?, next))
+        Ok(match command {
+            Command::ShowFirms => listed(views::firms(queries, after).await?),
+            Command::ShowSessions => listed(views::sessions(queries, after).await?),
+            Command::ShowInstruments => listed(views::instruments(queries, after).await?),
+            Command::ShowPositions(show) => listed(views::positions(queries, show, after).await?),
+            Command::ShowStatistics(show) => listed(views::statistics(queries, show, after).await?),
+            Command::ShowBypass => {
+                let (status, next) = self.show_bypass(after).await?;
+                (status.into(), next)
             }
             _ => {
                 let reply = self.reply(command, identity).await;
-                self.unfinished.handle_reply(command, identity, &reply);
-                Ok((reply?, None))
+                self.unfinished
+                    .handle_reply(command, identity, reply.as_ref().ok());
+                (reply?, None)
             }
-        }
+        })
     }
 
-    async fn reply(&mut self, command: &Command, identity: &str) -> Reply {
+    async fn reply(&mut self, command: &Command, identity: &str) -> Result<Reply, Problem> {
         self.check_leads(command)?;
         self.audit(command, identity).await?;
         let queries = &self.queries;
-        match command {
-            Command::ShowStatus => json(&self.status().await?),
-            Command::ShowDay => json(&views::day(queries, &self.config.day, &self.schedule).await?),
-            Command::ShowBounds => json(&views::bounds(queries).await?),
-            Command::ShowCounters => json(&self.counters()?),
-            Command::ShowBook(asked) => json(&views::book(queries, asked).await?),
-            Command::ShowOrders(asked) => json(&views::orders(queries, asked).await?),
-            Command::ShowFirm(asked) => json(&views::firm(queries, asked).await?),
-            Command::ShowSession(asked) => json(&views::session(queries, asked).await?),
-            Command::ShowInstrument(asked) => {
-                json(&views::instrument(queries, &asked.symbol).await?)
-            }
-            Command::ShowTrade(asked) => json(&views::trade(queries, asked.match_number).await?),
-            Command::ShowFeatures => json(&feature::all(queries).await?),
-            Command::ShowFeatureMembers => json(&self.feature_members().await?),
-            Command::ShowFeatureOrders(asked) => json(&self.feature_orders(&asked.name).await?),
-            Command::ShowFeatureOperators => json(&feature::operators(queries).await?),
-            Command::CheckFeature(wanted) => json(&self.check_feature(wanted, identity).await?),
+        Ok(match command {
+            Command::ShowStatus => self.status().await?.into(),
+            Command::ShowDay => views::day(queries, &self.config.day, &self.schedule)
+                .await?
+                .into(),
+            Command::ShowBounds => views::bounds(queries).await?.into(),
+            Command::ShowCounters => self.counters()?.into(),
+            Command::ShowBook(show) => views::book(queries, show).await?.into(),
+            Command::ShowOrders(show) => views::orders(queries, show).await?.into(),
+            Command::ShowFirm(show) => views::firm(queries, show).await?.into(),
+            Command::ShowSession(show) => views::session(queries, show).await?.into(),
+            Command::ShowInstrument(show) => views::instrument(queries, &show.symbol).await?.into(),
+            Command::ShowTrade(show) => views::trade(queries, show.match_number).await?.into(),
+            Command::ShowFeatures => feature::all(queries).await?.into(),
+            Command::ShowFeatureNodes => self.feature_members().await?.into(),
+            Command::ShowFeatureOrders(show) => self.feature_orders(&show.name).await?.into(),
+            Command::ShowFeatureOperators => feature::operators(queries).await?.into(),
+            Command::CheckFeature(wanted) => self.check_feature(wanted, identity).await?.into(),
             Command::ActivateFeature(_)
             | Command::RevertFeature(_)
             | Command::FinaliseFeature(_)
             | Command::ConfirmFeature(_)
-            | Command::SetFeatureOperators(_) => self.change_feature(command, identity).await,
-            Command::OpenDay => self.open_day(None, identity).await,
-            Command::OpenDayOf(day) => self.open_day(Some(day.date), identity).await,
-            Command::ReopenDay => self.reopen_day(identity).await,
-            Command::CloseDay => self.close_day(identity).await,
-            Command::CloseDayIn(asked) => self.close_day_in(asked, identity).await,
-            Command::KeepDay => self.keep_day(identity).await,
-            Command::Reload(asked) => json(&self.reload(asked.apply, identity).await?.bounded()),
+            | Command::SetFeatureOperators(_) => {
+                self.change_feature(command, identity).await?.into()
+            }
+            Command::OpenDay(open) => self.open_day(open.date, identity).await?.into(),
+            Command::ReopenDay => self.reopen_day(identity).await?.into(),
+            Command::CloseDay => self.close_day(identity).await?.into(),
+            Command::CloseDayIn(close) => self.close_day_in(close, identity).await?.into(),
+            Command::KeepDay => self.keep_day(identity).await?.into(),
+            Command::Reload(reload) => self.reload(reload.apply, identity).await?.bounded().into(),
             Command::TakeSnapshot => {
                 let ticket = self.snapshots()?.ask();
                 tracing::info!(ticket, identity, "a snapshot was asked for");
-                json(&self.snapshot(ticket)?)
+                self.snapshot(ticket)?.into()
             }
-            Command::ShowSnapshot(asked) => json(&self.snapshot(asked.ticket)?),
-            Command::SetBypass(set) => self.set_bypass(*set, identity).await,
-            Command::CapturePackets => self.capture_packets(identity).await,
-            Command::ShowCluster => self.show_cluster().await,
-            Command::AcceptLoss(asked) => self.accept_loss(asked.records, identity).await,
-            Command::TransferLeadership(asked) => self.transfer_leadership(asked, identity).await,
-            Command::SwitchSite(asked) => self.switch_site(asked.to, identity).await,
-            Command::PromoteNode(asked) => self.promote(asked, identity).await,
-            Command::ReplaceNode(asked) => self.join(Some(asked.node), asked.by, false).await,
-            Command::AddNode(asked) => self.join(None, asked.node, asked.standby).await,
-            Command::RemoveNode(asked) => self.remove_node(asked.node).await,
-            Command::SetPolicy(asked) => self.set_policy(*asked, identity).await,
-            Command::SkipPoison(asked) => self.skip_poison(asked.sequence, identity).await,
-            other => self.carry_out(other, identity).await,
-        }
+            Command::ShowSnapshot(show) => self.snapshot(show.ticket)?.into(),
+            Command::SetBypass(set) => self.set_bypass(set, identity).await?.into(),
+            Command::CapturePackets => self.capture_packets(identity).await?.into(),
+            Command::ShowCluster => self.show_cluster().await?.into(),
+            Command::AcceptLoss(accept) => {
+                Reply::Empty(self.accept_loss(accept.records, identity).await?)
+            }
+            Command::TransferLeadership(to) => self.transfer_leadership(to, identity).await?.into(),
+            Command::SwitchSite(switch) => self.switch_site(switch.to, identity).await?.into(),
+            Command::PromoteNode(promote) => self.promote(promote, identity).await?.into(),
+            Command::ReplaceNode(old) => self.join(Some(old.node), old.by, false).await?.into(),
+            Command::AddNode(add) => self.join(None, add.node, add.standby).await?.into(),
+            Command::RemoveNode(remove) => self.remove_node(remove.node).await?.into(),
+            Command::SetPolicy(set) => self.set_policy(*set, identity).await?.into(),
+            Command::SkipPoison(skip) => self.skip_poison(skip.sequence, identity).await?.into(),
+            _ => match translate::state_change(command) {
+                Some(set) => self.set_state(&set, identity).await?.bounded().into(),
+                None => self.append(command, identity).await?.into(),
+            },
+        })
     }
 
-    /// Sends the records of a command to the log. Returns what became of each.
+    /// Appends the records of a command to the log, and returns the result of each.
     pub(super) async fn log(
         &mut self,
         command: &Command,
         identity: &str,
     ) -> Result<Vec<Applied>, Problem> {
-        let state = AskedState::new(&self.queries);
+        let state = EngineState::new(&self.queries);
         let records = translate::records(command, &state).await;
         if state.has_failed() {
             return Err(views::timed_out());
         }
-        Ok(self.apply(&records?.unwrap_or_default(), identity).await)
+        let unhandled = || malformed(format!("{} has no handler", command.declaration().variant));
+        Ok(self.apply(&records?.ok_or_else(unhandled)?, identity).await)
     }
 
-    async fn carry_out(&mut self, command: &Command, identity: &str) -> Reply {
+    async fn set_state(
+        &mut self,
+        set: &SetState,
+        identity: &str,
+    ) -> Result<CommandResult, Problem> {
+        let state = EngineState::new(&self.queries);
+        let selected = translate::set_state(set, &state).await;
+        if state.has_failed() {
+            return Err(views::timed_out());
+        }
+        let (ids, records) = selected?;
+        let mut records = self.apply(&records, identity).await;
+        // The records have taken effect, so a failed lookup is not an error.
+        let mut symbols = views::symbols(&self.queries, &ids)
+            .await
+            .unwrap_or_default();
+        for (record, id) in records.iter_mut().zip(&ids) {
+            record.symbol = symbols.remove(id);
+        }
+        Ok(records.into())
+    }
+
+    async fn append(
+        &mut self,
+        command: &Command,
+        identity: &str,
+    ) -> Result<CommandResult, Problem> {
         if let Command::SetSchedule(set) = command {
             let checked = self.config.day.check_schedule(&set.schedule.schedule());
-            checked.map_err(|what| Problem::new(ProblemCode::Malformed, what))?;
+            checked.map_err(malformed)?;
         }
         let applied = self.log(command, identity).await?;
         if applied
@@ -161,24 +185,7 @@ impl CommandContext {
         {
             self.rename_login(command);
         }
-        let commanded = Commanded {
-            records: applied,
-            ..Commanded::default()
-        };
-        let mut commanded = commanded.bounded();
-        self.name_instruments(&mut commanded.records).await;
-        json(&commanded)
-    }
-
-    /// Adds symbols to changes of the trading state. They have taken effect, so a failed lookup is no error.
-    async fn name_instruments(&mut self, records: &mut [Applied]) {
-        let ids: Vec<u32> = records.iter().filter_map(state_changed).collect();
-        let mut symbols = views::symbols(&self.queries, &ids)
-            .await
-            .unwrap_or_default();
-        for record in records {
-            record.symbol = state_changed(record).and_then(|id| symbols.remove(&id));
-        }
+        Ok(applied.into())
     }
 
     /// After a change of a session's user, lets the new user log in with the session's password.
@@ -330,24 +337,4 @@ fn applied(
         symbol: None,
         record: hex::encode(record),
     }
-}
-
-/// The instrument whose trading state a record sets. Its id is the first field of the body.
-fn state_changed(record: &Applied) -> Option<u32> {
-    let digits = record.record.get(2 * RECORD_HEADER_LENGTH..)?.get(..8)?;
-    let id = u32::from_str_radix(digits, 16).ok()?.swap_bytes();
-    (Kind::SET_INSTRUMENT_STATE.name() == Some(&*record.kind)).then_some(id)
-}
-
-pub(super) fn kind_of(record: &[u8]) -> Kind {
-    match record {
-        [_, _, _, _, low, high, ..] => Kind(u16::from_le_bytes([*low, *high])),
-        _ => Kind(0),
-    }
-}
-
-pub(super) fn kind_name(record: &[u8]) -> String {
-    let kind = kind_of(record);
-    kind.name()
-        .map_or_else(|| format!("kind_{}", kind.0), str::to_owned)
 }

@@ -1,4 +1,4 @@
-//! Asks the engine for definitions, to compare or change them: one small question for each entry.
+//! Reads definitions from the running engine, with one small query per entry.
 
 use super::views;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
@@ -10,12 +10,12 @@ use lockstep_runtime::task::at_once;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 #[derive(Debug)]
-pub(super) struct AskedState<'a> {
+pub(super) struct EngineState<'a> {
     queries: &'a EngineQueries,
     failed: AtomicBool,
 }
 
-impl<'a> AskedState<'a> {
+impl<'a> EngineState<'a> {
     pub fn new(queries: &'a EngineQueries) -> Self {
         Self {
             queries,
@@ -46,7 +46,7 @@ impl<'a> AskedState<'a> {
     }
 }
 
-impl Known for AskedState<'_> {
+impl Known for EngineState<'_> {
     async fn bounds(&self) -> SetBounds {
         let bounds = self
             .ask(|machine| Some(at_once(Known::bounds(machine))))
@@ -103,6 +103,18 @@ impl Known for AskedState<'_> {
     async fn find_instrument(&self, symbol: [u8; 8]) -> Option<u32> {
         self.ask(move |machine| views::instrument_named(machine, symbol).map(|id| id.0))
             .await
+    }
+
+    async fn find_session(&self, user: &str) -> Option<u32> {
+        let found = views::find_session(self.queries, user).await;
+        self.failed.fetch_or(found.is_err(), Ordering::Relaxed);
+        found.ok().flatten()
+    }
+
+    async fn find_firm(&self, code: &str) -> Option<u32> {
+        let found = views::find_firm(self.queries, code).await;
+        self.failed.fetch_or(found.is_err(), Ordering::Relaxed);
+        found.ok().flatten()
     }
 
     async fn instrument_ids(&self) -> Vec<u32> {

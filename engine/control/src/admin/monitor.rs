@@ -1,27 +1,20 @@
-//! What a member of a group looks at all the time, whoever leads: its disks, and whether clients are served.
+//! The state of the periodic health check, which every node of a cluster runs.
 
-use super::server::CommandContext;
-use lockstep_core::StateMachine;
 use lockstep_record::command::ReportMember;
-use lockstep_runtime::agent::Now;
-use std::time::Duration;
 
-/// Between two questions to the engine.
-const PERIOD: Duration = Duration::from_secs(1);
-
-/// See the module.
+/// Tracks whether the cluster serves clients, and which capability reports this leader has submitted.
 #[derive(Debug)]
-pub struct GroupWatch {
+pub struct ClusterMonitor {
     pub(super) report: ReportMember,
     /// The last term in which clients were served, as the log said at the last question.
-    served_term: u64,
-    next_ns: u64,
+    pub(super) served_term: u64,
+    pub(super) next_ns: u64,
     /// What this node has written of the members while it leads. It need not be committed yet.
     reported: Vec<ReportMember>,
     has_told_members: bool,
 }
 
-impl GroupWatch {
+impl ClusterMonitor {
     /// `report`: what this node's program has.
     pub fn new(report: ReportMember) -> Self {
         Self {
@@ -54,42 +47,6 @@ impl GroupWatch {
     }
 }
 
-impl CommandContext {
-    /// Watches disk and leader. Call it often: it asks the engine once a second.
-    pub async fn watch_group(&mut self, now: Now) {
-        let now_ns = now.monotonic_ns;
-        let serves = self.status.is_serving();
-        let Some(watch) = &mut self.watch else {
-            return;
-        };
-        let is_due = now_ns >= watch.next_ns;
-        if is_due {
-            watch.next_ns = now_ns + PERIOD.as_nanos() as u64;
-            let asked = self.queries.ask(None, |machine: &StateMachine, answer| {
-                *answer = Some(machine.handover().term);
-            });
-            if let Some(served) = asked.await.flatten() {
-                watch.served_term = served.0;
-            }
-        }
-        let leader_term = self.status.succession.leader_term();
-        if serves || (leader_term != 0 && leader_term == watch.served_term) {
-            self.status.succession.set_served(now_ns);
-        }
-        self.status.set_disk_full(self.space.is_nearly_full());
-        if is_due && serves {
-            // What could not be written now comes with the next look.
-            self.report_members().await;
-        }
-    }
-
-    /// Warns of a disk that fills up while another node leads. Returns the time until the next look.
-    pub fn watch_disks(&mut self, now: Now) -> Duration {
-        self.space.watch(now, self.platform.wall_ns());
-        PERIOD
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -108,7 +65,7 @@ mod tests {
             release: [9, 9, 9],
             ..report(3)
         };
-        let mut watch = GroupWatch::new(report(1));
+        let mut watch = ClusterMonitor::new(report(1));
         let mut new = |reports: &[ReportMember]| {
             let mut reports = reports.to_vec();
             watch.take_new_reports(&mut reports);

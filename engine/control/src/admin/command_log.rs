@@ -1,10 +1,13 @@
 //! Reports to the event log what operators did: who, what, and with which result.
 
-use super::server::CommandContext;
-use lockstep_api::admin::protocol::{Command, Outcome, Problem, ProblemCode};
+use super::context::CommandContext;
+use super::views;
+use lockstep_api::admin::protocol::{
+    Command, MembershipChange, Outcome, Problem, ProblemCode, RecordOutcome, Reply,
+};
 use lockstep_api::config::Peer;
 use lockstep_runtime::event_log;
-use serde_json::Value;
+
 use std::fs;
 
 /// Refused attempts in the log: this number at once, then one in each period. Any user of the host can cause them.
@@ -28,25 +31,21 @@ fn user_name(uid: u32) -> String {
 /// The last answer to a command that is repeated until it is done. `lockstep cluster replace` asks five times a second, for as long
 /// as it takes somebody to set up a machine.
 #[derive(Debug, Default)]
-pub struct Steps(Option<Value>);
+pub struct Steps(Option<Reply>);
 
 impl Steps {
     /// Whether the answer is the last one again, so that the log need not have it.
-    pub fn is_repetition(&mut self, command: &Command, outcome: &Outcome) -> bool {
-        let is_step = matches!(
-            command,
-            Command::ReplaceNode(_)
-                | Command::AddNode(_)
-                | Command::RemoveNode(_)
-                | Command::SetPolicy(_)
-        );
+    pub fn is_repetition(&mut self, outcome: &Outcome) -> bool {
         let step = match outcome {
-            Outcome::Ok(answer) if is_step => {
-                let mut step = answer.clone();
-                // This differs each time.
-                step.as_object_mut().map(|fields| fields.remove("lacks"));
-                Some(step)
-            }
+            // The lag differs each time.
+            Outcome::Ok(Reply::Membership(change)) => Some(
+                MembershipChange {
+                    lag_batches: None,
+                    ..*change
+                }
+                .into(),
+            ),
+            Outcome::Ok(reply @ Reply::Policy(_)) => Some(reply.clone()),
             _ => None,
         };
         let is_same = step.is_some() && step == self.0;
@@ -73,7 +72,7 @@ pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome
             operator,
             identity,
             command = text,
-            state = state(outcome),
+            state = state(outcome).as_deref(),
             "operator's command done"
         ),
         Some(reason) => {
@@ -89,25 +88,37 @@ pub fn command(peer: &Peer, identity: &str, command: &Command, outcome: &Outcome
 }
 
 /// How far a change of the group's members is, or that a change of the rules has no effect yet.
-fn state(outcome: &Outcome) -> Option<&str> {
+fn state(outcome: &Outcome) -> Option<String> {
     match outcome {
-        Outcome::Ok(answer) if answer["waits"] == true => Some("waits for another user"),
-        Outcome::Ok(answer) => answer.get("state")?.as_str(),
-        Outcome::Error(_) => None,
+        Outcome::Ok(Reply::Records(result)) if result.pending => {
+            Some("waits for another user".to_owned())
+        }
+        Outcome::Ok(Reply::Membership(change)) => Some(views::lower(change.state)),
+        Outcome::Ok(Reply::Snapshot(snapshot)) => Some(views::lower(snapshot.state)),
+        _ => None,
     }
 }
 
 /// The reason why a command was refused, completely or in part.
 fn refusal(outcome: &Outcome) -> Option<String> {
-    let answer = match outcome {
-        Outcome::Error(problem) => return Some(problem.message.clone()),
-        Outcome::Ok(answer) => answer,
-    };
-    let records = answer.get("records")?.as_array()?;
-    let failed = |record: &&Value| record["outcome"] == "refused" || record["outcome"] == "unknown";
-    let refused = records.iter().find(failed)?;
-    let reason = refused["reason"].as_str();
-    Some(reason.unwrap_or("its result is not known").to_owned())
+    match outcome {
+        Outcome::Error(problem) => Some(problem.message.clone()),
+        Outcome::Ok(Reply::Records(result)) => {
+            let failures = [RecordOutcome::Refused, RecordOutcome::Unknown];
+            let failed = result
+                .records
+                .iter()
+                .find(|record| failures.contains(&record.outcome))?;
+            Some(
+                failed
+                    .reason
+                    .as_deref()
+                    .unwrap_or("its result is not known")
+                    .to_owned(),
+            )
+        }
+        Outcome::Ok(_) => None,
+    }
 }
 
 /// Logs that a user tried something which this user may not do.
@@ -128,30 +139,30 @@ pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Proble
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::RemoveNode;
-    use serde_json::json;
+    use lockstep_api::admin::protocol::ChangeState;
 
     /// Story: `cluster add` waited for a machine, and wrote five lines a second to the event log.
     #[test]
     fn a_command_that_waits_is_logged_when_its_state_changes() {
         let mut steps = Steps::default();
-        let command = Command::RemoveNode(RemoveNode { node: 4 });
-        let mut is_logged = |answer: Value| {
-            let outcome = Outcome::Ok(answer);
-            !steps.is_repetition(&command, &outcome)
+        let mut is_logged = |state, lag_batches| {
+            let change = MembershipChange {
+                node: 4,
+                replaces: None,
+                state,
+                lag_batches,
+                copied: None,
+            };
+            !steps.is_repetition(&Outcome::Ok(change.into()))
         };
-        assert!(is_logged(json!({"node": 4, "state": "awaited"})));
-        assert!(!is_logged(json!({"node": 4, "state": "awaited"})));
-        assert!(is_logged(
-            json!({"node": 4, "state": "filling", "lacks": 9})
-        ));
-        assert!(!is_logged(
-            json!({"node": 4, "state": "filling", "lacks": 3})
-        ));
-        assert!(is_logged(json!({"node": 4, "state": "done"})));
+        assert!(is_logged(ChangeState::AwaitingNode, None));
+        assert!(!is_logged(ChangeState::AwaitingNode, None));
+        assert!(is_logged(ChangeState::CatchingUp, Some(9)));
+        assert!(!is_logged(ChangeState::CatchingUp, Some(3)));
+        assert!(is_logged(ChangeState::Done, None));
         // Other commands are always logged, however often they are given.
-        let close = Outcome::Ok(Value::Null);
-        assert!(!steps.is_repetition(&Command::CloseDay, &close));
-        assert!(!steps.is_repetition(&Command::CloseDay, &close));
+        let close = Outcome::Ok(Reply::Records(Default::default()));
+        assert!(!steps.is_repetition(&close));
+        assert!(!steps.is_repetition(&close));
     }
 }

@@ -2,10 +2,11 @@
 //! and what to do.
 
 use super::feature_of;
-use super::present::{Present, earlier_value};
+use super::state::{FeatureSnapshot, earlier_value};
+use crate::admin::context::FeatureChanged;
 use crate::admin::members;
 use lockstep_api::admin::protocol::{
-    Applied, AskedFor, AskedView, Command, FeatureTime, RecordOutcome,
+    Applied, Command, FeatureTime, PendingAction, PendingChange, RecordOutcome,
 };
 use lockstep_api::config::DayConfig;
 use lockstep_api::day::clock_text;
@@ -17,19 +18,10 @@ use lockstep_runtime::notation::feature_value;
 
 /// What is needed to say who did what and when.
 #[derive(Clone, Copy)]
-pub(in crate::admin) struct Teller<'a> {
+pub(in crate::admin) struct Explainer<'a> {
     pub day: &'a DayConfig,
     /// The last changes that this node has carried out.
-    pub by: &'a [Changed],
-}
-
-/// Who gave a command that changed a feature.
-#[derive(Clone, Debug)]
-pub struct Changed {
-    pub record: u64,
-    /// Number of the feature; 0: the number of operators.
-    pub feature: u32,
-    pub by: String,
+    pub by: &'a [FeatureChanged],
 }
 
 /// The feature and the instrument of a command. `None`: it is about the number of operators, or about no feature.
@@ -45,22 +37,22 @@ pub(super) fn place(command: &Command) -> Option<(&'static Feature, Option<&str>
 }
 
 /// The command with which an operator has asked for something.
-fn command_of(asked: &AskedView) -> String {
-    match (&asked.feature, asked.what) {
-        (Some(feature), AskedFor::Finalise) => format!("feature finalise {}", feature.name),
-        (Some(feature), AskedFor::Revert) => format!("feature revert {}", feature.name),
+fn command_of(asked: &PendingChange) -> String {
+    match (&asked.feature, asked.action) {
+        (Some(feature), PendingAction::Finalise) => format!("feature finalise {}", feature.name),
+        (Some(feature), PendingAction::Revert) => format!("feature revert {}", feature.name),
         (Some(feature), _) => format!("feature activate {}={}", feature.name, feature.value),
         (None, _) => "feature operators 1".to_owned(),
     }
 }
 
-impl Teller<'_> {
+impl Explainer<'_> {
     /// Since when something is in force, and who gave the command, if this node knows.
     fn since(&self, feature: &Feature, since: Since) -> String {
         let (record, at) = (since.sequence, clock_text(self.day, since.timestamp.0));
         // A planned change takes effect after any record, also after one that changed another feature.
         let is_this =
-            |known: &&Changed| (known.record, known.feature) == (record.0, feature.number);
+            |known: &&FeatureChanged| (known.record, known.feature) == (record.0, feature.number);
         let who = self.by.iter().find(is_this);
         let who = who.map_or_else(
             || "; `lockstep feature history` says who set it".to_owned(),
@@ -83,9 +75,9 @@ impl Teller<'_> {
     }
 
     /// What another operator has asked for, and when.
-    pub fn asked(&self, asked: &AskedView) -> String {
-        let what = match (&asked.feature, asked.what) {
-            (Some(feature), AskedFor::Finalise) => {
+    pub fn asked(&self, asked: &PendingChange) -> String {
+        let what = match (&asked.feature, asked.action) {
+            (Some(feature), PendingAction::Finalise) => {
                 format!(
                     "that {} keeps the value {} for ever",
                     feature.name, feature.value
@@ -103,9 +95,9 @@ impl Teller<'_> {
     }
 
     /// Why the state machine refused a command, and what to do. `present`: the state that refused it.
-    pub fn refusal(&self, why: Refusal, command: &Command, present: &Present) -> String {
+    pub fn refusal(&self, why: Refusal, command: &Command, present: &FeatureSnapshot) -> String {
         let general = why.text();
-        match (why, &present.asked) {
+        match (why, &present.pending) {
             (Refusal::FeatureAsked, Some(asked)) => {
                 return format!("{general}: {}", self.asked(asked));
             }
@@ -168,7 +160,7 @@ impl Teller<'_> {
             (Refusal::FeatureNode, Command::ActivateFeature(wanted)) => {
                 let node = super::unknown_node(&present.members, &wanted.without).unwrap_or(0);
                 format!(
-                    "node {node} is not in the cluster: `lockstep feature members` lists the nodes that `--without` can name"
+                    "node {node} is not in the cluster: `lockstep feature nodes` lists the nodes that `--without` can name"
                 )
             }
             (Refusal::FeatureRestored, _) => {
@@ -223,8 +215,8 @@ impl Teller<'_> {
     pub fn outcome(
         &self,
         command: &Command,
-        before: &Present,
-        after: &Present,
+        before: &FeatureSnapshot,
+        after: &FeatureSnapshot,
         applied: &[Applied],
     ) -> Vec<String> {
         if let Some(asked) = after.waiting_of(applied) {
@@ -232,12 +224,12 @@ impl Teller<'_> {
             let mut told = vec![format!(
                 "it has no effect until another user confirms it within ten minutes: `lockstep feature confirm {name}`"
             )];
-            if asked.what == AskedFor::Revert {
+            if asked.action == PendingAction::Revert {
                 told.push(
                     "one operator can only undo a feature's latest change, within 24 hours; every other revert needs two".to_owned(),
                 );
             }
-            if let Some(replaced) = &before.asked {
+            if let Some(replaced) = &before.pending {
                 told.push(format!(
                     "it takes the place of `{}`, for which you had asked: nobody can confirm that any more",
                     command_of(replaced)
@@ -255,7 +247,7 @@ impl Teller<'_> {
         };
         // A confirmation does not name the instrument.
         let confirmed = before
-            .asked
+            .pending
             .as_ref()
             .and_then(|asked| asked.feature.as_ref());
         let symbol = match command {
@@ -298,7 +290,7 @@ impl Teller<'_> {
                 "instruments with another value keep it: {own}; {until}"
             ));
         }
-        if is_revert && before.asked.is_some() && after.asked.is_none() {
+        if is_revert && before.pending.is_some() && after.pending.is_none() {
             told.push("what waited for a confirmation is withdrawn".to_owned());
         }
         let is_activation = matches!(command, Command::ActivateFeature(_));
@@ -366,13 +358,13 @@ fn way_back(feature: &Feature, is: &FeatureState) -> Option<String> {
 }
 
 /// Why an activation that was applied is not in force, if it should be. Then a guard has taken it back already.
-pub(super) fn reverted_at_once(command: &Command, after: &Present) -> Option<String> {
+pub(super) fn reverted_at_once(command: &Command, after: &FeatureSnapshot) -> Option<String> {
     let Command::ActivateFeature(wanted) = command else {
         return None;
     };
     let (feature, value) = super::asked(wanted).ok()?;
     let state = after.state(feature);
-    let is_elsewhere = wanted.symbol.is_some() || after.asked.is_some() || wanted.at.is_some();
+    let is_elsewhere = wanted.symbol.is_some() || after.pending.is_some() || wanted.at.is_some();
     let is_gone = after.features.value(feature) != value && state.planned.is_none();
     (is_gone && !is_elsewhere).then(|| {
         format!(
@@ -384,9 +376,9 @@ pub(super) fn reverted_at_once(command: &Command, after: &Present) -> Option<Str
 
 /// Replaces the reason of a refused record by one that also says what to do.
 pub(in crate::admin) fn explain(
-    teller: &Teller<'_>,
+    explainer: &Explainer<'_>,
     command: &Command,
-    present: &Present,
+    present: &FeatureSnapshot,
     applied: &mut [Applied],
 ) {
     let refused = applied
@@ -395,7 +387,7 @@ pub(in crate::admin) fn explain(
     for reason in refused.filter_map(|record| record.reason.as_mut()) {
         let why = Refusal::ALL.iter().find(|why| why.text() == reason);
         if let Some(why) = why {
-            *reason = teller.refusal(*why, command, present);
+            *reason = explainer.refusal(*why, command, present);
         }
     }
 }

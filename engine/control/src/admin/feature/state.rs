@@ -3,8 +3,8 @@
 use super::{guard_view, time_of};
 use crate::admin::views;
 use lockstep_api::admin::protocol::{
-    Applied, AskedFor, AskedView, FeatureGuard, FeatureOperators, FeatureValue, FeatureView,
-    OwnValueView, PlannedView, Problem, SinceView,
+    Applied, FeatureGuard, FeatureOperators, FeatureValue, FeatureView, OverrideView,
+    PendingAction, PendingChange, PlannedView, Problem, SinceView,
 };
 use lockstep_core::{
     Active, Asked, CONFIRMATION_TIME, Earlier, Feature, FeatureState, Features, Guard, Member,
@@ -27,16 +27,16 @@ struct Own {
 }
 
 /// A copy of everything that the state has of the features.
-pub(in crate::admin) struct Present {
+pub(in crate::admin) struct FeatureSnapshot {
     pub features: Features,
     states: [FeatureState; REGISTRY.len()],
     own: Vec<Own>,
     pub members: Vec<Member>,
     pub needs_confirmation: bool,
-    pub asked: Option<AskedView>,
+    pub pending: Option<PendingChange>,
 }
 
-impl Present {
+impl FeatureSnapshot {
     pub fn of(machine: &StateMachine) -> Self {
         let own = machine.own_values().iter();
         let own = own.map(|own| Own {
@@ -58,7 +58,7 @@ impl Present {
             own: own.collect(),
             members: machine.members().to_vec(),
             needs_confirmation: machine.needs_confirmation(),
-            asked: machine
+            pending: machine
                 .asked_change()
                 .and_then(|asked| view_of(machine, asked)),
         }
@@ -84,8 +84,8 @@ impl Present {
     }
 
     /// What one of these records has asked for, if it waits for a second operator.
-    pub fn waiting_of(&self, applied: &[Applied]) -> Option<&AskedView> {
-        let asked = self.asked.as_ref()?;
+    pub fn waiting_of(&self, applied: &[Applied]) -> Option<&PendingChange> {
+        let asked = self.pending.as_ref()?;
         let mut records = applied.iter();
         let is_of = records.any(|record| record.sequence == asked.record);
         is_of.then_some(asked)
@@ -112,13 +112,13 @@ impl Present {
     }
 
     /// Instruments that have a value of their own.
-    pub fn own_values(&self, feature: &Feature) -> Vec<OwnValueView> {
+    pub fn own_values(&self, feature: &Feature) -> Vec<OverrideView> {
         let own = self.own.iter();
         let own = own.filter(|own| own.feature == feature.number);
-        own.map(|own| OwnValueView {
+        own.map(|own| OverrideView {
             symbol: own.symbol.clone(),
             value: feature_value(feature, own.value),
-            earlier: match own.earlier {
+            previous: match own.earlier {
                 Earlier::Inactive => Some(self.value(feature, None)),
                 Earlier::Value(value) => Some(feature_value(feature, value)),
                 Earlier::Restored => None,
@@ -131,13 +131,13 @@ impl Present {
     fn views(&self) -> Vec<FeatureView> {
         let all = REGISTRY.iter().zip(&self.states);
         let all = all.map(|(feature, state)| {
-            let of_this = |asked: &&AskedView| {
+            let of_this = |asked: &&PendingChange| {
                 let change = asked.feature.as_ref();
                 change.is_some_and(|change| change.name == feature.name)
             };
             FeatureView {
                 instruments: self.own_values(feature),
-                asked: self.asked.as_ref().filter(of_this).cloned(),
+                pending: self.pending.as_ref().filter(of_this).cloned(),
                 ..view(feature, self.features.value(feature), state)
             }
         });
@@ -147,29 +147,29 @@ impl Present {
     fn operators(self) -> FeatureOperators {
         FeatureOperators {
             operators: if self.needs_confirmation { 2 } else { 1 },
-            asked: self.asked,
+            pending: self.pending,
         }
     }
 }
 
 pub(in crate::admin) async fn all(queries: &EngineQueries) -> Result<Vec<FeatureView>, Problem> {
-    Ok(Present::now(queries).await?.views())
+    Ok(FeatureSnapshot::now(queries).await?.views())
 }
 
 /// The same from a state that a tool has made from the log.
 pub fn features_in(machine: &StateMachine) -> Vec<FeatureView> {
-    Present::of(machine).views()
+    FeatureSnapshot::of(machine).views()
 }
 
 pub(in crate::admin) async fn operators(
     queries: &EngineQueries,
 ) -> Result<FeatureOperators, Problem> {
-    Ok(Present::now(queries).await?.operators())
+    Ok(FeatureSnapshot::now(queries).await?.operators())
 }
 
 /// The same from a state that a tool has made from the log.
 pub fn operators_in(machine: &StateMachine) -> FeatureOperators {
-    Present::of(machine).operators()
+    FeatureSnapshot::of(machine).operators()
 }
 
 pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<String> {
@@ -178,10 +178,13 @@ pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<Str
 }
 
 /// What waits for a second operator. `None`: it is about a feature that this program does not have.
-fn view_of(machine: &StateMachine, asked: &Asked) -> Option<AskedView> {
+fn view_of(machine: &StateMachine, asked: &Asked) -> Option<PendingChange> {
     let record = asked.record();
-    let (what, feature) = if let Some(body) = record.body::<body::ActivateFeature>() {
-        (AskedFor::Activate, Some(wanted(machine, &record, body)?))
+    let (action, feature) = if let Some(body) = record.body::<body::ActivateFeature>() {
+        (
+            PendingAction::Activate,
+            Some(wanted(machine, &record, body)?),
+        )
     } else if let Some(body) = record.body::<body::FinaliseFeature>() {
         let feature = Feature::of_number(body.feature.to_native())?;
         let value = FeatureValue {
@@ -189,7 +192,7 @@ fn view_of(machine: &StateMachine, asked: &Asked) -> Option<AskedView> {
             value: feature_value(feature, machine.features().value(feature)),
             ..FeatureValue::default()
         };
-        (AskedFor::Finalise, Some(value))
+        (PendingAction::Finalise, Some(value))
     } else if let Some(body) = record.body::<body::RevertFeature>() {
         let feature = Feature::of_number(body.feature.to_native())?;
         let instrument = InstrumentId(body.instrument.to_native());
@@ -205,14 +208,14 @@ fn view_of(machine: &StateMachine, asked: &Asked) -> Option<AskedView> {
                 .map(|at| time_of(Timestamp(at))),
             ..FeatureValue::default()
         };
-        (AskedFor::Revert, Some(value))
+        (PendingAction::Revert, Some(value))
     } else {
-        (AskedFor::OneOperator, None)
+        (PendingAction::OneOperator, None)
     };
     let operator = record.parts().find(PartTag::OPERATOR);
     let by = String::from_utf8_lossy(operator.map_or(&[], |part| part.value));
-    Some(AskedView {
-        what,
+    Some(PendingChange {
+        action,
         feature,
         by: by.into_owned(),
         record: asked.since.sequence.0,
@@ -257,14 +260,14 @@ fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
     FeatureView {
         number: feature.number,
         name: feature.name.to_owned(),
-        text: feature.text.to_owned(),
+        description: feature.text.to_owned(),
         value_type: views::lower(feature.value_type),
         value: text(value),
         default: text(feature.default),
-        lowest: text(feature.lowest),
-        highest: text(feature.highest),
+        min: text(feature.lowest),
+        max: text(feature.highest),
         release: feature.release.to_owned(),
-        earlier: active
+        previous: active
             .and_then(|active| earlier_value(feature, active))
             .map(text),
         since: active.map(|active| SinceView {
@@ -280,6 +283,6 @@ fn view(feature: &Feature, value: u64, state: &FeatureState) -> FeatureView {
             at: time_of(planned.at),
             guards: planned.guards.iter().map(guard_view).collect(),
         }),
-        asked: None,
+        pending: None,
     }
 }

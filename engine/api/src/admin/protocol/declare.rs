@@ -1,0 +1,130 @@
+//! The attributes of a command, and the macro that lists the commands.
+//!
+//! Parsers, help and schemas are derived by serde, clap and schemars. The macro only repeats the list, because the
+//! protocol has one flat enum and the command line has a tree of them (decision 0065).
+
+use super::{Reply, Response};
+use crate::config::Role;
+use schemars::{JsonSchema, Schema, SchemaGenerator};
+use serde::de::DeserializeOwned;
+
+/// Who may issue a command, where it runs, and how the command line guards it.
+#[derive(Clone, Copy, Debug)]
+pub struct Attributes {
+    /// The least role that may issue the command.
+    pub role: Role,
+    /// Whether a node that is not the leader executes the command.
+    pub runs_on_any_node: bool,
+    /// Set if the command is irreversible: its effect, for the confirmation prompt.
+    pub confirmation: Option<&'static str>,
+    /// The `lockstep` command that shows whether this one took effect, for use after a timeout.
+    pub verification: &'static str,
+}
+
+/// A read-only query, which every node serves.
+pub(super) const VIEW: Attributes = Attributes {
+    role: Role::View,
+    ..OPERATE.on_any_node()
+};
+
+/// A change, which only the leader executes.
+pub(super) const OPERATE: Attributes = Attributes {
+    role: Role::Operate,
+    runs_on_any_node: false,
+    confirmation: None,
+    verification: "admin show status",
+};
+
+impl Attributes {
+    pub(super) const fn on_any_node(mut self) -> Self {
+        self.runs_on_any_node = true;
+        self
+    }
+
+    pub(super) const fn confirm(mut self, effect: &'static str) -> Self {
+        self.confirmation = Some(effect);
+        self
+    }
+
+    pub(super) const fn verify(mut self, command: &'static str) -> Self {
+        self.verification = command;
+        self
+    }
+}
+
+/// One row of the command list.
+#[derive(Clone, Copy, Debug)]
+pub struct Declaration {
+    /// The name of the variant of [`Command`](super::Command).
+    pub variant: &'static str,
+    pub attributes: Attributes,
+    /// Returns the JSON schema of the reply.
+    pub reply_schema: fn(&mut SchemaGenerator) -> Schema,
+    /// Decodes a response frame. A reply has no tag on the wire: the command determines its type.
+    pub decode_response: fn(&[u8]) -> serde_json::Result<Response>,
+}
+
+impl Declaration {
+    pub(super) const fn new<R: JsonSchema + DeserializeOwned + Into<Reply>>(
+        variant: &'static str,
+        attributes: Attributes,
+    ) -> Self {
+        Self {
+            variant,
+            attributes,
+            reply_schema: SchemaGenerator::subschema_for::<R>,
+            decode_response: Response::decode::<R>,
+        }
+    }
+}
+
+/// Declares `Command`, and one clap enum per group of rows. A row is `Variant(Arguments) -> Reply, attributes;`.
+macro_rules! commands {
+    ($(
+        $(#[doc = $group_doc:tt])*
+        $group:ident {$(
+            $(#[doc = $doc:tt])*
+            #[command($($cli:tt)*)]
+            $variant:ident $(($arguments:ident))? -> $reply:ty, $attributes:expr;
+        )*}
+    )*) => {
+        /// A command of the admin protocol.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+        #[serde(rename_all = "snake_case", deny_unknown_fields)]
+        pub enum Command {
+            $($($(#[doc = $doc])* $variant $(($arguments))?,)*)*
+        }
+
+        impl Command {
+            /// The declarations of all commands.
+            pub const ALL: &[Declaration] =
+                &[$($(Declaration::new::<$reply>(stringify!($variant), $attributes),)*)*];
+
+            /// The declaration of this command.
+            pub fn declaration(&self) -> Declaration {
+                match self {
+                    $($(Self::$variant { .. } => Declaration::new::<$reply>(stringify!($variant), $attributes),)*)*
+                }
+            }
+        }
+
+        $(
+            $(#[doc = $group_doc])*
+            #[derive(Clone, Debug, clap::Subcommand)]
+            pub enum $group {
+                $($(#[doc = $doc])* #[command($($cli)*)] $variant $(($arguments))?,)*
+            }
+
+            impl From<$group> for Command {
+                #[allow(non_snake_case, reason = "the binding has the name of its type")]
+                fn from(command: $group) -> Self {
+                    match command {
+                        $($group::$variant $(($arguments))? => Self::$variant $(($arguments))?,)*
+                    }
+                }
+            }
+        )*
+    };
+}
+
+pub(super) use commands;

@@ -1,0 +1,51 @@
+//! Parses command-line arguments into the integers of the protocol.
+
+use clap::builder::{PossibleValuesParser, TypedValueParser};
+use lockstep_runtime::notation::parse_duration;
+
+/// Parses a duration such as `30s` into milliseconds.
+pub fn milliseconds<T: TryFrom<u64>>(text: &str) -> Result<T, String> {
+    let ns = parse_duration(text).map_err(|e| e.to_string())?;
+    if ns % 1_000_000 != 0 {
+        return Err(format!("{text} is not a whole number of milliseconds"));
+    }
+    T::try_from(ns / 1_000_000).map_err(|_| format!("{text} is too large"))
+}
+
+/// Parses `2026-12-18` or `20261218` into YYYYMMDD.
+pub fn date(text: &str) -> Result<u32, String> {
+    let is_plain = text.len() <= 10 && text.bytes().all(|b| b.is_ascii_digit() || b == b'-');
+    let date = text.parse::<jiff::civil::Date>().ok();
+    let date = date.filter(|date| is_plain && date.year() > 0);
+    let date = date.ok_or_else(|| format!("{text} is not a date; write it as 2026-12-18"))?;
+    Ok(date.year() as u32 * 10_000 + date.month() as u32 * 100 + date.day() as u32)
+}
+
+/// Parses `on` or `off`.
+pub fn on_off() -> impl TypedValueParser<Value = bool> {
+    PossibleValuesParser::new(["on", "off"]).map(|setting| setting == "on")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Story: the configuration writes 2026-12-18, and `--date` refused this with "invalid digit found in string".
+    #[test]
+    fn parses_dates_with_and_without_dashes() {
+        assert_eq!(date("2026-12-18"), Ok(20_261_218));
+        assert_eq!(date("20261218"), Ok(20_261_218));
+        for wrong in [
+            "2026-02-30",
+            "2026-1218",
+            "202612-1-8",
+            "tomorrow",
+            "+2026121",
+        ] {
+            assert!(
+                date(wrong).is_err_and(|e| e.contains("2026-12-18")),
+                "{wrong}"
+            );
+        }
+    }
+}

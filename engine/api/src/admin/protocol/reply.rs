@@ -1,0 +1,232 @@
+//! The reply to any command, and the reply to commands that append records to the log.
+
+use super::*;
+use std::collections::BTreeMap;
+
+/// A reply has another type than the caller expects.
+#[derive(Clone, Copy, Debug, thiserror::Error)]
+#[error("the reply is not a {0}")]
+pub struct UnexpectedReply(&'static str);
+
+/// Declares [`Reply`], and its conversions from and to the type of each variant.
+macro_rules! replies {
+    ($($variant:ident($reply:ty),)*) => {
+        /// The reply to a successful command. Its JSON is that of the variant's content.
+        #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+        #[serde(untagged)]
+        pub enum Reply {
+            $($variant($reply),)*
+        }
+
+        $(
+            impl From<$reply> for Reply {
+                fn from(reply: $reply) -> Self {
+                    Self::$variant(reply)
+                }
+            }
+
+            impl TryFrom<Reply> for $reply {
+                type Error = UnexpectedReply;
+
+                fn try_from(reply: Reply) -> Result<Self, UnexpectedReply> {
+                    match reply {
+                        Reply::$variant(reply) => Ok(reply),
+                        _ => Err(UnexpectedReply(stringify!($reply))),
+                    }
+                }
+            }
+        )*
+    };
+}
+
+replies! {
+    Empty(()),
+    Records(CommandResult),
+    Status(StatusView),
+    Day(DayView),
+    Bounds(BoundsView),
+    Counters(Vec<CounterView>),
+    Firms(Vec<FirmView>),
+    Sessions(Vec<SessionView>),
+    Instruments(Vec<InstrumentView>),
+    Firm(FirmDetail),
+    Session(SessionDetail),
+    Instrument(InstrumentDetail),
+    Book(BookView),
+    Orders(OrdersView),
+    Positions(Vec<PositionView>),
+    Statistics(Vec<StatisticsView>),
+    Trade(TradeView),
+    Snapshot(SnapshotView),
+    Bypass(BypassStatus),
+    Packets(PacketsView),
+    Cluster(ClusterView),
+    Transfer(TransferView),
+    Membership(MembershipChange),
+    Policy(PolicyView),
+    Switch(SwitchView),
+    Promotion(PromotionView),
+    Features(Vec<FeatureView>),
+    FeatureNodes(Vec<NodeCapabilities>),
+    FeatureOrders(FeatureOrders),
+    FeatureOperators(FeatureOperators),
+    FeatureChecked(FeatureChecked),
+}
+
+impl Reply {
+    /// Appends the next page of a paginated reply.
+    pub fn append(&mut self, page: Self) {
+        match (self, page) {
+            (Self::Firms(all), Self::Firms(page)) => all.extend(page),
+            (Self::Sessions(all), Self::Sessions(page)) => all.extend(page),
+            (Self::Instruments(all), Self::Instruments(page)) => all.extend(page),
+            (Self::Positions(all), Self::Positions(page)) => all.extend(page),
+            (Self::Statistics(all), Self::Statistics(page)) => all.extend(page),
+            (Self::Bypass(all), Self::Bypass(page)) => all.sessions.extend(page.sessions),
+            _ => {}
+        }
+    }
+
+    /// Returns whether the client must repeat the command to complete it.
+    pub fn is_in_progress(&self) -> bool {
+        match self {
+            Self::Membership(change) => change.state != ChangeState::Done,
+            Self::Policy(change) => !change.done,
+            _ => false,
+        }
+    }
+}
+
+/// The result of a command that appends records to the log.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct CommandResult {
+    /// At most 1,000 records, failures first if there are more.
+    pub records: Vec<Applied>,
+    /// The number of unlisted records, by outcome.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, u64>")]
+    pub more_records: BTreeMap<RecordOutcome, u64>,
+    /// For a reload: the logins that change; at most 1,000.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub logins: Vec<LoginChanged>,
+    /// The number of unlisted logins, by outcome.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    #[schemars(with = "BTreeMap<String, u64>")]
+    pub more_logins: BTreeMap<RecordOutcome, u64>,
+    /// For a reload: changed sections of the file that take effect only after a restart.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub restart_needed: Vec<String>,
+    /// For a reload: changed sections that take effect immediately (`day`).
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub sections: Vec<String>,
+    /// Text for the operator.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub notes: Vec<String>,
+    /// Whether the command has no effect until a second operator confirms it.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub pending: bool,
+    /// When the day will close; 0 if no time is set. For `close_day_in`, `keep_day` and commands that open a day.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub closes_at: Option<u64>,
+}
+
+impl From<Vec<Applied>> for CommandResult {
+    fn from(records: Vec<Applied>) -> Self {
+        Self {
+            records,
+            ..Self::default()
+        }
+    }
+}
+
+impl CommandResult {
+    /// Lists at most [`ENTRIES_MAX`] records and logins, and only counts the rest.
+    pub fn bounded(mut self) -> Self {
+        self.more_records = keep_first(&mut self.records, |record| record.outcome);
+        self.more_logins = keep_first(&mut self.logins, |login| login.outcome);
+        self
+    }
+
+    /// The number of records with this outcome, listed or not.
+    pub fn count(&self, outcome: RecordOutcome) -> u64 {
+        let listed = self.records.iter().filter(|it| it.outcome == outcome);
+        listed.count() as u64 + self.more_records.get(&outcome).unwrap_or(&0)
+    }
+}
+
+/// Truncates a list, and counts what it drops. Failures are dropped last, because the operator must act on them.
+fn keep_first<T>(
+    entries: &mut Vec<T>,
+    outcome: impl Fn(&T) -> RecordOutcome,
+) -> BTreeMap<RecordOutcome, u64> {
+    let mut dropped = BTreeMap::new();
+    if entries.len() > ENTRIES_MAX {
+        entries.sort_by_key(|entry| outcome(entry) == RecordOutcome::Applied);
+        for entry in entries.drain(ENTRIES_MAX..) {
+            *dropped.entry(outcome(&entry)).or_default() += 1;
+        }
+    }
+    dropped
+}
+
+/// The result of one record of a command.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Applied {
+    /// The record's kind.
+    pub kind: String,
+    /// Its sequence in the log; 0 if unknown.
+    pub sequence: u64,
+    pub outcome: RecordOutcome,
+    /// Why it was refused or reverted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub reason: Option<String>,
+    /// For a reload: what it changes in an existing entry, such as `static_collar 5% -> 6%`.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changes: Vec<String>,
+    /// For a change of trading state: the instrument.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub symbol: Option<String>,
+    /// The record's bytes in hexadecimal (journal-format.md).
+    pub record: String,
+}
+
+/// The outcome of a record.
+#[derive(
+    Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum RecordOutcome {
+    /// Committed under the acknowledgement policy, and applied.
+    Applied,
+    /// Committed, and refused as a whole by the state machine.
+    Refused,
+    /// Applied, and reverted before this reply by a guard or another operator. Only for `activate_feature`.
+    Reverted,
+    /// No result within five seconds; it may still take effect. `journal inspect --show records` shows the result.
+    Unknown,
+    /// Not sent to the log.
+    Proposed,
+}
+
+/// How a reload changes a user's login. It never contains a password hash.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct LoginChanged {
+    pub user: String,
+    pub session: u32,
+    pub change: LoginChange,
+    /// `refused` if the session's definition was not applied; the login is then unchanged.
+    pub outcome: RecordOutcome,
+}
+
+/// How a user's login changes.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum LoginChange {
+    /// The user may log in from now on.
+    Added,
+    PasswordChanged,
+    /// The user logs in to another session.
+    SessionChanged,
+    /// The user may not log in any more. The session is disconnected.
+    Removed,
+}

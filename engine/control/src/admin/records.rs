@@ -1,0 +1,37 @@
+//! Builds and describes the records of admin commands.
+
+use lockstep_api::admin::protocol::{Problem, ProblemCode};
+use lockstep_api::config::definition::{self, padded};
+use lockstep_record::Kind;
+
+pub(super) fn malformed(what: impl Into<String>) -> Problem {
+    Problem::new(ProblemCode::Malformed, what)
+}
+
+/// A record without an operator. The identity is added when the record is sent to the log.
+pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
+    definition::record(body, &[], "")
+}
+
+/// Text as a field of fixed length. The state machine checks its content.
+pub(super) fn field<const N: usize>(name: &str, value: &str) -> Result<[u8; N], Problem> {
+    let graphic = value.bytes().all(|b| b.is_ascii_graphic());
+    if value.is_empty() || value.len() > N || !graphic {
+        let what = format!("{name} {value:?}: must be 1 to {N} printable characters");
+        return Err(malformed(what));
+    }
+    Ok(padded(value))
+}
+
+pub(super) fn kind_of(record: &[u8]) -> Kind {
+    match record {
+        [_, _, _, _, low, high, ..] => Kind(u16::from_le_bytes([*low, *high])),
+        _ => Kind(0),
+    }
+}
+
+pub(super) fn kind_name(record: &[u8]) -> String {
+    let kind = kind_of(record);
+    kind.name()
+        .map_or_else(|| format!("kind_{}", kind.0), str::to_owned)
+}

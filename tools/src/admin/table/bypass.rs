@@ -1,0 +1,47 @@
+//! The state of kernel bypass as text.
+
+use crate::table::Table;
+use lockstep_api::admin::protocol::BypassStatus;
+
+pub fn status(view: &BypassStatus) -> String {
+    let mode = match (&view.native_refused, view.native) {
+        (Some(error), _) => format!("generic XDP, because the driver refuses native XDP: {error}"),
+        (None, true) => "native XDP".to_owned(),
+        (None, false) => "generic XDP".to_owned(),
+    };
+    let copies = if view.zero_copy {
+        "zero copy"
+    } else {
+        "copies each packet"
+    };
+    let mut table =
+        Table::new(["session", "user", "data path", "last fallback reason"]).align_numbers();
+    table.extend(view.sessions.iter().map(|it| {
+        vec![
+            it.session.to_string(),
+            it.user.clone(),
+            if it.bypass { "bypass" } else { "kernel" }.to_owned(),
+            it.reason.clone().unwrap_or_default(),
+        ]
+    }));
+    let failures = view.last_fallback_error.as_ref().map(|error| {
+        format!(
+            "failed fallbacks: {}; the last: {error}\n",
+            view.fallbacks_failed
+        )
+    });
+    format!(
+        "{} ({mode}, {copies}): {} connections have kernel bypass\n\
+         since the start: {} takeovers, {} fallbacks; packets: {} received, {} sent, {} passed to the kernel, {} lost\n{}\n{}",
+        view.interface,
+        view.bypassed,
+        view.takeovers,
+        view.fallbacks,
+        view.packets_received,
+        view.packets_sent,
+        view.packets_passed,
+        view.packets_lost,
+        failures.unwrap_or_default(),
+        table
+    )
+}

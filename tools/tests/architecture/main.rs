@@ -3,6 +3,8 @@
 //!
 //! Bans of functions and types are in `engine/core/clippy.toml` and `engine/clippy.toml`.
 
+mod imports;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
@@ -100,54 +102,66 @@ fn crate_dependencies_follow_the_architecture() {
     );
 }
 
-/// The source folder of each crate which has wings, and its wings from top to bottom. A wing may import only wings
-/// below it.
-const WINGS: &[(&str, &[&str])] = &[(
-    "engine/core/src",
-    &[
-        "image", "view", "apply", "rules", "state", "book", "table", "error",
-    ],
-)];
+/// The modules of the core, from the top layer down. A module may import only those after it.
+const CORE_LAYERS: &[&str] = &[
+    "image", "view", "apply", "rules", "state", "book", "table", "error",
+];
 
-/// Returns the first segment of each path that starts at the crate's root, in a module `depth` levels below it.
-fn imported_wings(code: &str, depth: usize) -> Vec<String> {
-    let code = code.replace(&"super::".repeat(depth), "crate::");
-    let paths = code.split("crate::").skip(1);
-    paths
-        .map(|path| {
-            let end = path.find(|c: char| !c.is_ascii_alphanumeric() && c != '_');
-            assert_ne!(end, Some(0), "write `use crate::wing::…`, one wing a line");
-            path[..end.unwrap_or(path.len())].to_owned()
-        })
-        .collect()
+#[test]
+fn core_modules_import_only_lower_layers() {
+    const SOURCE: &str = "engine/core/src";
+    let layer = |name: &String| CORE_LAYERS.iter().position(|layer| layer == name);
+    let (mut upward, mut count) = (Vec::new(), 0);
+    for (path, text) in sources(SOURCE) {
+        let module = module_of(SOURCE, &path);
+        if module.is_empty() || is_test(&path) {
+            continue;
+        }
+        let from = layer(&module[0]).unwrap_or_else(|| panic!("{} has no layer", module[0]));
+        for import in imports::of(&module, &shipped(&text)) {
+            // A name that the crate root re-exports has no layer, and could hide an upward import.
+            if import.first().and_then(layer).is_none_or(|to| to < from) {
+                upward.push(format!("{}: crate::{}", path.display(), import.join("::")));
+            }
+            count += 1;
+        }
+    }
+    assert!(count > 100, "only {count} imports were read");
+    assert!(upward.is_empty(), "not from a lower layer: {upward:#?}");
 }
 
 #[test]
-fn wings_import_only_what_is_below_them() {
-    let mut upward = Vec::new();
-    for (folder, wings) in WINGS {
-        let mut imports = 0;
-        let place = |wing: &str| wings.iter().position(|name| *name == wing);
-        for (path, text) in sources(folder) {
-            let module = path.strip_prefix(folder).unwrap().with_extension("");
-            let module = module.iter().map(|name| name.to_str().unwrap());
-            let module: Vec<_> = module.filter(|name| *name != "mod").collect();
-            let wing = module[0];
-            if wing == "lib" || is_test(&path) {
-                continue;
-            }
-            let from = place(wing).unwrap_or_else(|| panic!("{wing} is no wing of {folder}"));
-            for imported in imported_wings(&shipped(&text), module.len()) {
-                // A name that the crate's root re-exports has no place, and could hide an upward import.
-                if place(&imported).is_none_or(|to| to < from) {
-                    upward.push(format!("{}: crate::{imported}", path.display()));
-                }
-                imports += 1;
-            }
+fn engine_crates_have_no_import_cycles() {
+    let (mut cycles, mut files) = (Vec::new(), 0);
+    for (directory, ..) in members() {
+        if !directory.starts_with("engine/") || *directory == "engine/core/future" {
+            continue;
         }
-        assert!(imports > 100, "only {imports} imports read in {folder}");
+        let source = format!("{directory}/src");
+        let shipped_files = sources(&source)
+            .into_iter()
+            .filter(|(path, _)| !is_test(path));
+        let modules: BTreeMap<_, _> = shipped_files
+            .map(|(path, text)| (module_of(&source, &path), shipped(&text)))
+            .collect();
+        files += modules.len();
+        cycles.extend(
+            imports::cyclic(&modules)
+                .iter()
+                .map(|edge| format!("{directory}: {edge}")),
+        );
     }
-    assert!(upward.is_empty(), "not from a lower module: {upward:#?}");
+    assert!(files > 200, "only {files} files were read");
+    assert!(cycles.is_empty(), "import cycles: {cycles:#?}");
+}
+
+/// The module that the file `path` defines in the crate whose sources are in `source`.
+fn module_of(source: &str, path: &Path) -> imports::ModulePath {
+    let path = path.strip_prefix(source).unwrap().with_extension("");
+    let names = path.iter().map(|name| name.to_str().unwrap().to_owned());
+    names
+        .filter(|name| name != "mod" && name != "lib")
+        .collect()
 }
 
 #[test]

@@ -2,14 +2,14 @@
 //!
 //! A step lasts about a millisecond, so faults at random times almost never hit one.
 
-use crate::scenario::Trouble;
+use crate::fault::FaultKind;
 use std::fmt;
 
 /// The faults that are aimed at a step of a command.
-pub const AIMED_FAULTS: [Trouble; 3] = [
-    Trouble::AimedCrash,
-    Trouble::AimedPowerLoss,
-    Trouble::AimedPartition,
+pub const AIMED_FAULTS: [FaultKind; 3] = [
+    FaultKind::AimedCrash,
+    FaultKind::AimedPowerLoss,
+    FaultKind::AimedPartition,
 ];
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
@@ -47,7 +47,7 @@ pub enum CommandStep {
 pub struct Aim {
     pub command: ClusterCommand,
     pub step: CommandStep,
-    pub fault: Trouble,
+    pub fault: FaultKind,
 }
 
 impl ClusterCommand {
@@ -62,7 +62,7 @@ impl ClusterCommand {
         Self::Transfer,
     ];
 
-    /// In their usual order.
+    /// The command's steps, in their usual order.
     pub fn steps(self) -> Vec<CommandStep> {
         use CommandStep::*;
         let batch = |number| [Appended(number), Replicated(number), Committed(number)];
@@ -90,7 +90,7 @@ impl ClusterCommand {
 
 impl Aim {
     /// Every combination of command, step and one of `faults`.
-    pub fn all(faults: &[Trouble]) -> Vec<Self> {
+    pub fn all(faults: &[FaultKind]) -> Vec<Self> {
         let mut aims = Vec::new();
         for command in ClusterCommand::ALL {
             for step in command.steps() {

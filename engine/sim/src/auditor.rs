@@ -1,13 +1,13 @@
 //! An independent check: replays the log from its first batch with its own state machine, and compares the results.
 //!
-//! It uses the same state machine as the node, but no data of the node's run. It reads the disk without faults.
+//! It runs the same state machine code as the node, but shares no state with it, and reads the disk
+//! without fault injection.
 //!
-//! When a feature is reverted, it continues from the image of its state, as a node that starts then. So it sees what a feature
-//! left behind in the tables of the running nodes.
+//! When a feature is reverted, the auditor reloads its state from an image, as a restarting node
+//! would. That exposes anything the feature left behind in the tables of running nodes.
 
-use crate::forks::Key;
+use crate::invariant::{Invariant, Violation};
 use crate::machine::Recovery;
-use crate::rule::{Broken, Rule};
 use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::inspect::DayView;
@@ -26,10 +26,22 @@ use lockstep_wire::ouch::{Outbound, SEQUENCED_LENGTH_MAX, encode_sequenced};
 use lockstep_wire::soup::FRAME_HEADER_LENGTH;
 use std::collections::BTreeMap;
 
+/// Something that the venue must give only one meaning.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum Key {
+    Message {
+        name: [u8; 10],
+        session: u32,
+        number: u64,
+    },
+    OrderReference(u64),
+    MatchNumber(u64),
+}
+
 /// One message of a session's stream, from the log or from a client.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Told {
-    /// Of the trading session.
+pub struct StreamMessage {
+    /// The name of the trading session.
     pub name: [u8; 10],
     pub session: u32,
     pub number: u64,
@@ -38,7 +50,7 @@ pub struct Told {
     pub id: Option<(Key, u64)>,
 }
 
-impl Told {
+impl StreamMessage {
     pub fn of(name: [u8; 10], session: u32, number: u64, payload: &[u8]) -> Self {
         let whole = fingerprint(payload);
         let order = |reference: u64| (Key::OrderReference(reference), whole ^ u64::from(session));
@@ -82,7 +94,7 @@ struct Streams {
     /// The streams of all earlier trading sessions, by name: a client may read any of them.
     earlier: BTreeMap<[u8; 10], BTreeMap<u32, Vec<u64>>>,
     /// The messages since the last [`Auditor::take_messages`].
-    new: Vec<Told>,
+    new: Vec<StreamMessage>,
     gap: Option<String>,
     /// Whether a feature was reverted in the last batch.
     has_reverted: bool,
@@ -105,9 +117,9 @@ impl ImageSink for Image {
 }
 
 impl Streams {
-    fn get(&self, told: &Told) -> Option<u64> {
-        let stream = self.day(told.name)?.get(&told.session)?;
-        stream.get(told.number as usize - 1).copied()
+    fn get(&self, message: &StreamMessage) -> Option<u64> {
+        let stream = self.day(message.name)?.get(&message.session)?;
+        stream.get(message.number as usize - 1).copied()
     }
 
     fn day(&self, name: [u8; 10]) -> Option<&BTreeMap<u32, Vec<u64>>> {
@@ -127,13 +139,13 @@ impl EventSink for Streams {
         if to.number.0 != stream.len() as u64 + 1 {
             let (session, number, expected) = (to.session.0, to.number.0, stream.len() + 1);
             let what =
-                format!("session {session}: the log gives number {number} where {expected} is due");
+                format!("session {session}: the log yields message {number}, expected {expected}");
             self.gap.get_or_insert(what);
         }
         let payload = &packet[FRAME_HEADER_LENGTH..length];
-        let told = Told::of(self.name, to.session.0, to.number.0, payload);
-        stream.push(told.fingerprint);
-        self.new.push(told);
+        let message = StreamMessage::of(self.name, to.session.0, to.number.0, payload);
+        stream.push(message.fingerprint);
+        self.new.push(message);
     }
 
     fn control(&mut self, control: &Control) {
@@ -155,12 +167,14 @@ pub struct Auditor {
     digests: Vec<u64>,
     tail: LogTail,
     streams: Streams,
-    /// Messages that clients got but that the log, as far as it was read, does not contain yet.
-    heard: Vec<Told>,
-    /// The messages of the batches that no header has proved to be committed, with their batch's index.
-    unproven: Vec<(u64, Told)>,
-    /// Those of them that were left when a timeline started, since the last [`Auditor::take_fork_tail`].
-    fork_tail: Vec<Told>,
+    /// Messages that clients have received and that the part of the log read so far does not
+    /// contain.
+    received: Vec<StreamMessage>,
+    /// The messages of batches that no later header shows as committed, with the batch index.
+    unproven: Vec<(u64, StreamMessage)>,
+    /// The messages that were in `unproven` when a timeline started, since the last
+    /// [`Auditor::take_fork_tail`].
+    fork_tail: Vec<StreamMessage>,
     pub compared_messages: u64,
     pub compared_states: u64,
 }
@@ -172,7 +186,7 @@ impl Default for Auditor {
             digests: Vec::new(),
             tail: LogTail::EMPTY,
             streams: Streams::default(),
-            heard: Vec::new(),
+            received: Vec::new(),
             unproven: Vec::new(),
             fork_tail: Vec::new(),
             compared_messages: 0,
@@ -201,13 +215,16 @@ impl Auditor {
     }
 
     /// Reads the log up to batch `index`, or as far as the disk has it.
-    pub fn follow(&mut self, disk: &MemoryStorage, index: u64) -> Result<(), Broken> {
+    pub fn follow(&mut self, disk: &MemoryStorage, index: u64) -> Result<(), Violation> {
         if self.tail.index >= index {
-            // Meanwhile clients may have got messages that were read before.
-            return self.compare_heard();
+            // Clients may since have received messages of batches that were already read.
+            return self.compare_received();
         }
         let failed = |e: &dyn std::fmt::Display| {
-            Broken::new(Rule::OneOrder, format!("the log cannot be read: {e}"))
+            Violation::new(
+                Invariant::TotalOrder,
+                format!("the log cannot be read: {e}"),
+            )
         };
         let journal = disk.open_folder(JOURNAL_FOLDER).map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
@@ -235,81 +252,84 @@ impl Auditor {
             self.replayer
                 .apply(&batch, &mut self.streams)
                 .map_err(|fatal| {
-                    let rule = match fatal.code {
-                        ExitCode::Diverged => Rule::Replay,
-                        _ => Rule::OneOrder,
+                    let invariant = match fatal.code {
+                        ExitCode::Diverged => Invariant::Replay,
+                        _ => Invariant::TotalOrder,
                     };
-                    Broken::new(rule, fatal.message)
+                    Violation::new(invariant, fatal.message)
                 })?;
             let committed = batch.header.commit_index;
             self.unproven.retain(|(index, _)| *index > committed);
             if self.day().timeline != timeline {
-                let tail = self.unproven.drain(..).map(|(_, told)| told);
+                let tail = self.unproven.drain(..).map(|(_, message)| message);
                 self.fork_tail.extend(tail);
             }
             let messages = self.streams.new[known..].iter();
             self.unproven
-                .extend(messages.map(|told| (batch.header.index, *told)));
+                .extend(messages.map(|message| (batch.header.index, *message)));
             self.digests.push(self.replayer.machine.digest());
             if std::mem::take(&mut self.streams.has_reverted) {
-                self.begin_anew()?;
+                self.reload_state()?;
             }
         }
         match self.streams.gap.take() {
-            Some(gap) => Err(Broken::new(Rule::Streams, gap)),
-            None => self.compare_heard(),
+            Some(gap) => Err(Violation::new(Invariant::Streams, gap)),
+            None => self.compare_received(),
         }
     }
 
-    /// Continues from the image of the state.
-    fn begin_anew(&mut self) -> Result<(), Broken> {
+    /// Reloads the state from its own image.
+    fn reload_state(&mut self) -> Result<(), Violation> {
         let mut image = Image::default();
         self.machine().write_image(&mut image);
         let sections: Vec<_> = image.0.iter().map(|(tag, b)| (*tag, &b[..])).collect();
         let loaded = StateMachine::load_image(Capacity::default(), &sections);
-        self.replayer.machine = loaded.map_err(|e| Broken::new(Rule::Replay, e.to_string()))?;
+        self.replayer.machine =
+            loaded.map_err(|e| Violation::new(Invariant::Replay, e.to_string()))?;
         Ok(())
     }
 
-    /// The messages that the log has given since the last call.
-    pub fn take_messages(&mut self) -> Vec<Told> {
+    /// The messages that the log has yielded since the last call.
+    pub fn take_messages(&mut self) -> Vec<StreamMessage> {
         std::mem::take(&mut self.streams.new)
     }
 
     /// The messages of the uncommitted tails at which timelines have started since the last call.
-    pub fn take_fork_tail(&mut self) -> Vec<Told> {
+    pub fn take_fork_tail(&mut self) -> Vec<StreamMessage> {
         std::mem::take(&mut self.fork_tail)
     }
 
-    /// Adds a message that a client got.
-    pub fn hear(&mut self, told: Told) {
-        self.heard.push(told);
+    /// Records a message that a client has received.
+    pub fn receive(&mut self, message: StreamMessage) {
+        self.received.push(message);
     }
 
-    /// Compares each message that clients got with the log.
-    pub fn compare_heard(&mut self) -> Result<(), Broken> {
-        let mut broken = None;
+    /// Compares each received message with the log.
+    pub fn compare_received(&mut self) -> Result<(), Violation> {
+        let mut violation = None;
         let (streams, compared) = (&self.streams, &mut self.compared_messages);
-        self.heard.retain(|told| {
-            let Some(fingerprint) = streams.get(told) else {
+        self.received.retain(|message| {
+            let Some(fingerprint) = streams.get(message) else {
                 return true;
             };
             *compared += 1;
-            if fingerprint != told.fingerprint {
-                broken.get_or_insert(*told);
+            if fingerprint != message.fingerprint {
+                violation.get_or_insert(*message);
             }
             false
         });
-        let Some(told) = broken else { return Ok(()) };
-        let (session, number) = (told.session, told.number);
+        let Some(message) = violation else {
+            return Ok(());
+        };
+        let (session, number) = (message.session, message.number);
         let what = format!(
-            "session {session} got message number {number} with another content than in the log"
+            "session {session} received message {number} with content that differs from the log"
         );
-        Err(Broken::new(Rule::Streams, what))
+        Err(Violation::new(Invariant::Streams, what))
     }
 
     /// Compares the state of a running node by its digest.
-    pub fn compare_running(&mut self, applied: AppliedDigest) -> Result<(), Broken> {
+    pub fn compare_running(&mut self, applied: AppliedDigest) -> Result<(), Violation> {
         let index = applied.index.0;
         let Some(replay) = self.digest_after(index) else {
             return Ok(());
@@ -327,12 +347,12 @@ impl Auditor {
         self.digests.get(at as usize).copied()
     }
 
-    /// Compares the state of a member of a group after its start. It may lack batches that the others have.
-    pub fn compare_member(
+    /// Compares the state of a cluster node after its start. It may lag behind its peers.
+    pub fn compare_cluster_node(
         &mut self,
         disk: &MemoryStorage,
         recovery: &Recovery,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         self.follow(disk, recovery.index)?;
         if recovery.index == self.tail.index && recovery.index != 0 {
             return self.compare_hash(&recovery.state_hash);
@@ -342,13 +362,13 @@ impl Auditor {
             Some(replay) if replay != node => Err(differs(index, node, replay)),
             None if index != 0 => {
                 let what = format!("the node has applied batch {index}, which is not on its disk");
-                Err(Broken::new(Rule::OneOrder, what))
+                Err(Violation::new(Invariant::TotalOrder, what))
             }
             _ => Ok(()),
         }
     }
 
-    /// The number of messages that the log gives to a session in a trading session.
+    /// The number of messages that the log yields for a session in a trading session.
     pub fn sent(&self, name: [u8; 10], session: u32) -> u64 {
         let stream = self.streams.day(name).and_then(|day| day.get(&session));
         stream.map_or(0, |stream| stream.len() as u64)
@@ -359,7 +379,8 @@ impl Auditor {
         self.digest_after(applied.index.0) == Some(applied.digest)
     }
 
-    /// The number of messages of the present day that only this log gives, and not `other`.
+    /// The number of messages of the current trading session that this log yields and `other` does
+    /// not.
     pub fn messages_without(&self, other: &Self) -> usize {
         let lacking = |(session, ours): (&u32, &Vec<u64>)| {
             let theirs = other.streams.day(self.streams.name);
@@ -371,11 +392,12 @@ impl Auditor {
         self.streams.now.iter().map(lacking).sum()
     }
 
-    /// The group that wrote this log has ended. Reads the rest from the node with the furthest end: it has everything that was committed.
+    /// Reads the rest of an abandoned timeline from the node with the most up-to-date log, which
+    /// has every committed batch.
     pub fn read_to_end<'a>(
         &mut self,
         disks: impl Iterator<Item = &'a MemoryStorage>,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let mut furthest = None;
         for disk in disks {
             let end = self.end_of(disk)?;
@@ -390,9 +412,12 @@ impl Auditor {
     }
 
     /// Term and index of a log's last batch, if the log continues what was read.
-    fn end_of(&self, disk: &MemoryStorage) -> Result<(u64, u64), Broken> {
+    fn end_of(&self, disk: &MemoryStorage) -> Result<(u64, u64), Violation> {
         let failed = |e: &dyn std::fmt::Display| {
-            Broken::new(Rule::OneOrder, format!("the log cannot be read: {e}"))
+            Violation::new(
+                Invariant::TotalOrder,
+                format!("the log cannot be read: {e}"),
+            )
         };
         let journal = disk.open_folder(JOURNAL_FOLDER).map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
@@ -406,27 +431,28 @@ impl Auditor {
         Ok((reader.tail().term, reader.tail().index))
     }
 
-    /// After the end of the log: every message that a client got must be in it. `log` names the log in the failure.
-    pub fn check_all_heard(&mut self, log: &str) -> Result<(), Broken> {
-        self.compare_heard()?;
-        match self.heard.first() {
-            Some(told) => {
+    /// At the end of the log: every received message must be in it. `log` names the log in the
+    /// violation.
+    pub fn check_all_received(&mut self, log: &str) -> Result<(), Violation> {
+        self.compare_received()?;
+        match self.received.first() {
+            Some(message) => {
                 let what = format!(
-                    "session {} got message number {} on day {}, but {log} does not contain it; that log is at day {}",
-                    told.session,
-                    told.number,
-                    text(&told.name),
+                    "session {} received message {} on day {}, but {log} does not contain it; that log is at day {}",
+                    message.session,
+                    message.number,
+                    text(&message.name),
                     text(&self.streams.name)
                 );
-                Err(Broken::new(Rule::NothingLost, what))
+                Err(Violation::new(Invariant::Durability, what))
             }
             None => Ok(()),
         }
     }
 
-    pub fn check_invariants(&self) -> Result<(), Broken> {
+    pub fn check_invariants(&self) -> Result<(), Violation> {
         let checked = self.machine().check_invariants();
-        checked.map_err(|e| Broken::new(Rule::Invariants, e))
+        checked.map_err(|e| Violation::new(Invariant::Consistency, e))
     }
 
     /// Checks that a node has every committed batch after a start, in the same order, and the same state.
@@ -434,13 +460,13 @@ impl Auditor {
         &mut self,
         disk: &MemoryStorage,
         recovery: &Recovery,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         if recovery.index < self.tail.index {
             let what = format!(
                 "batch {} was committed; after its restart the node's log ends with batch {}",
                 self.tail.index, recovery.index
             );
-            return Err(Broken::new(Rule::NothingLost, what));
+            return Err(Violation::new(Invariant::Durability, what));
         }
         self.follow(disk, recovery.index)?;
         if self.tail.index < recovery.index {
@@ -448,28 +474,28 @@ impl Auditor {
                 "the node recovered up to batch {}, but its disk does not continue after the committed batch {}",
                 recovery.index, self.tail.index
             );
-            return Err(Broken::new(Rule::OneOrder, what));
+            return Err(Violation::new(Invariant::TotalOrder, what));
         }
-        self.check_all_heard("the log after a restart")?;
+        self.check_all_received("the log after a restart")?;
         self.compare_hash(&recovery.state_hash)
     }
 
     /// Compares every field of the state, not only its digest.
-    pub fn compare_hash(&mut self, hash: &[u8; 32]) -> Result<(), Broken> {
+    pub fn compare_hash(&mut self, hash: &[u8; 32]) -> Result<(), Violation> {
         let replay = self.machine().state_hash();
         if replay != *hash {
             let (node, replay, index) = (hex::encode(hash), hex::encode(replay), self.tail.index);
             let what = format!(
                 "after batch {index} the node's state is {node}, but a replay gives {replay}"
             );
-            return Err(Broken::new(Rule::Replay, what));
+            return Err(Violation::new(Invariant::Replay, what));
         }
         self.compared_states += 1;
         self.check_invariants()
     }
 }
 
-/// Whether a batch has a record that aborts every node, and no operator has taken it out of the log yet.
+/// Whether a batch has a poison record that no operator has skipped yet.
 fn waits(batch: &BatchView<'_>, skips: &[Skip]) -> bool {
     if !cfg!(debug_assertions) {
         return false;
@@ -485,9 +511,9 @@ fn waits(batch: &BatchView<'_>, skips: &[Skip]) -> bool {
     false
 }
 
-/// What was written for an earlier term is void: its client has sent it again, and an operator was told that it was not done. The
-/// gateway's number in a record follows from the term.
-fn check_terms(batch: &BatchView<'_>) -> Result<(), Broken> {
+/// A record queued in an earlier term must never be sequenced: its client has resubmitted it, or
+/// its operator has received a failure. The gateway id in a record is derived from the term.
+fn check_terms(batch: &BatchView<'_>) -> Result<(), Violation> {
     let term = batch.header.term;
     let due = 1 + (term.max(1) - 1) % u64::from(u16::MAX);
     let mut rest = batch.body();
@@ -498,7 +524,7 @@ fn check_terms(batch: &BatchView<'_>) -> Result<(), Broken> {
             let what = format!(
                 "batch {index} of term {term} has a record that was written in another term, by gateway {gateway}"
             );
-            return Err(Broken::new(Rule::OneOrder, what));
+            return Err(Violation::new(Invariant::TotalOrder, what));
         }
         if after.is_empty() {
             break;
@@ -508,9 +534,9 @@ fn check_terms(batch: &BatchView<'_>) -> Result<(), Broken> {
     Ok(())
 }
 
-fn differs(index: u64, node: u64, replay: u64) -> Broken {
+fn differs(index: u64, node: u64, replay: u64) -> Violation {
     let what = format!(
         "after batch {index} the node's digest is {node:016x}, a replay gives {replay:016x}"
     );
-    Broken::new(Rule::Replay, what)
+    Violation::new(Invariant::Replay, what)
 }

@@ -1,37 +1,40 @@
 //! The command `lockstep sim`.
 
 use crate::aim::{AIMED_FAULTS, Aim, ClusterCommand};
-use crate::diary::{Diary, Seconds};
-use crate::rule::Broken;
-use crate::run::{Run, Summary, VERSION, simulate};
-use crate::scenario::{SCENARIOS, Scenario, Trouble};
+use crate::fault::FaultKind;
+use crate::invariant::Violation;
+use crate::run::{Run, Seed, Summary};
+use crate::runner::simulate;
+use crate::scenario::{SCENARIOS, Scenario};
 use crate::shrink;
+use crate::trace::{Seconds, Trace};
 use clap::Args;
 use clap::builder::PossibleValuesParser;
 use lockstep_runtime::notation::parse_duration;
 use std::fmt;
 use std::io::{self, Write};
-use std::str::FromStr;
 use std::time::{Duration, Instant};
 
-/// The most seeds that are added to those asked for, until every required fault has fired. The rarest fault fires in more than
-/// a tenth of the runs, so a working one stays silent for so long in fewer than one of 10^9 commands.
+/// The most seeds that are added to the requested ones until every required fault has fired. The
+/// rarest fault fires in more than a tenth of the runs, so the chance of a false failure is below
+/// 10^-9.
 const EXTRA_SEEDS_MAX: u64 = 200;
-/// In a batch of at least so many seeds, each aimed fault must hit each step of each cluster command.
+/// In a batch of at least this many seeds, each aimed fault must hit each step of each cluster
+/// command.
 const ALL_AIMS_SEEDS_MIN: u64 = 400;
 
 /// Why the command failed.
 #[derive(Debug)]
 pub enum Failure {
     /// The output has the explanation.
-    RuleBroken,
-    /// Every rule held, but these faults never fired in so many runs.
+    Violated,
+    /// Every invariant held, but these faults never fired in `runs` runs.
     NeverFired {
         faults: Vec<String>,
         runs: u64,
     },
     /// This build cannot inject a fault of the scenario.
-    Unavailable(Trouble),
+    Unavailable(FaultKind),
     Io(io::Error),
 }
 
@@ -44,7 +47,7 @@ impl From<io::Error> for Failure {
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::RuleBroken => write!(f, "a rule was broken; see above"),
+            Self::Violated => write!(f, "an invariant was violated; see above"),
             Self::NeverFired { faults, runs } => write!(
                 f,
                 "these faults of the scenario never fired in {runs} runs, so nothing has tested them: {}. Raise --duration, or leave \
@@ -62,40 +65,9 @@ impl fmt::Display for Failure {
     }
 }
 
-fn names(faults: &[Trouble], aims: &[Aim]) -> Vec<String> {
+fn names(faults: &[FaultKind], aims: &[Aim]) -> Vec<String> {
     let faults = faults.iter().map(|fault| fault.name().to_owned());
     faults.chain(aims.iter().map(Aim::to_string)).collect()
-}
-
-/// A seed. Its text form also names the version of the simulator.
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Seed(pub u64);
-
-impl fmt::Display for Seed {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{VERSION}:{}", self.0)
-    }
-}
-
-impl FromStr for Seed {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        let number = |text: &str| {
-            text.parse()
-                .map_err(|_| "give a number, or VERSION:NUMBER".to_owned())
-        };
-        let Some((version, seed)) = text.split_once(':') else {
-            return number(text).map(Self);
-        };
-        if number(version)? != u64::from(VERSION) {
-            return Err(format!(
-                "this seed belongs to simulator version {version}, but this is version {VERSION}: the same number gives another \
-                 run here. Use the build that printed it"
-            ));
-        }
-        number(seed).map(Self)
-    }
 }
 
 fn scenario_names() -> PossibleValuesParser {
@@ -103,9 +75,9 @@ fn scenario_names() -> PossibleValuesParser {
     SCENARIOS.iter().map(value).collect::<Vec<_>>().into()
 }
 
-fn trouble_names() -> PossibleValuesParser {
-    let value = |t: &Trouble| clap::builder::PossibleValue::new(t.name()).help(t.text());
-    Trouble::ALL.iter().map(value).collect::<Vec<_>>().into()
+fn fault_names() -> PossibleValuesParser {
+    let value = |t: &FaultKind| clap::builder::PossibleValue::new(t.name()).help(t.text());
+    FaultKind::ALL.iter().map(value).collect::<Vec<_>>().into()
 }
 
 #[derive(Args, Clone, Debug)]
@@ -123,7 +95,7 @@ pub struct SimArguments {
     #[arg(long, default_value = SCENARIOS[0].name, value_name = "NAME", value_parser = scenario_names())]
     pub scenario: String,
     /// Do not inject this fault; can be repeated
-    #[arg(long, value_name = "FAULT", value_parser = trouble_names())]
+    #[arg(long, value_name = "FAULT", value_parser = fault_names())]
     pub disable: Vec<String>,
     /// After a violation, search for a shorter run with fewer faults that violates the same invariant
     #[arg(long)]
@@ -149,14 +121,14 @@ impl SimArguments {
             without: self
                 .disable
                 .iter()
-                .filter_map(|name| Trouble::named(name))
+                .filter_map(|name| FaultKind::named(name))
                 .collect(),
         }
     }
 }
 
-/// Runs the seeds that were asked for, and further ones until every required fault has fired. `program` is the command line
-/// that starts this command again.
+/// Runs the requested seeds, and further ones until every required fault has fired. `program` is
+/// the command line that starts this command again.
 pub fn run(
     arguments: &SimArguments,
     program: &[String],
@@ -164,13 +136,13 @@ pub fn run(
 ) -> Result<(), Failure> {
     let begun = (Instant::now(), processor_time());
     let first = arguments.run(arguments.seed.0);
-    let mut faults = first.scenario.troubles.iter();
+    let mut faults = first.scenario.faults.iter();
     if let Some(fault) = faults.find(|f| !f.is_available() && !first.without.contains(f)) {
         return Err(Failure::Unavailable(*fault));
     }
     let mut missing = match arguments.seeds {
         1 => first.scenario.essential.to_vec(),
-        _ => first.scenario.troubles.to_vec(),
+        _ => first.scenario.faults.to_vec(),
     };
     missing.retain(|fault| !first.without.contains(fault));
     let mut missing_aims = Aim::all(&missing);
@@ -211,12 +183,12 @@ fn run_seed(
     out: &mut dyn Write,
 ) -> Result<Summary, Failure> {
     let run = arguments.run(seed);
-    let diary = match arguments.trace {
-        true => Diary::traced(),
-        false => Diary::default(),
+    let trace = match arguments.trace {
+        true => Trace::printing(),
+        false => Trace::default(),
     };
-    explain_panics(&run, &diary);
-    let simulated = simulate(&run, &diary);
+    explain_panics(&run, &trace);
+    let simulated = simulate(&run, &trace);
     drop(std::panic::take_hook());
     match simulated {
         Ok(summary) => {
@@ -224,63 +196,60 @@ fn run_seed(
             let until = Seconds(summary.simulated_ns);
             writeln!(
                 out,
-                "seed {seed}: every rule holds, {until}, digest {digest:016x}"
+                "seed {seed}: all invariants hold, {until}, digest {digest:016x}"
             )?;
             if arguments.events {
-                write_events(&diary, out)?;
+                write_events(&trace, out)?;
             }
             Ok(summary)
         }
-        Err(broken) => {
-            out.write_all(explanation(&run, &diary, &broken).as_bytes())?;
+        Err(violation) => {
+            out.write_all(explanation(&run, &trace, &violation).as_bytes())?;
             if arguments.shrink {
-                shrink::shrink(run, broken.rule, program, out)?;
+                shrink::shrink(run, violation.invariant, program, out)?;
             }
-            Err(Failure::RuleBroken)
+            Err(Failure::Violated)
         }
     }
 }
 
-/// Returns the command that repeats a run.
-pub fn command(run: &Run) -> String {
-    format!("lockstep sim {}", shrink::arguments(run).join(" "))
-}
-
-fn write_events(diary: &Diary, out: &mut dyn Write) -> io::Result<()> {
-    diary
+fn write_events(trace: &Trace, out: &mut dyn Write) -> io::Result<()> {
+    trace
         .last_events()
         .iter()
         .try_for_each(|event| writeln!(out, "  {event}"))
 }
 
-/// Explains a failure: the rule, the difference, the last events, and how to repeat the run.
-fn explanation(run: &Run, diary: &Diary, broken: &Broken) -> String {
+/// Explains a failure: the invariant, the difference, the last events, and how to reproduce the
+/// run.
+fn explanation(run: &Run, trace: &Trace, violation: &Violation) -> String {
     let mut text = format!(
-        "seed {} broke a rule: {}\n  {}\n  {}\nThe last events:\n",
+        "seed {} violated an invariant: {}\n  {}\n  {}\nThe last events:\n",
         Seed(run.seed),
-        broken.rule.name(),
-        broken.rule.text(),
-        broken.what
+        violation.invariant.name(),
+        violation.invariant.text(),
+        violation.what
     );
-    for event in diary.last_events() {
+    for event in trace.last_events() {
         text += &format!("  {event}\n");
     }
-    text + &format!("Repeat it: {}\n", command(run))
+    text + &format!("Reproduce with: {}\n", run.command())
 }
 
 /// If a panic ends the process, only this hook can print the explanation.
-fn explain_panics(run: &Run, diary: &Diary) {
-    let (run, diary) = (run.clone(), diary.clone());
+fn explain_panics(run: &Run, trace: &Trace) {
+    let (run, trace) = (run.clone(), trace.clone());
     std::panic::set_hook(Box::new(move |panic| {
-        diary.note(panic);
+        trace.note(panic);
         if cfg!(panic = "abort") {
-            let broken = Broken::new(crate::Rule::NoPanic, panic);
-            let _ = io::stdout().write_all(explanation(&run, &diary, &broken).as_bytes());
+            let violation = Violation::new(crate::Invariant::NoPanic, panic);
+            let _ = io::stdout().write_all(explanation(&run, &trace, &violation).as_bytes());
         }
     }));
 }
 
-/// What this thread has used of a processor: a run has one thread, and shares its core with whatever else is there.
+/// The CPU time of this thread. A run has one thread and may share its core, so wall time would
+/// understate its speed.
 fn processor_time() -> Option<Duration> {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").ok()?;
     text.split(' ')
@@ -320,12 +289,12 @@ fn report(total: &Summary, begun: (Instant, Option<Duration>)) -> String {
     let used = processor_time().zip(begun.1).map(|(now, then)| now - then);
     let seconds = used.unwrap_or(elapsed).as_secs_f64();
     let simulated = total.simulated_ns as f64 / 1e9;
-    let fired = |(fault, count): (&Trouble, _)| format!("{} {count}", fault.name());
+    let fired = |(fault, count): (&FaultKind, _)| format!("{} {count}", fault.name());
     let fired: Vec<_> = total.fired.iter().map(fired).collect();
     format!(
-        "simulated {simulated:.0} s in {:.1} s, {seconds:.1} s of them on a processor: {:.0} s a minute on one core\n\
+        "simulated {simulated:.0} s in {:.1} s, {seconds:.1} s of CPU time: {:.0} s a minute on one core\n\
          {:.1} requests a simulated second, a start each {:.0} s\n\
-         compared: {} messages, {} states; {} records, {} operator's commands, {} events, {} steps\n\
+         compared: {} messages, {} states; {} records, {} admin commands, {} events, {} steps\n\
          faults fired: {}\n",
         elapsed.as_secs_f64(),
         simulated * 60.0 / seconds,

@@ -1,7 +1,8 @@
-//! Checks that clients never see a fork, over all histories of a run: also those that a promotion or a power cut has ended.
+//! Checks that clients never see a fork, across all histories of a run, including those ended by a
+//! promotion or a power cut.
 
-use crate::auditor::{Auditor, Told};
-use crate::rule::{Broken, Rule};
+use crate::auditor::{Auditor, Key, StreamMessage};
+use crate::invariant::{Invariant, Violation};
 use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::recovery::{Decides, RecoveryError, RecoveryOptions, cut_at, recover};
@@ -10,51 +11,43 @@ use lockstep_journal::{BootId, LogTail};
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
 
-/// Something that the venue must give only one meaning.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
-pub enum Key {
-    Message {
-        name: [u8; 10],
-        session: u32,
-        number: u64,
-    },
-    OrderReference(u64),
-    MatchNumber(u64),
-}
-
 /// The first meaning of each key, from clients and from committed logs.
 #[derive(Debug, Default)]
 pub struct Meanings {
     first: BTreeMap<Key, u64>,
     /// The keys of a recovered node's uncommitted tail, which a lost leader may have replaced (decision 0054).
     exempt: BTreeSet<Key>,
-    /// The streams in which such a message really has two contents: the name of the trading session, and the session.
+    /// The streams in which an exempt message did get two contents, by trading session name and
+    /// session.
     replaced: BTreeSet<([u8; 10], u32)>,
-    /// What clients got since the last check. It waits, because only the log shows what is exempt.
-    heard: Vec<Told>,
+    /// Messages received since the last check. They are checked later because only the log shows
+    /// which are exempt.
+    received: Vec<StreamMessage>,
 }
 
-fn keys(told: &Told) -> impl Iterator<Item = (Key, u64)> + use<> {
-    let message = Key::Message {
-        name: told.name,
-        session: told.session,
-        number: told.number,
+fn keys(message: &StreamMessage) -> impl Iterator<Item = (Key, u64)> + use<> {
+    let key = Key::Message {
+        name: message.name,
+        session: message.session,
+        number: message.number,
     };
-    [(message, told.fingerprint)].into_iter().chain(told.id)
+    [(key, message.fingerprint)].into_iter().chain(message.id)
 }
 
 impl Meanings {
-    pub fn hear(&mut self, told: Told) {
-        self.heard.push(told);
+    pub fn receive(&mut self, message: StreamMessage) {
+        self.received.push(message);
     }
 
-    /// Checks what the auditor has read and what clients have got since the last call.
-    pub fn check(&mut self, auditor: &mut Auditor) -> Result<(), Broken> {
+    /// Checks what the auditor has read and what clients have received since the last call.
+    pub fn check(&mut self, auditor: &mut Auditor) -> Result<(), Violation> {
         let tail = auditor.take_fork_tail();
         self.exempt
             .extend(tail.iter().flat_map(keys).map(|(key, _)| key));
-        let messages = [auditor.take_messages(), std::mem::take(&mut self.heard)].concat();
-        messages.iter().try_for_each(|told| self.check_one(told))
+        let messages = [auditor.take_messages(), std::mem::take(&mut self.received)].concat();
+        messages
+            .iter()
+            .try_for_each(|message| self.check_one(message))
     }
 
     /// Whether the end of this stream differs from what a lost leader published.
@@ -62,9 +55,9 @@ impl Meanings {
         self.replaced.contains(&(name, session))
     }
 
-    fn check_one(&mut self, told: &Told) -> Result<(), Broken> {
-        let (name, session, number) = (told.name, told.session, told.number);
-        for (key, meaning) in keys(told) {
+    fn check_one(&mut self, message: &StreamMessage) -> Result<(), Violation> {
+        let (name, session, number) = (message.name, message.session, message.number);
+        for (key, meaning) in keys(message) {
             if *self.first.entry(key).or_insert(meaning) == meaning {
                 continue;
             }
@@ -82,7 +75,7 @@ impl Meanings {
                     "message {number} of session {session} in {} {what}",
                     name.trim()
                 );
-                return Err(Broken::new(Rule::Streams, what));
+                return Err(Violation::new(Invariant::Streams, what));
             }
         }
         Ok(())

@@ -1,224 +1,228 @@
-//! Three journals without a venue. This tests how a follower takes over, drops and replaces batches.
+//! Three journals without a venue: tests how a follower appends, truncates and replaces batches.
 //!
-//! The simulator itself elects leaders and decides what is committed, by the rules of Raft. Members are killed or lose power
-//! at any moment. A committed batch must stay on every member that has it, and at the end all logs must be the same, byte for
-//! byte.
+//! The simulator itself elects leaders and advances the commit index, by Raft's rules. Replicas are
+//! killed or lose power at any moment. A committed batch must stay on every replica that has it,
+//! and at the end all logs must be identical, byte for byte.
 
-mod member;
+mod replica;
 
-use crate::diary::Diary;
+use crate::fault::FaultKind;
+use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
-use crate::rule::{Broken, Rule};
 use crate::run::{Run, Summary};
-use crate::scenario::Trouble;
-use crate::trouble;
+use crate::trace::Trace;
 use lockstep_journal::LogTail;
 use lockstep_journal::folder::AcknowledgementPolicy;
-use member::{Committed, Member, alike};
+use replica::{Committed, Replica, common_prefix};
 
-const MEMBERS: usize = 3;
-const MAJORITY: usize = 2;
+const REPLICAS: usize = 3;
+const QUORUM: usize = 2;
 /// Simulated time of one action.
-const MOVE_NS: u64 = 20_000_000;
-/// After the faults, every member must get the whole log within this number of rounds.
+const STEP_NS: u64 = 20_000_000;
+/// After the faults end, every replica must catch up within this number of rounds.
 const ROUNDS_MAX: u32 = 100_000;
 
-struct Group {
-    members: Vec<Member>,
+struct Cluster {
+    replicas: Vec<Replica>,
     leader: usize,
     term: u64,
     committed: Committed,
     random: Random,
-    diary: Diary,
-    troubles: Vec<Trouble>,
-    moves: u64,
+    trace: Trace,
+    faults: Vec<FaultKind>,
+    steps: u64,
     starts: u64,
     appended: u64,
-    dropped: u64,
+    truncations: u64,
 }
 
 /// Runs the scenario.
-pub(crate) fn simulate(run: &Run, diary: &Diary) -> Result<Summary, Broken> {
-    let mut group = Group::new(run, diary)?;
-    while group.moves * MOVE_NS < run.ticks * 1_000_000 {
-        group.reign()?;
+pub(crate) fn simulate(run: &Run, trace: &Trace) -> Result<Summary, Violation> {
+    let mut cluster = Cluster::new(run, trace)?;
+    while cluster.steps * STEP_NS < run.ticks * 1_000_000 {
+        cluster.run_term()?;
     }
-    diary.note("faults end");
-    group.settle()?;
-    group.compare_disks()?;
+    trace.note("faults end");
+    cluster.settle()?;
+    cluster.compare_disks()?;
     Ok(Summary {
-        digest: diary.digest(),
-        simulated_ns: group.moves * MOVE_NS,
-        steps: group.moves,
-        starts: group.starts,
-        requests: group.appended,
-        records: group.committed.batches.len() as u64,
-        states: group.committed.compared,
-        events: diary.event_count(),
-        fired: diary.fired(),
+        digest: trace.digest(),
+        simulated_ns: cluster.steps * STEP_NS,
+        steps: cluster.steps,
+        starts: cluster.starts,
+        requests: cluster.appended,
+        records: cluster.committed.batches.len() as u64,
+        states: cluster.committed.compared,
+        events: trace.event_count(),
+        fired: trace.fired(),
         ..Summary::default()
     })
 }
 
-impl Group {
-    fn new(run: &Run, diary: &Diary) -> Result<Self, Broken> {
-        let troubles = trouble::choose(run.seed, run.scenario, &run.without);
-        // With `local`, answers leave before the disk has the batch, and do not survive a power cut.
-        let policy = match troubles.contains(&Trouble::PowerCut) {
+impl Cluster {
+    fn new(run: &Run, trace: &Trace) -> Result<Self, Violation> {
+        let faults = run.scenario.choose(run.seed, &run.without);
+        // Under `local`, acknowledgements precede the disk write and do not survive a power cut.
+        let policy = match faults.contains(&FaultKind::PowerCut) {
             true => AcknowledgementPolicy::Durable,
             false => AcknowledgementPolicy::Local,
         };
         let mut random = Random::new(run.seed, "journals");
         let mut committed = Committed::default();
-        let members = (0..MEMBERS).map(|n| Member::new(n, random.next(), policy, &mut committed));
+        let replicas =
+            (0..REPLICAS).map(|n| Replica::new(n, random.next(), policy, &mut committed));
         Ok(Self {
-            members: members.collect::<Result<_, _>>()?,
+            replicas: replicas.collect::<Result<_, _>>()?,
             leader: 0,
             term: 0,
             committed,
             random,
-            diary: diary.clone(),
-            troubles,
-            moves: 0,
-            starts: MEMBERS as u64,
+            trace: trace.clone(),
+            faults,
+            steps: 0,
+            starts: REPLICAS as u64,
             appended: 0,
-            dropped: 0,
+            truncations: 0,
         })
     }
 
     fn pass_time(&mut self) {
-        self.moves += 1;
-        self.diary.set_now_ns(self.moves * MOVE_NS);
+        self.steps += 1;
+        self.trace.set_now_ns(self.steps * STEP_NS);
     }
 
-    /// Elects a leader, and then runs random actions of all members.
-    fn reign(&mut self) -> Result<(), Broken> {
+    /// Elects a leader, then runs random actions on all replicas.
+    fn run_term(&mut self) -> Result<(), Violation> {
         self.elect()?;
         for _ in 0..self.random.below(60) {
             self.pass_time();
-            let member = self.random.below(MEMBERS as u64) as usize;
+            let replica = self.random.below(REPLICAS as u64) as usize;
             match self.random.below(14) {
                 0..=3 => self.append()?,
-                4..=8 if member != self.leader => self.replicate(member)?,
-                9 => self.decide()?,
-                10 if self.random.happens(33) => self.kill(member)?,
-                11 => self.members[member].store_hard_state()?,
-                _ => self.members[member].write(&mut self.random)?,
+                4..=8 if replica != self.leader => self.replicate(replica)?,
+                9 => self.advance_commit()?,
+                10 if self.random.happens(33) => self.kill(replica)?,
+                11 => self.replicas[replica].store_hard_state()?,
+                _ => self.replicas[replica].write(&mut self.random)?,
             }
         }
         Ok(())
     }
 
-    /// Elects a leader. Its log must not be behind those of a majority.
-    fn elect(&mut self) -> Result<(), Broken> {
-        let last = |member: &Member| (member.tail().term, member.tail().index);
+    /// Elects a leader whose log is at least as up to date as those of a quorum.
+    fn elect(&mut self) -> Result<(), Violation> {
+        let last = |replica: &Replica| (replica.tail().term, replica.tail().index);
         let may_lead = |candidate: &usize| {
-            let candidate = &self.members[*candidate];
-            let votes = |voter: &&Member| !voter.owes_batches() && last(candidate) >= last(voter);
-            !candidate.owes_batches() && self.members.iter().filter(votes).count() >= MAJORITY
+            let candidate = &self.replicas[*candidate];
+            let votes = |voter: &&Replica| !voter.must_catch_up() && last(candidate) >= last(voter);
+            !candidate.must_catch_up() && self.replicas.iter().filter(votes).count() >= QUORUM
         };
-        let able: Vec<usize> = (0..MEMBERS).filter(may_lead).collect();
-        if able.is_empty() {
-            return Err(Broken::new(Rule::Serves, "no member may lead"));
+        let electable: Vec<usize> = (0..REPLICAS).filter(may_lead).collect();
+        if electable.is_empty() {
+            return Err(Violation::new(
+                Invariant::Liveness,
+                "no replica is electable",
+            ));
         }
-        self.members[self.leader].follow()?;
-        // A member cannot lead before its dropped batches are removed.
-        while !self.members.iter_mut().all(Member::poll_truncated) {
+        self.replicas[self.leader].follow()?;
+        // A replica cannot lead until its truncation has finished.
+        while !self.replicas.iter_mut().all(Replica::poll_truncated) {
             self.work()?;
         }
-        self.leader = *self.random.pick(&able);
+        self.leader = *self.random.pick(&electable);
         self.term += 1 + self.random.below(2);
         let (leader, term) = (self.leader, self.term);
-        self.diary
-            .note(format_args!("member {leader} leads in term {term}"));
-        self.members[leader].lead()?;
+        self.trace
+            .note(format_args!("replica {leader} leads in term {term}"));
+        self.replicas[leader].lead()?;
         self.append()
     }
 
-    /// Runs the journal and the engine of every member.
-    fn work(&mut self) -> Result<(), Broken> {
+    /// Runs the journal and the engine of every replica.
+    fn work(&mut self) -> Result<(), Violation> {
         self.pass_time();
-        for member in &mut self.members {
-            member.write(&mut self.random)?;
-            member.read(&mut self.committed)?;
+        for replica in &mut self.replicas {
+            replica.write(&mut self.random)?;
+            replica.read(&mut self.committed)?;
         }
         Ok(())
     }
 
-    fn append(&mut self) -> Result<(), Broken> {
-        let leader = &mut self.members[self.leader];
+    fn append(&mut self) -> Result<(), Violation> {
+        let leader = &mut self.replicas[self.leader];
         self.appended += u64::from(leader.append(self.term, &mut self.random));
         leader.read(&mut self.committed)
     }
 
-    /// `to` drops batches that the leader does not have, or gets some that it lacks.
-    fn replicate(&mut self, to: usize) -> Result<(), Broken> {
+    /// Replica `to` truncates batches that the leader does not have, or appends missing ones.
+    fn replicate(&mut self, to: usize) -> Result<(), Violation> {
         let count = self.random.below(6) as usize;
-        let leader = &self.members[self.leader];
-        let same = alike(&self.members[to].log, &leader.log);
-        let lacking = leader.log.iter().skip(same).take(count);
-        let (lacking, commit_index) = (lacking.cloned().collect(), leader.commit_index());
-        let member = &mut self.members[to];
-        if !member.poll_truncated() {
+        let leader = &self.replicas[self.leader];
+        let same = common_prefix(&self.replicas[to].log, &leader.log);
+        let missing = leader.log.iter().skip(same).take(count);
+        let (missing, commit_index) = (missing.cloned().collect(), leader.commit_index());
+        let replica = &mut self.replicas[to];
+        if !replica.poll_truncated() {
             return Ok(());
         }
-        if same < member.log.len() {
-            let dropped = member.log.len() - same;
-            self.diary.note(format_args!(
-                "member {to} drops {dropped} batches after batch {same}"
+        if same < replica.log.len() {
+            let truncations = replica.log.len() - same;
+            self.trace.note(format_args!(
+                "replica {to} truncates {truncations} batches after batch {same}"
             ));
-            self.dropped += 1;
-            return member.truncate(same);
+            self.truncations += 1;
+            return replica.truncate(same);
         }
-        member.take(lacking);
-        member.read(&mut self.committed)?;
-        member.commit(commit_index.min(member.log.len() as u64));
-        member.read(&mut self.committed)
+        replica.take(missing);
+        replica.read(&mut self.committed)?;
+        replica.commit(commit_index.min(replica.log.len() as u64));
+        replica.read(&mut self.committed)
     }
 
-    /// A batch is committed if a majority has stored it and it is of the present term.
-    fn decide(&mut self) -> Result<(), Broken> {
-        let leader = &self.members[self.leader];
-        let stored = |member: &Member| alike(&member.log, &leader.log).min(member.stored());
-        let mut stored: Vec<usize> = self.members.iter().map(stored).collect();
+    /// Commits the last batch that a quorum has stored, if it is of the current term.
+    fn advance_commit(&mut self) -> Result<(), Violation> {
+        let leader = &self.replicas[self.leader];
+        let stored =
+            |replica: &Replica| common_prefix(&replica.log, &leader.log).min(replica.stored());
+        let mut stored: Vec<usize> = self.replicas.iter().map(stored).collect();
         stored.sort_unstable();
-        let index = stored[MEMBERS - MAJORITY];
-        let leader = &mut self.members[self.leader];
+        let index = stored[REPLICAS - QUORUM];
+        let leader = &mut self.replicas[self.leader];
         if leader.end_of(index).term == self.term {
             leader.commit(index as u64);
         }
         leader.read(&mut self.committed)
     }
 
-    /// Ends a member in one of the ways that this run allows, whatever its disk is doing, and starts it again.
-    fn kill(&mut self, at: usize) -> Result<(), Broken> {
-        let kinds = [Trouble::Kill, Trouble::PowerCut, Trouble::Stop];
-        let kinds: Vec<_> = kinds.iter().filter(|k| self.troubles.contains(k)).collect();
+    /// Stops a replica with one of this run's faults, whatever its disk is doing, and restarts it.
+    fn kill(&mut self, at: usize) -> Result<(), Violation> {
+        let kinds = [FaultKind::Kill, FaultKind::PowerCut, FaultKind::Stop];
+        let kinds: Vec<_> = kinds.iter().filter(|k| self.faults.contains(k)).collect();
         if kinds.is_empty() {
             return Ok(());
         }
         let kind = **self.random.pick(&kinds);
-        self.diary
-            .note(format_args!("member {at} ends: {}", kind.text()));
-        self.diary.count_fault(kind);
+        self.trace
+            .note(format_args!("replica {at} stops: {}", kind.text()));
+        self.trace.count_fault(kind);
         self.starts += 1;
-        let member = &mut self.members[at];
-        let stored = member.stored();
-        let before = member.log[..stored].to_vec();
+        let replica = &mut self.replicas[at];
+        let stored = replica.stored();
+        let before = replica.log[..stored].to_vec();
         match kind {
-            Trouble::PowerCut => member.cut_power(&mut self.random, &mut self.committed)?,
-            Trouble::Stop => member.stop(&mut self.committed)?,
-            _ => member.kill(&mut self.committed)?,
+            FaultKind::PowerCut => replica.cut_power(&mut self.random, &mut self.committed)?,
+            FaultKind::Stop => replica.stop(&mut self.committed)?,
+            _ => replica.kill(&mut self.committed)?,
         }
-        let (kept, owed) = (alike(&before, &member.log), member.owed_index);
-        self.diary.note(format_args!(
-            "member {at} starts with {} batches, {} of them committed",
-            member.log.len(),
-            member.commit_index()
+        let (kept, owed) = (common_prefix(&before, &replica.log), replica.owed_index);
+        self.trace.note(format_args!(
+            "replica {at} starts with {} batches, {} of them committed",
+            replica.log.len(),
+            replica.commit_index()
         ));
         if kept < stored && owed < stored as u64 {
-            let what = format!("member {at} had stored {stored} batches, and has {kept} of them");
-            return Err(Broken::new(Rule::NothingLost, what));
+            let what = format!("replica {at} had stored {stored} batches, and has {kept} of them");
+            return Err(Violation::new(Invariant::Durability, what));
         }
         match at == self.leader {
             true => self.elect(),
@@ -226,45 +230,45 @@ impl Group {
         }
     }
 
-    /// Without further faults, every member gets the whole log, and everything is committed.
-    fn settle(&mut self) -> Result<(), Broken> {
+    /// Runs without faults until every replica has the whole log and all of it is committed.
+    fn settle(&mut self) -> Result<(), Violation> {
         self.elect()?;
-        let whole = self.members[self.leader].tail();
-        let has_all = |m: &Member| m.tail() == whole && m.commit_index() == whole.index;
+        let whole = self.replicas[self.leader].tail();
+        let has_all = |m: &Replica| m.tail() == whole && m.commit_index() == whole.index;
         for _ in 0..ROUNDS_MAX {
-            if self.members.iter().all(has_all) {
-                return self.members.iter_mut().try_for_each(Member::drain);
+            if self.replicas.iter().all(has_all) {
+                return self.replicas.iter_mut().try_for_each(Replica::drain);
             }
-            for step in 1..MEMBERS {
-                self.replicate((self.leader + step) % MEMBERS)?;
+            for step in 1..REPLICAS {
+                self.replicate((self.leader + step) % REPLICAS)?;
             }
             self.work()?;
-            self.decide()?;
+            self.advance_commit()?;
         }
-        let what = format!("after {ROUNDS_MAX} rounds a member still lacks batches");
-        Err(Broken::new(Rule::Serves, what))
+        let what = format!("after {ROUNDS_MAX} rounds a replica still lags");
+        Err(Violation::new(Invariant::Liveness, what))
     }
 
     /// Checks that all disks have the same log, including the gaps between batches.
-    fn compare_disks(&mut self) -> Result<(), Broken> {
-        let first = &self.members[0];
-        assert_ne!(first.tail(), LogTail::EMPTY, "each reign has a batch");
+    fn compare_disks(&mut self) -> Result<(), Violation> {
+        let first = &self.replicas[0];
+        assert_ne!(first.tail(), LogTail::EMPTY, "each term has a batch");
         let (log, headers) = (first.log_on_disk(), first.segment_headers());
-        for (at, member) in self.members.iter().enumerate().skip(1) {
-            let (other, other_headers) = (member.log_on_disk(), member.segment_headers());
+        for (at, replica) in self.replicas.iter().enumerate().skip(1) {
+            let (other, other_headers) = (replica.log_on_disk(), replica.segment_headers());
             let difference = log.iter().zip(&other).position(|(a, b)| a != b);
             let difference = match difference {
                 Some(byte) => format!("the logs differ at position {byte}"),
-                None if log.len() != other.len() => "the logs have other lengths".to_owned(),
+                None if log.len() != other.len() => "the logs differ in length".to_owned(),
                 None if headers != other_headers => "headers of segments differ".to_owned(),
                 None => continue,
             };
-            let what = format!("members 0 and {at}: {difference}");
-            return Err(Broken::new(Rule::OneOrder, what));
+            let what = format!("replicas 0 and {at}: {difference}");
+            return Err(Violation::new(Invariant::TotalOrder, what));
         }
-        let (count, dropped) = (self.committed.batches.len(), self.dropped);
-        self.diary.note(format_args!(
-            "all members have the same {count} batches; ends dropped: {dropped}"
+        let (count, truncations) = (self.committed.batches.len(), self.truncations);
+        self.trace.note(format_args!(
+            "all replicas have the same {count} batches; truncations: {truncations}"
         ));
         Ok(())
     }

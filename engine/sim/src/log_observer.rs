@@ -2,7 +2,7 @@
 //!
 //! It reads the buffer's file between two steps. It is no consumer of the ring, so it never delays the node.
 
-use crate::rule::{Broken, Rule};
+use crate::invariant::{Invariant, Violation};
 use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader, LogBuffer, LogPosition, LogTail};
 use lockstep_record::batch::BatchKind;
 use std::collections::VecDeque;
@@ -14,7 +14,8 @@ use std::sync::Arc;
 pub struct LogObserver {
     buffer: Arc<LogBuffer>,
     file: File,
-    /// The last batch that [`Self::poll_committed`] has returned, or the one before which the node's start has applied all.
+    /// The last batch that [`Self::poll_committed`] has returned, or the last one that recovery
+    /// applied.
     committed: LogTail,
     /// Whether `committed` was returned.
     is_reported: bool,
@@ -41,12 +42,12 @@ impl LogObserver {
     }
 
     /// Returns the next new batch. Call it after every step: a truncation shows only as a shorter log.
-    pub fn poll_appended(&mut self) -> Result<Option<BatchHeader>, Broken> {
+    pub fn poll_appended(&mut self) -> Result<Option<BatchHeader>, Violation> {
         let published = self.buffer.published_position();
         while self.last().position > published {
             if self.uncommitted.pop_back().is_none() {
                 let what = format!("the committed batch {} was truncated", self.committed.index);
-                return Err(Broken::new(Rule::NothingLost, what));
+                return Err(Violation::new(Invariant::Durability, what));
             }
         }
         let last = self.last();
@@ -63,7 +64,7 @@ impl LogObserver {
         });
         let Some((header, position)) = found else {
             let what = format!("a log buffer does not continue after batch {}", last.index);
-            return Err(Broken::new(Rule::OneOrder, what));
+            return Err(Violation::new(Invariant::TotalOrder, what));
         };
         self.uncommitted
             .push_back(LogTail::after(&header, position));
@@ -73,7 +74,8 @@ impl LogObserver {
         Ok(Some(header))
     }
 
-    /// Returns the next batch up to `commit_index`. The first one is the last that the node's start has applied.
+    /// Returns the next batch up to `commit_index`. The first call returns the last batch that
+    /// recovery applied.
     pub fn poll_committed(&mut self, commit_index: u64) -> Option<LogTail> {
         if std::mem::replace(&mut self.is_reported, true) {
             self.uncommitted

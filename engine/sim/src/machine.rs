@@ -1,9 +1,9 @@
 //! One host: its disk, clocks and memory, and the node that runs on it.
 
+use crate::fault::FaultKind;
 use crate::log_observer::LogObserver;
 use crate::random::Random;
 use crate::release::Installed;
-use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_FOLDER};
 use lockstep_journal::folder::{
@@ -41,12 +41,12 @@ pub struct Recovery {
     pub session_name: [u8; 10],
 }
 
-/// An agent that found nothing to do in this number of turns waits for others or for time to pass. It must be more than
-/// two, because the journal delays a write by up to two duty cycles.
-const IDLE_TURNS: u32 = 3;
-/// While the disk is at work, its agent asks at each turn whether an operation has ended, and it has after a few. If
-/// none has after so many turns, then the agent does not ask before some time has passed.
-const IDLE_TURNS_AT_WORK: u32 = 40;
+/// An agent that has had no work for this many duty cycles is waiting for another agent or a timer.
+/// Must be more than two, because the journal delays a write by up to two duty cycles.
+const IDLE_CYCLES: u32 = 3;
+/// The same while disk operations are in flight. The journal agent polls for completions in each
+/// duty cycle and gets one after a few, so after this many it is waiting for a timer.
+const IDLE_CYCLES_WITH_IO: u32 = 40;
 /// Small, so that a run needs several segments.
 const SEGMENT_BYTES: u64 = 256 << 10;
 /// The message with which [`mark::begin`] panics.
@@ -54,21 +54,21 @@ const POISON_PANIC: &str = "a test has planted a poison record";
 /// The name of the node's worker thread that writes the hard state.
 const HARD_STATE_WRITER: &str = "votes";
 
-/// What a host is for.
+/// The role of a host.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Duty {
+pub enum Role {
     /// Its supervisor starts the node whenever it is down.
     Node,
-    /// Its site is lost, and nobody starts it.
+    /// Its site is lost, and the node is not restarted.
     Lost,
-    /// It has no node, or one that the group has left behind.
+    /// It has no node, or one that has been removed or fenced.
     Free,
 }
 
 pub struct Machine {
     pub host: IpAddr,
-    pub duty: Duty,
-    /// Which history of the group its log belongs to: see `world/sites.rs`.
+    pub role: Role,
+    /// The history that its log belongs to; see `world/sites.rs`.
     pub history: u32,
     /// When the node was last started.
     pub since_ns: u64,
@@ -80,33 +80,34 @@ pub struct Machine {
     /// The log of that node, in a cluster.
     pub log: Option<LogObserver>,
     /// Each slow hard-state write and each preemption that has taken effect.
-    pub fired: Vec<Trouble>,
-    /// The time of the disk before which no hard-state write begins.
+    pub fired: Vec<FaultKind>,
+    /// The disk time before which no hard-state write begins.
     hard_state_stalled_until_ns: Option<u64>,
-    /// The gateway's thread is suspended just after it has read this term, at most until this time of the disk.
+    /// Order entry is suspended just after it has read this term, at most until this disk time.
     preempted: Option<(Term, u64)>,
-    /// The gateway is suspended, and leadership was not yet moved back to this node.
+    /// Order entry is suspended, and leadership has not yet been moved back to this node.
     pub awaits_leadership: bool,
     network: MemoryNetwork,
     platform: Arc<MachineByHand>,
     /// Log buffers and counters are real files in shared memory. A power cut removes them.
     memory: TempDir,
     plan: FaultPlan,
-    /// Holds the configuration file. It also gives the data folder an identity, with which a process finds what an earlier
-    /// one knew of logins.
-    place: TempDir,
+    /// Holds the configuration file. It also gives the data directory an identity, by which a
+    /// process finds the login cache of its predecessor.
+    directory: TempDir,
     seed: Random,
-    /// The time of the disk until which each agent and helper waits for a slow operation.
+    /// The disk time until which each agent and worker is blocked on a slow operation.
     busy_until_ns: Vec<u64>,
-    /// For each agent, how many turns without work it had since the last event.
-    idle_turns: Vec<u32>,
+    /// For each agent, the number of duty cycles without work since the last event.
+    idle_cycles: Vec<u32>,
     drift_ppm: i64,
-    /// Writes of the disk, and the commit index, when the auditor last looked.
+    /// The disk's write count and the commit index at the last audit.
     seen: (u64, u64),
-    /// Operations of the disk that hung before its last power cut.
+    /// The number of disk operations that hung before the last power cut.
     ended_hangs: usize,
-    /// Lies of the disk before the last start, which has repaired what the log buffer still had.
-    repaired_lies: usize,
+    /// The number of silent corruptions before the last start, which repaired those that the log
+    /// buffer still covered.
+    repaired_corruptions: usize,
 }
 
 impl std::fmt::Debug for Machine {
@@ -117,8 +118,8 @@ impl std::fmt::Debug for Machine {
     }
 }
 
-/// A folder for data that a power cut removes. It is in shared memory, because elsewhere a node stores no proofs of
-/// logins, and the run would differ.
+/// A directory for data that a power cut removes. It is in shared memory because a node stores its
+/// login cache nowhere else, and the run would differ without it.
 pub fn memory_folder() -> std::io::Result<TempDir> {
     tempfile::Builder::new()
         .prefix("lockstep-sim-")
@@ -156,12 +157,12 @@ impl Machine {
         let storage = formatted(number, seed.next());
         let memory = memory_folder()?;
         let platform = MachineByHand::new(seed.next(), venue::BEGIN_NS, memory.path());
-        let place = tempfile::tempdir()?;
-        config.data.directory = place.path().to_owned();
-        config.file = Some(place.path().join("venue.toml"));
+        let directory = tempfile::tempdir()?;
+        config.data.directory = directory.path().to_owned();
+        config.file = Some(directory.path().join("venue.toml"));
         let machine = Self {
             host: config.network.listen.ip(),
-            duty: Duty::Node,
+            role: Role::Node,
             history: 0,
             since_ns: 0,
             config,
@@ -177,21 +178,21 @@ impl Machine {
             platform: Arc::new(platform),
             memory,
             plan,
-            place,
+            directory,
             seed,
             busy_until_ns: Vec::new(),
-            idle_turns: Vec::new(),
+            idle_cycles: Vec::new(),
             drift_ppm: 0,
             seen: (0, 0),
             ended_hangs: 0,
-            repaired_lies: 0,
+            repaired_corruptions: 0,
         };
         machine.write_configuration()?;
         Ok(machine)
     }
 
     fn write_configuration(&self) -> std::io::Result<()> {
-        let path = self.place.path().join("venue.toml");
+        let path = self.directory.path().join("venue.toml");
         std::fs::write(path, venue::text(&self.config))
     }
 
@@ -201,24 +202,25 @@ impl Machine {
         self.write_configuration()
     }
 
-    /// The host gets an empty journal, and its node another number. If it had a node, this is what `cluster rejoin` does.
-    pub fn begin_again(&mut self, node: u64) -> std::io::Result<()> {
+    /// Gives the host an empty journal and a new node id. If it had a node, this is what `cluster
+    /// rejoin` does.
+    pub fn reformat(&mut self, node: u64) -> std::io::Result<()> {
         if self.config.cluster.node != 0 {
-            let marker = self.place.path().join(REJOINED_NAME);
+            let marker = self.directory.path().join(REJOINED_NAME);
             std::fs::write(marker, self.config.cluster.node.to_string())?;
         }
-        // A file in memory knows its journal by the number of a file, which the new disk gives again.
+        // A log buffer identifies its journal by inode number, and the new disk reuses those.
         self.cut_power()?;
         self.plan.seed = self.seed.next();
         let storage = formatted(node as u8, self.seed.next());
         storage.set_now_ns(self.disk.inner().now_ns());
         self.disk = FaultyStorage::with_plan(storage, self.plan.clone());
-        (self.ended_hangs, self.repaired_lies, self.seen) = (0, 0, (0, 0));
-        self.duty = Duty::Node;
+        (self.ended_hangs, self.repaired_corruptions, self.seen) = (0, 0, (0, 0));
+        self.role = Role::Node;
         self.configure(|config| config.cluster.node = node)
     }
 
-    /// What the node has stored of its group.
+    /// The membership in the node's hard state.
     fn group(&self) -> GroupMembers {
         self.hard_state().group
     }
@@ -232,7 +234,7 @@ impl Machine {
         read().unwrap_or_default()
     }
 
-    /// The numbers of the nodes that vote, as this one knows them. None while they change.
+    /// The ids of the voters in this node's hard state; empty during joint consensus.
     pub fn voters(&self) -> Vec<u64> {
         let group = self.group();
         let is_changing = group.leaving_voters[0] != 0;
@@ -240,13 +242,13 @@ impl Machine {
         voters.filter(|node| *node != 0 && !is_changing).collect()
     }
 
-    /// Which lineage the node has stored. It grows whenever a node goes on alone.
+    /// The timeline in the node's hard state. Each forced promotion increments it.
     pub fn lineage(&self) -> u64 {
         self.group().lineage
     }
 
-    /// What the panic hook of a process does after an injected poison record. Every other panic is a bug that the simulator has
-    /// found, also one that a record has caused.
+    /// Does what the process's panic hook does after an injected poison record. Any other panic is
+    /// a bug that the simulator has found, even if a record caused it.
     fn aborted(&self, panic: Box<dyn Any + Send>) -> Fatal {
         let is_injected = panic.downcast_ref() == Some(&POISON_PANIC);
         let sequence = mark::current().filter(|_| is_injected);
@@ -258,7 +260,7 @@ impl Machine {
             sequence: sequence.0,
             program: self.platform.program(),
             boot: self.platform.boot_id().unwrap_or_default(),
-            why: "a planted panic".to_owned(),
+            why: "an injected panic".to_owned(),
         };
         let journal = self.disk.inner().open_folder(JOURNAL_FOLDER);
         let noted = journal.and_then(|journal| write_poison(&journal, &poison));
@@ -269,7 +271,7 @@ impl Machine {
         )
     }
 
-    /// Puts another program in the place of the present one. The next start runs it.
+    /// Installs another release, which the next start runs.
     pub fn install(&mut self, release: u32) {
         self.program.change(release);
         self.platform.install(release);
@@ -312,7 +314,7 @@ impl Machine {
         let pipeline = Pipeline::new(&self.config, recovered, parts, helpers, &counters)?;
         let node = NodeByHand::new(pipeline)?;
         self.busy_until_ns = vec![0; node.agents.len() + node.helpers.len()];
-        self.idle_turns = vec![0; node.agents.len()];
+        self.idle_cycles = vec![0; node.agents.len()];
         self.node = Some(node);
         self.log = self.config.cluster.is_group().then_some(log);
         (self.preempted, self.awaits_leadership) = (None, false);
@@ -330,7 +332,8 @@ impl Machine {
         self.hard_state_stalled_until_ns = Some(self.disk.inner().now_ns() + for_ns);
     }
 
-    /// Suspends a leader's gateway in the middle of a duty cycle, until the node leads in another term or `ns_max` has passed.
+    /// Suspends a leader's order entry in the middle of a duty cycle, until the node leads in
+    /// another term or `ns_max` has passed.
     pub fn preempt_gateway(&mut self, ns_max: u64) {
         let term = self.node.as_ref().and_then(|node| node.status.leading());
         if let Some(term) = term.filter(|_| self.preempted.is_none()) {
@@ -358,24 +361,26 @@ impl Machine {
         self.disk.hits().iter().filter(|hit| is_one(hit)).count()
     }
 
-    /// How often the disk has said that it had written a part of the journal, and had not. Stream files do not count,
-    /// because they are made from the journal again.
-    pub fn lies(&self) -> usize {
-        let lies = [Fault::Flip, Fault::Misdirect, Fault::Lost];
-        self.count(|hit| lies.contains(&hit.fault) && hit.path.starts_with(JOURNAL_FOLDER))
+    /// How many journal writes the disk has silently corrupted or lost. Stream files do not count,
+    /// because they are rebuilt from the journal.
+    pub fn silent_corruptions(&self) -> usize {
+        let silent_corruptions = [Fault::Flip, Fault::Misdirect, Fault::Lost];
+        self.count(|hit| {
+            silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_FOLDER)
+        })
     }
 
-    /// A start has compared the disk with the log buffer.
+    /// Records that recovery has compared the disk with the log buffer.
     pub fn note_repaired(&mut self) {
-        self.repaired_lies = self.lies();
+        self.repaired_corruptions = self.silent_corruptions();
     }
 
-    /// Whether the disk has told the truth since then.
+    /// Whether there has been no silent corruption since [`Self::note_repaired`].
     pub fn is_repaired(&self) -> bool {
-        self.repaired_lies == self.lies()
+        self.repaired_corruptions == self.silent_corruptions()
     }
 
-    /// Operations of the disk that hung so far.
+    /// The number of disk operations that have hung.
     fn hangs(&self) -> usize {
         self.count(|hit| hit.fault == Fault::Hang)
     }
@@ -386,7 +391,7 @@ impl Machine {
     }
 
     /// Whether the disk may have committed batches that it did not have at the last call.
-    pub fn has_news(&mut self, commit_index: u64) -> bool {
+    pub fn has_new_commits(&mut self, commit_index: u64) -> bool {
         let now = (self.disk.inner().write_count(), commit_index);
         std::mem::replace(&mut self.seen, now) != now
     }
@@ -414,8 +419,8 @@ impl Machine {
         self.platform.wall_ns()
     }
 
-    /// Runs most agents once, and the helpers that are due. An agent that waits for a slow disk does not run, as if its
-    /// thread were blocked. Returns how much work the agents did.
+    /// Runs most agents once, and the workers that are due. An agent that waits for a slow disk
+    /// does not run, as if its thread were blocked. Returns the agents' work count.
     pub fn step(&mut self, random: &mut Random) -> Result<usize, Fatal> {
         let stepped = catch_unwind(AssertUnwindSafe(|| self.step_node(random)));
         stepped.unwrap_or_else(|panic| Err(self.aborted(panic)))
@@ -434,7 +439,7 @@ impl Machine {
         let mut work = 0;
         for (at, agent) in node.agents.iter_mut().enumerate() {
             if self.busy_until_ns[at] > disk_now_ns {
-                self.idle_turns[at] += 1;
+                self.idle_cycles[at] += 1;
                 continue;
             }
             if without.contains(&at) {
@@ -447,22 +452,22 @@ impl Machine {
             {
                 stale_term = leading.filter(|leading| *leading != term).map(|_| term);
                 if stale_term.is_none() && disk_now_ns < until_ns {
-                    self.idle_turns[at] += 1;
+                    self.idle_cycles[at] += 1;
                     continue;
                 }
                 (self.preempted, self.awaits_leadership) = (None, false);
             }
-            // A duty cycle cannot be interrupted here, so the gateway is shown the term that it had read.
+            // The simulator cannot interrupt a duty cycle, so it shows order entry the stale term.
             if stale_term.is_some() {
                 node.status.set_leading(stale_term);
-                self.fired.push(Trouble::Preemption);
+                self.fired.push(FaultKind::Preemption);
             }
             let before = disk.busy_until_ns();
             work += agent.do_work(now, &node.stop)?;
             if stale_term.is_some() {
                 node.status.set_leading(leading);
             }
-            self.idle_turns[at] += 1;
+            self.idle_cycles[at] += 1;
             self.busy_until_ns[at] = new_wait(before, disk.busy_until_ns());
         }
         for (at, helper) in node.helpers.iter_mut().enumerate() {
@@ -479,7 +484,7 @@ impl Machine {
             if let Some(writes) = writes {
                 self.hard_state_stalled_until_ns = None;
                 if disk.inner().write_count() > writes {
-                    self.fired.push(Trouble::SlowHardState);
+                    self.fired.push(FaultKind::SlowHardState);
                 }
             }
         }
@@ -488,19 +493,19 @@ impl Machine {
 
     /// Reports an event, after which the node may have something to do.
     pub fn disturb(&mut self) {
-        self.idle_turns.fill(0);
+        self.idle_cycles.fill(0);
     }
 
     /// Whether nothing can happen before time passes.
     pub fn is_quiet(&self) -> bool {
         let disk = self.disk.inner();
         let is_slow = self.busy_until_ns.iter().any(|at| *at > disk.now_ns());
-        // A thread that waits for a slow disk does not ask whether its other operations have ended.
-        let turns_min = match disk.is_at_work() && !is_slow {
-            true => IDLE_TURNS_AT_WORK,
-            false => IDLE_TURNS,
+        // A thread that is blocked on a slow disk does not poll for its other completions.
+        let cycles_min = match disk.is_at_work() && !is_slow {
+            true => IDLE_CYCLES_WITH_IO,
+            false => IDLE_CYCLES,
         };
-        self.node.is_none() || self.idle_turns.iter().all(|turns| *turns >= turns_min)
+        self.node.is_none() || self.idle_cycles.iter().all(|cycles| *cycles >= cycles_min)
     }
 
     /// How long the node has nothing to do if there is no event.
@@ -538,8 +543,9 @@ mod tests {
     use lockstep_pipeline::poison::skip_record;
     use lockstep_record::{Record, Sequence};
 
-    /// Story: every panic during a record counted as an injected poison record. In the poison scenarios the operator then
-    /// skipped the record, so a failed assertion of the state machine broke no rule.
+    /// Regression: every panic during a record counted as an injected poison record. In the poison
+    /// scenarios the operator then skipped the record, so a failed assertion in the state machine
+    /// violated no invariant.
     #[test]
     fn only_the_injected_panic_counts_as_a_poison_record() {
         let config = venue::config(AcknowledgePolicy::Durable);

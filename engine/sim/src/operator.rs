@@ -1,8 +1,9 @@
-//! An operator who gives random commands, and at the end makes sure that all members can trade.
+//! An operator who sends random admin commands, and at the end makes sure that all clients can
+//! trade.
 
-use crate::diary::Diary;
+use crate::fault::FaultKind;
 use crate::random::Random;
-use crate::scenario::Trouble;
+use crate::trace::Trace;
 use crate::venue;
 use lockstep_api::admin::protocol::{
     Auction, Command, MassCancel, Outcome, Scope, SetGrace, SetLimits, SetPosition, SetState,
@@ -12,12 +13,12 @@ use lockstep_api::config::{AllocationConfig, CollarActionConfig, Config};
 use lockstep_control::run::Commands;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
-/// Commands whose result is not known yet, in order.
+/// Tracks the commands whose results are pending.
 #[derive(Debug)]
 pub struct Operator {
     random: Random,
-    waiting: Vec<(String, Option<Trouble>, Receiver<Outcome>)>,
-    pub answered: u64,
+    waiting: Vec<(String, Option<FaultKind>, Receiver<Outcome>)>,
+    pub completed: u64,
 }
 
 impl Operator {
@@ -25,43 +26,43 @@ impl Operator {
         Self {
             random,
             waiting: Vec::new(),
-            answered: 0,
+            completed: 0,
         }
     }
 
-    pub fn give(&mut self, commands: &Commands, command: Command, diary: &Diary) {
-        self.give_as(None, commands, command, diary);
+    pub fn give(&mut self, commands: &Commands, command: Command, trace: &Trace) {
+        self.send_as(None, commands, command, trace);
     }
 
-    /// Gives a command that counts as `fault` once the node has executed it.
-    pub fn give_as(
+    /// Sends a command that counts as `fault` once the node has executed it.
+    pub fn send_as(
         &mut self,
-        fault: Option<Trouble>,
+        fault: Option<FaultKind>,
         commands: &Commands,
         command: Command,
-        diary: &Diary,
+        trace: &Trace,
     ) {
         let text = format!("{command:?}");
-        diary.note(format_args!("the operator asks: {text}"));
+        trace.note(format_args!("the operator sends: {text}"));
         self.waiting
             .push((text, fault, commands.give(command, "simulator")));
     }
 
-    /// Receives the results of commands. If the node died before it answered, the command is lost.
-    pub fn poll(&mut self, diary: &Diary) {
-        let answered = &mut self.answered;
+    /// Collects results. A command is lost if the node died before replying.
+    pub fn poll(&mut self, trace: &Trace) {
+        let completed = &mut self.completed;
         self.waiting
             .retain(|(command, fault, outcome)| match outcome.try_recv() {
                 Ok(outcome) => {
-                    *answered += 1;
+                    *completed += 1;
                     if let (Some(fault), Outcome::Ok(_)) = (fault, &outcome) {
-                        diary.count_fault(*fault);
+                        trace.count_fault(*fault);
                     }
                     let end = match outcome {
                         Outcome::Ok(_) => "done".to_owned(),
                         Outcome::Error(problem) => problem.message,
                     };
-                    diary.note(format_args!("the operator hears of {command}: {end}"));
+                    trace.note(format_args!("result of {command}: {end}"));
                     false
                 }
                 Err(TryRecvError::Empty) => true,
@@ -76,7 +77,7 @@ impl Operator {
     /// Returns any command except those that change the day.
     pub fn some_command(&mut self) -> Command {
         let random = &mut self.random;
-        let session = 1 + random.below(u64::from(venue::MEMBERS)) as u32;
+        let session = 1 + random.below(u64::from(venue::CLIENTS)) as u32;
         let symbol = (*random.pick(&venue::SYMBOLS)).to_owned();
         match random.below(12) {
             0 => set_state(Some(symbol), State::Halted),
@@ -131,10 +132,10 @@ impl Operator {
         config.sessions[at].cancel_on_disconnect = Some(random.happens(30));
     }
 
-    /// Commands that let every member trade, whatever was commanded before.
-    pub fn calm_commands() -> Vec<Command> {
+    /// Commands that let every client trade, whatever was commanded before.
+    pub fn resume_commands() -> Vec<Command> {
         let mut commands = vec![set_state(None, State::Trading)];
-        for session in 1..=venue::MEMBERS {
+        for session in 1..=venue::CLIENTS {
             commands.push(Command::Enable(Scope::session(session)));
         }
         commands

@@ -1,16 +1,15 @@
-//! One run from its seed.
+//! The inputs and the results of one run.
 
 use crate::aim::Aim;
-use crate::diary::Diary;
-use crate::rule::{Broken, Rule};
-use crate::scenario::{Scenario, Trouble};
-use crate::trouble;
-use crate::world::World;
+use crate::fault::FaultKind;
+use crate::scenario::Scenario;
 use std::collections::BTreeMap;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::fmt;
+use std::str::FromStr;
 
-/// The version of the simulator. Raise it with every change after which an old seed gives another run.
-pub const VERSION: u32 = 11;
+/// The version of the simulator. Raise it with every change after which an old seed gives a
+/// different run.
+pub const VERSION: u32 = 12;
 
 /// Everything on which a run depends.
 #[derive(Clone, Debug)]
@@ -19,7 +18,61 @@ pub struct Run {
     /// Simulated time with faults, in milliseconds.
     pub ticks: u64,
     pub scenario: &'static Scenario,
-    pub without: Vec<Trouble>,
+    pub without: Vec<FaultKind>,
+}
+
+impl Run {
+    /// The command line of a self.
+    pub fn arguments(&self) -> Vec<String> {
+        let mut arguments = vec![
+            "--seed".to_owned(),
+            Seed(self.seed).to_string(),
+            "--scenario".to_owned(),
+            self.scenario.name.to_owned(),
+            "--duration".to_owned(),
+            format!("{}ms", self.ticks),
+        ];
+        for kind in &self.without {
+            arguments.extend(["--disable".to_owned(), kind.name().to_owned()]);
+        }
+        arguments
+    }
+
+    /// The command that reproduces this run.
+    pub fn command(&self) -> String {
+        format!("lockstep sim {}", self.arguments().join(" "))
+    }
+}
+
+/// A seed. Its text form also names the version of the simulator.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Seed(pub u64);
+
+impl fmt::Display for Seed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{VERSION}:{}", self.0)
+    }
+}
+
+impl FromStr for Seed {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let number = |text: &str| {
+            text.parse()
+                .map_err(|_| "give a number, or VERSION:NUMBER".to_owned())
+        };
+        let Some((version, seed)) = text.split_once(':') else {
+            return number(text).map(Self);
+        };
+        if number(version)? != u64::from(VERSION) {
+            return Err(format!(
+                "this seed belongs to simulator version {version}, but this is version {VERSION}: the same number gives another \
+                 run here. Use the build that printed it"
+            ));
+        }
+        number(seed).map(Self)
+    }
 }
 
 /// The results of a run.
@@ -32,56 +85,16 @@ pub struct Summary {
     pub starts: u64,
     pub requests: u64,
     pub records: u64,
-    /// Messages that clients got and that the auditor found in the log.
+    /// Messages that clients received and that the auditor found in the log.
     pub messages: u64,
     /// How often the node's state was the same as in the auditor's replay.
     pub states: u64,
     pub commands: u64,
     pub events: u64,
     /// How often each fault took effect. Those that never did have no entry.
-    pub fired: BTreeMap<Trouble, u64>,
+    pub fired: BTreeMap<FaultKind, u64>,
     /// The same for each step of each cluster command.
     pub aimed: BTreeMap<Aim, u64>,
-}
-
-/// Runs a simulation. Afterwards `diary` has the last events, also if a rule was broken.
-pub fn simulate(run: &Run, diary: &Diary) -> Result<Summary, Broken> {
-    let simulated = catch_unwind(AssertUnwindSafe(|| (run.scenario.simulate)(run, diary)));
-    simulated.unwrap_or_else(|panic| {
-        let text = panic.downcast_ref::<String>().map(String::as_str);
-        let text = text.or_else(|| panic.downcast_ref::<&str>().copied());
-        Err(Broken::new(
-            Rule::NoPanic,
-            text.unwrap_or("a panic without words"),
-        ))
-    })
-}
-
-/// A venue with its clients and its operator.
-pub(crate) fn simulate_venue(run: &Run, diary: &Diary) -> Result<Summary, Broken> {
-    let world = World::new(run.seed, run.scenario, &run.without, diary);
-    let mut world = world
-        .map_err(|e| Broken::new(Rule::Refusals, format!("the simulator's own memory: {e}")))?;
-    world.run(run.ticks * 1_000_000)?;
-    trouble::count_disk_faults(&world);
-    Ok(summary(&world))
-}
-
-fn summary(world: &World) -> Summary {
-    Summary {
-        digest: world.diary.digest(),
-        simulated_ns: world.now_ns,
-        steps: world.steps,
-        starts: world.starts,
-        requests: world.members.iter().map(|member| member.requests).sum(),
-        records: world.auditor.records(),
-        messages: world.auditor.compared_messages,
-        states: world.auditor.compared_states,
-        commands: world.operator.answered,
-        events: world.diary.event_count(),
-        fired: world.diary.fired(),
-        aimed: world.diary.aimed(),
-    }
 }
 
 impl Summary {

@@ -1,70 +1,58 @@
-//! Searches for a shorter run that breaks the same rule, with less time and less trouble.
+//! Searches for a shorter run with fewer faults that violates the same invariant.
 //!
-//! Each attempt is a process of its own, because a run may end its process.
+//! Each attempt runs in its own process, because a run may abort.
 
-use crate::cli::{Seed, command};
-use crate::rule::Rule;
-use crate::run::Run;
-use crate::scenario::Trouble;
-use crate::trouble;
+use crate::fault::FaultKind;
+use crate::invariant::Invariant;
+use crate::run::{Run, Seed};
 use std::io::{self, Write};
 use std::process::Command;
 
 /// A run with less simulated time than this is not shortened further.
 const TICKS_FEW: u64 = 500;
 
-/// The command line of a run.
-pub fn arguments(run: &Run) -> Vec<String> {
-    let mut arguments = vec![
-        "--seed".to_owned(),
-        Seed(run.seed).to_string(),
-        "--scenario".to_owned(),
-        run.scenario.name.to_owned(),
-        "--duration".to_owned(),
-        format!("{}ms", run.ticks),
-    ];
-    for trouble in &run.without {
-        arguments.extend(["--disable".to_owned(), trouble.name().to_owned()]);
-    }
-    arguments
-}
-
-fn breaks(run: &Run, rule: Rule, program: &[String]) -> io::Result<bool> {
+fn breaks(run: &Run, invariant: Invariant, program: &[String]) -> io::Result<bool> {
     let output = Command::new(&program[0])
         .args(&program[1..])
-        .args(arguments(run))
+        .args(run.arguments())
         .output()?;
     let text = String::from_utf8_lossy(&output.stdout);
     // The command may have continued with other seeds, until the scenario's fault fired.
-    let (seed, rule) = (Seed(run.seed), rule.name());
-    Ok(text.contains(&format!("seed {seed} broke a rule: {rule}\n")))
+    let (seed, invariant) = (Seed(run.seed), invariant.name());
+    Ok(text.contains(&format!("seed {seed} violated an invariant: {invariant}\n")))
 }
 
-pub fn shrink(run: Run, rule: Rule, program: &[String], out: &mut dyn Write) -> io::Result<()> {
-    writeln!(out, "Looking for a shorter run …")?;
+pub fn shrink(
+    run: Run,
+    invariant: Invariant,
+    program: &[String],
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    writeln!(out, "Searching for a shorter run …")?;
     let mut tries = 0;
     let run = search(run, &mut |shorter| {
         tries += 1;
-        breaks(shorter, rule, program)
+        breaks(shorter, invariant, program)
     })?;
-    let left = trouble::choose(run.seed, run.scenario, &run.without);
-    let left: Vec<_> = left.into_iter().map(Trouble::name).collect();
+    let left = run.scenario.choose(run.seed, &run.without);
+    let left: Vec<_> = left.into_iter().map(FaultKind::name).collect();
     writeln!(
         out,
-        "After {tries} tries, the same rule with {}: {}",
+        "After {tries} tries, the same violation with {}: {}",
         left.join(", "),
-        command(&run)
+        run.command()
     )
 }
 
-/// Shortens the time before it leaves out trouble: with less trouble, the rule may break only much later.
+/// Shortens the run before it disables faults: with fewer faults, the violation may come much
+/// later.
 fn search(mut run: Run, breaks: &mut impl FnMut(&Run) -> io::Result<bool>) -> io::Result<Run> {
     shorten(&mut run, breaks)?;
-    for trouble in trouble::choose(run.seed, run.scenario, &run.without) {
-        let mut calmer = run.clone();
-        calmer.without.push(trouble);
-        if breaks(&calmer)? {
-            run = calmer;
+    for kind in run.scenario.choose(run.seed, &run.without) {
+        let mut fewer = run.clone();
+        fewer.without.push(kind);
+        if breaks(&fewer)? {
+            run = fewer;
         }
     }
     shorten(&mut run, breaks)?;
@@ -93,10 +81,11 @@ mod tests {
     use super::*;
     use crate::scenario::Scenario;
 
-    /// Story: a message that was damaged after 26 s was sent to a client. Without kills, this happened after 52 s. The
-    /// search left out the kills first, so the "shorter" run was twice as long.
+    /// Regression: a message that was corrupted after 26 s was sent to a client. Without kills,
+    /// this happened after 52 s. The search disabled the kills first, so the "shorter" run was
+    /// twice as long.
     #[test]
-    fn less_trouble_never_makes_the_run_longer() {
+    fn disabling_faults_never_lengthens_the_run() {
         let run = Run {
             seed: 8,
             ticks: 60_000,
@@ -104,12 +93,12 @@ mod tests {
             without: Vec::new(),
         };
         let mut breaks = |run: &Run| {
-            let has = |trouble| !run.without.contains(&trouble);
-            let needed = if has(Trouble::Kill) { 26_000 } else { 52_000 };
-            Ok(has(Trouble::DamagedStreams) && run.ticks >= needed)
+            let has = |kind| !run.without.contains(&kind);
+            let needed = if has(FaultKind::Kill) { 26_000 } else { 52_000 };
+            Ok(has(FaultKind::DamagedStreams) && run.ticks >= needed)
         };
         let run = search(run, &mut breaks).unwrap();
         assert!((26_000..26_500).contains(&run.ticks), "{run:?}");
-        assert_eq!(run.without, [Trouble::Members, Trouble::Operator]);
+        assert_eq!(run.without, [FaultKind::Clients, FaultKind::Operator]);
     }
 }

@@ -1,4 +1,4 @@
-//! The simulated venue. It is small, so that starts are fast and most orders meet others.
+//! The simulated venue. It is small, so that starts are fast and most orders match.
 
 use lockstep_api::config::{AcknowledgePolicy, ClusterConfig, ClusterMember, Config};
 use lockstep_journal::seal::SealKey;
@@ -9,7 +9,7 @@ pub const BEGIN_NS: u64 = 1_797_501_600_000_000_000;
 /// Half a minute before the day ends and the next one begins.
 pub const LATE_NS: u64 = BEGIN_NS + (14 * 3_600 - 30) * 1_000_000_000;
 
-pub const MEMBERS: u32 = 4;
+pub const CLIENTS: u32 = 4;
 pub const SYMBOLS: [&str; 2] = ["AAAA", "BBBB"];
 pub const PASSWORD: &str = "secret";
 /// The hash of [`PASSWORD`], with the lowest possible cost.
@@ -24,7 +24,7 @@ pub fn text(config: &Config) -> String {
     config.effective().replace("(withheld)", PASSWORD_HASH)
 }
 
-/// By which the nodes of a simulated group know each other.
+/// The key with which the nodes of a simulated cluster authenticate each other.
 pub fn cluster_key() -> SealKey {
     match SealKey::new(b"the simulator's group") {
         Ok(key) => key,
@@ -68,7 +68,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgePolicy, config: &Config
 pub fn config(policy: AcknowledgePolicy) -> Config {
     let policy = match policy {
         AcknowledgePolicy::Local => "local",
-        // `replicated` needs a group: see `on_host`.
+        // `replicated` needs a cluster: see `on_host`.
         AcknowledgePolicy::Durable | AcknowledgePolicy::Replicated => "durable",
     };
     let mut text = format!(
@@ -83,7 +83,7 @@ pub fn config(policy: AcknowledgePolicy) -> Config {
          price_levels_max = 200\npositions_max = 16\ntrades_max = 64\nprotections_max = 8\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n[[firm]]\nid = 2\ncode = \"BETA\"\n"
     );
-    for session in 1..=MEMBERS {
+    for session in 1..=CLIENTS {
         let (user, firm) = (user(session), ["ACME", "BETA"][session as usize % 2]);
         text += &format!(
             "[[session]]\nid = {session}\nuser = \"{user}\"\nfirm = \"{firm}\"\ncancel_on_disconnect = {}\n\

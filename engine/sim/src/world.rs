@@ -1,28 +1,30 @@
-//! The simulated world: hosts with their nodes, clients and an operator. All of them use one time.
+//! The simulated world: hosts with their nodes, clients and an operator, on one clock.
 //!
-//! Each step moves the time to the next moment at which something can happen, and runs every part once. Trouble occurs
-//! between two steps. A venue has one node, or a group of them.
+//! Each step advances the clock to the next moment at which something can happen, and runs every
+//! part once. Faults are injected between steps. A venue is a single node or a cluster.
 
-mod calm;
+mod cluster;
 mod commands;
-mod group;
-mod injection;
+pub mod faults;
+mod finish;
 mod poison;
 mod raft;
+mod releases;
 mod sites;
 
 use crate::auditor::Auditor;
-use crate::diary::Diary;
+use crate::client::{SimClient, Venue};
+use crate::fault::FaultKind;
 use crate::forks::Meanings;
-use crate::machine::{Duty, Machine};
-use crate::member::{Member, Venue};
+use crate::invariant::{Invariant, Violation};
+use crate::machine::{Machine, Role};
 use crate::operator::Operator;
 use crate::random::Random;
-use crate::release::{lacks_feature, some_release};
-use crate::rule::{Broken, Rule};
-use crate::scenario::{Scenario, Trouble};
-use crate::{trouble, venue};
-pub use calm::SERVES_WITHIN;
+use crate::release::some_release;
+use crate::scenario::Scenario;
+use crate::trace::Trace;
+use crate::venue;
+pub use finish::SERVES_WITHIN;
 use lockstep_api::config::{AcknowledgePolicy, AfterOutage};
 use lockstep_net::MemoryNetwork;
 use lockstep_node::by_hand::NodeByHand;
@@ -33,8 +35,8 @@ use std::time::Duration;
 const SECOND_NS: u64 = 1_000_000_000;
 /// The longest time of one step, because nodes have timers that are not visible from outside.
 const IDLE_NS_MAX: u64 = 50_000_000;
-/// The same in a group, whose elections depend on such timers.
-const GROUP_IDLE_NS_MAX: u64 = 2_000_000;
+/// The same in a cluster, whose elections depend on such timers.
+const CLUSTER_IDLE_NS_MAX: u64 = 2_000_000;
 const AUDIT_NS: u64 = SECOND_NS;
 /// Average time between two requests of all clients together: more than 20 requests a second.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(45);
@@ -43,19 +45,19 @@ const REQUEST_INTERVAL: Duration = Duration::from_millis(45);
 pub struct World {
     pub now_ns: u64,
     pub machines: Vec<Machine>,
-    pub members: Vec<Member>,
+    pub clients: Vec<SimClient>,
     pub network: MemoryNetwork,
     pub operator: Operator,
     pub auditor: Auditor,
-    pub diary: Diary,
+    pub trace: Trace,
     /// Random numbers for steps, kills and similar events.
     pub(crate) random: Random,
-    pub(crate) troubles: Vec<trouble::Due>,
+    pub(crate) faults: Vec<faults::Due>,
     /// For each node that is down, when the supervisor starts it.
     pub(crate) start_ns: Vec<u64>,
-    /// Nodes that were asked to stop cleanly.
+    /// Nodes that are shutting down cleanly.
     pub(crate) is_stopping: Vec<bool>,
-    /// How much the true time is after [`venue::BEGIN_NS`] at the start of the run.
+    /// The true wall time at the start of the run.
     pub(crate) begin_ns: u64,
     request_ns: u64,
     /// Until then, clients send requests in each step.
@@ -64,14 +66,15 @@ pub struct World {
     pub steps: u64,
     pub starts: u64,
     pub is_over: bool,
-    pub(crate) has_clock_trouble: bool,
-    pub(crate) has_disk_trouble: bool,
+    pub(crate) has_clock_faults: bool,
+    pub(crate) has_disk_faults: bool,
     has_poison: bool,
     has_sites: bool,
     pub(crate) sites: sites::Sites,
     has_lost_power: bool,
     meanings: Meanings,
-    /// A power cut under `local` may have taken acknowledged batches, and the log has not grown beyond this index since then.
+    /// A power cut under `local` may have lost acknowledged batches, and the log has not grown
+    /// beyond this index since.
     lost_after: Option<u64>,
     /// The first node that led in each term of a history.
     leaders: BTreeMap<(u32, u64), usize>,
@@ -84,18 +87,18 @@ impl World {
     pub fn new(
         seed: u64,
         scenario: &Scenario,
-        without: &[Trouble],
-        diary: &Diary,
+        without: &[FaultKind],
+        trace: &Trace,
     ) -> std::io::Result<Self> {
         let mut random = Random::new(seed, "world");
         let network = MemoryNetwork::new(random.next());
-        let chosen = trouble::choose(seed, scenario, without);
-        let names: Vec<_> = chosen.iter().map(|trouble| trouble.name()).collect();
-        diary.note(format_args!("troubles: {}", names.join(", ")));
-        // In a group, memory is enough if no host loses power.
-        let has_commands = scenario.troubles.contains(&Trouble::AimedCrash);
+        let chosen = scenario.choose(seed, without);
+        let names: Vec<_> = chosen.iter().map(|kind| kind.name()).collect();
+        trace.note(format_args!("faults: {}", names.join(", ")));
+        // In a cluster, `replicated` is safe if no host loses power.
+        let has_commands = scenario.faults.contains(&FaultKind::AimedCrash);
         let may_replicate =
-            scenario.nodes > 1 && !chosen.contains(&Trouble::PowerCut) && !has_commands;
+            scenario.nodes > 1 && !chosen.contains(&FaultKind::PowerCut) && !has_commands;
         let policy = match may_replicate && random.happens(50) {
             true => AcknowledgePolicy::Replicated,
             false => scenario.policy,
@@ -107,16 +110,16 @@ impl World {
             config.journal.batch_records_max = 16;
         }
         config.snapshot.every_records = *random.pick(&[40, 200, 700]);
-        if chosen.contains(&Trouble::Operator) && random.happens(50) {
-            // This needs an operator, because somebody must resume trading.
+        if chosen.contains(&FaultKind::Operator) && random.happens(50) {
+            // This needs an operator to resume trading.
             config.day.after_outage = AfterOutage::Halt;
         }
         let machine = |number| {
-            let mut plan = trouble::disk_plan(seed, &chosen, has_power);
+            let mut plan = faults::disk_plan(seed, &chosen, has_power);
             plan.seed ^= u64::from(number - 1) << 32;
-            let members = scenario.nodes - scenario.standbys;
-            let mut config = venue::on_host(number, members, policy, &config);
-            if number > members {
+            let clients = scenario.nodes - scenario.standbys;
+            let mut config = venue::on_host(number, clients, policy, &config);
+            if number > clients {
                 config.cluster.node = 0;
             }
             let random = match number {
@@ -128,8 +131,8 @@ impl World {
         let machines: Vec<_> = (1..=scenario.nodes)
             .map(machine)
             .collect::<Result<_, _>>()?;
-        let member = |session| {
-            Member::new(
+        let client = |session| {
+            SimClient::new(
                 session,
                 &network,
                 Random::new(seed, &format!("member {session}")),
@@ -149,12 +152,12 @@ impl World {
             start_ns: vec![0; machines.len()],
             is_stopping: vec![false; machines.len()],
             machines,
-            members: (1..=venue::MEMBERS).map(member).collect(),
+            clients: (1..=venue::CLIENTS).map(client).collect(),
             operator: Operator::new(Random::new(seed, "operator")),
             auditor: Auditor::default(),
-            diary: diary.clone(),
+            trace: trace.clone(),
             random,
-            troubles: trouble::Due::all(seed, scenario, &chosen),
+            faults: faults::Due::all(seed, scenario, &chosen),
             begin_ns,
             request_ns: SECOND_NS,
             rush_until_ns: 0,
@@ -168,24 +171,24 @@ impl World {
             leaders: BTreeMap::new(),
             raft: raft::RaftChecker::default(),
             cluster_operator,
-            has_clock_trouble: chosen.contains(&Trouble::Clock),
-            has_sites: scenario.troubles.contains(&Trouble::Sites),
+            has_clock_faults: chosen.contains(&FaultKind::Clock),
+            has_sites: scenario.faults.contains(&FaultKind::Sites),
             sites,
-            has_poison: chosen.contains(&Trouble::Poison),
-            has_disk_trouble: chosen.iter().any(|trouble| trouble.is_of_disk()),
+            has_poison: chosen.contains(&FaultKind::Poison),
+            has_disk_faults: chosen.iter().any(|kind| kind.is_disk_fault()),
             network,
         };
         if has_commands {
             // Most logins are refused here, so long pauses after them would leave few orders in flight.
-            world.members.iter_mut().for_each(|m| m.come_back(0));
+            world.clients.iter_mut().for_each(|m| m.end_faults(0));
         }
         let mut releases = Random::new(seed, "installed releases");
         for (at, machine) in world.machines.iter_mut().enumerate() {
             if at as u8 >= scenario.nodes - scenario.standbys {
-                machine.duty = Duty::Free;
+                machine.role = Role::Free;
             }
             machine.set_wall_ns(begin_ns);
-            if chosen.contains(&Trouble::Releases) {
+            if chosen.contains(&FaultKind::Releases) {
                 machine.program.release = some_release(&mut releases);
                 machine.install(machine.program.release);
             }
@@ -198,12 +201,12 @@ impl World {
         self.begin_ns + self.now_ns
     }
 
-    /// Runs with trouble until `end_ns`, then without, and compares everything at the end.
-    pub fn run(&mut self, end_ns: u64) -> Result<(), Broken> {
+    /// Runs with faults until `end_ns`, then without, and compares everything at the end.
+    pub fn run(&mut self, end_ns: u64) -> Result<(), Violation> {
         while self.now_ns < end_ns && !self.is_over {
             self.step()?;
             self.make_requests();
-            trouble::come(self)?;
+            faults::inject_due(self)?;
         }
         match self.is_over {
             true => Ok(()),
@@ -211,12 +214,12 @@ impl World {
         }
     }
 
-    /// Moves the time and runs every part once.
-    fn step(&mut self) -> Result<(), Broken> {
+    /// Advances the clock and runs every part once.
+    fn step(&mut self) -> Result<(), Violation> {
         self.steps += 1;
         let by_ns = self.pause_ns();
         self.now_ns += by_ns;
-        self.diary.set_now_ns(self.now_ns);
+        self.trace.set_now_ns(self.now_ns);
         self.network.advance(Duration::from_nanos(self.now_ns));
         let mut work = 0;
         for at in 0..self.machines.len() {
@@ -227,29 +230,28 @@ impl World {
         self.check_logs()?;
         self.operate_cluster()?;
         if self.has_sites {
-            // Before any client hears a node that goes on alone.
+            // Must run before any client receives a message from a promoted node.
             self.manage_sites()?;
         }
-        work += self.step_members()?;
-        self.operator.poll(&self.diary);
+        work += self.step_clients()?;
+        self.operator.poll(&self.trace);
         if work > 0 {
             self.machines.iter_mut().for_each(Machine::disturb);
         }
         if self.now_ns >= self.audit_ns {
             self.audit_ns = self.now_ns + AUDIT_NS;
             self.audit()?;
-            self.rescue_hosts()?;
+            self.power_cycle_hung_hosts()?;
             self.decide_about_poison();
         }
         Ok(())
     }
 
-    /// A disk that hangs keeps its node from answering, and no restart of the process helps.
-    fn rescue_hosts(&mut self) -> Result<(), Broken> {
+    /// Power-cycles hosts with a hung disk, which no restart of the process can fix.
+    fn power_cycle_hung_hosts(&mut self) -> Result<(), Violation> {
         for at in 0..self.machines.len() {
             if self.machines[at].is_hung() && self.random.happens(30) {
-                self.diary
-                    .note("the operator sees that nothing is answered");
+                self.trace.note("the operator notices a hung node");
                 self.cut_power(at)?;
             }
         }
@@ -263,16 +265,16 @@ impl World {
             return soon_ns;
         }
         let network = self.network.next_event().map(|at| at.as_nanos() as u64);
-        let members = self.members.iter().filter_map(Member::reconnect_ns);
+        let clients = self.clients.iter().filter_map(SimClient::reconnect_ns);
         let starts = self.start_ns.iter().copied().filter(|at| *at > self.now_ns);
-        let troubles = self.troubles.iter().map(|due| due.at_ns);
-        let moments = members.chain(starts).chain(troubles).chain(network);
+        let faults = self.faults.iter().map(|due| due.at_ns);
+        let moments = clients.chain(starts).chain(faults).chain(network);
         let moments = moments.chain([self.request_ns, self.audit_ns]);
-        // What is overdue waits for something else.
+        // An overdue event is waiting for something else.
         let next_ns = moments.filter(|at| *at > self.now_ns).min();
         let idle = self.machines.iter().filter_map(Machine::idle_ns).min();
         let idle_ns_max = match self.is_group() {
-            true => GROUP_IDLE_NS_MAX,
+            true => CLUSTER_IDLE_NS_MAX,
             false => IDLE_NS_MAX,
         };
         let pause_ns = next_ns.map_or(idle_ns_max, |next| next.saturating_sub(self.now_ns));
@@ -281,9 +283,9 @@ impl World {
             .clamp(soon_ns, idle_ns_max)
     }
 
-    fn step_node(&mut self, at: usize) -> Result<usize, Broken> {
+    fn step_node(&mut self, at: usize) -> Result<usize, Violation> {
         if self.machines[at].node.is_none() {
-            if self.now_ns >= self.start_ns[at] && self.machines[at].duty == Duty::Node {
+            if self.now_ns >= self.start_ns[at] && self.machines[at].role == Role::Node {
                 self.start(at)?;
             }
             return Ok(0);
@@ -305,31 +307,31 @@ impl World {
     }
 
     /// Starts a node, as a supervisor does. Then the auditor checks its state.
-    fn start(&mut self, at: usize) -> Result<(), Broken> {
+    fn start(&mut self, at: usize) -> Result<(), Violation> {
         self.starts += 1;
         self.is_stopping[at] = false;
         self.machines[at].since_ns = self.now_ns;
-        let lies = self.machines[at].lies();
+        let silent_corruptions = self.machines[at].silent_corruptions();
         match self.machines[at].start() {
             Ok(recovery) => {
                 let hash = hex::encode(recovery.state_hash);
-                self.diary.note(format_args!(
+                self.trace.note(format_args!(
                     "node {at} starts after batch {}, state {hash}",
                     recovery.index
                 ));
-                if self.machines[at].lies() > lies {
-                    self.diary
-                        .note("the disk lied about what recovery has repaired: the run ends");
+                if self.machines[at].silent_corruptions() > silent_corruptions {
+                    self.trace
+                        .note("the disk silently corrupted what recovery repaired: the run ends");
                     self.is_over = true;
                     return Ok(());
                 }
                 self.machines[at].note_repaired();
                 let disk = self.machines[at].disk.inner().clone();
                 if self.is_group() {
-                    // What it stored before its end is certain now.
-                    self.look_at_history(at)?;
+                    // Its hard state is now known to have survived.
+                    self.check_promotion(at)?;
                     return match self.auditor_of(at) {
-                        Some(auditor) => auditor.compare_member(&disk, &recovery),
+                        Some(auditor) => auditor.compare_cluster_node(&disk, &recovery),
                         None => Ok(()),
                     };
                 }
@@ -339,7 +341,7 @@ impl World {
                     self.meanings.check(&mut self.auditor)?;
                     self.auditor = Auditor::default();
                 } else {
-                    self.compare_members(&recovery)?;
+                    self.compare_clients(&recovery)?;
                 }
                 self.auditor.compare_recovered(&disk, &recovery)
             }
@@ -347,68 +349,72 @@ impl World {
         }
     }
 
-    /// Checks that no client got more messages than the node has sent, as far as it knows now.
-    fn compare_members(&self, recovery: &crate::machine::Recovery) -> Result<(), Broken> {
-        for member in self
-            .members
+    /// Checks that no client has received more messages than the recovered node has sent.
+    fn compare_clients(&self, recovery: &crate::machine::Recovery) -> Result<(), Violation> {
+        for client in self
+            .clients
             .iter()
-            .filter(|member| member.session_name() == recovery.session_name)
+            .filter(|client| client.session_name() == recovery.session_name)
         {
             let next = recovery
                 .next_numbers
                 .iter()
-                .find(|(session, _)| *session == member.session);
+                .find(|(session, _)| *session == client.session);
             let next = next.map_or(1, |(_, next)| *next);
-            let heard = member.trader.memory().next_number() - 1;
-            if heard >= next {
+            let received = client.trader.memory().next_number() - 1;
+            if received >= next {
                 let what = format!(
-                    "session {} has heard {heard} messages; after its restart the node has said {}",
-                    member.session,
+                    "session {} has received {received} messages; after its restart the node has sent {}",
+                    client.session,
                     next - 1
                 );
-                return Err(Broken::new(Rule::NothingLost, what));
+                return Err(Violation::new(Invariant::Durability, what));
             }
         }
         Ok(())
     }
 
-    /// Handles the end of a process that stopped by itself or refused to start.
-    fn node_ended(&mut self, at: usize, fatal: &Fatal) -> Result<(), Broken> {
-        self.diary.note(format_args!("node {at} ends: {fatal}"));
+    /// Handles a process that exited by itself or refused to start.
+    fn node_ended(&mut self, at: usize, fatal: &Fatal) -> Result<(), Violation> {
+        self.trace.note(format_args!("node {at} exits: {fatal}"));
         self.machines[at].kill();
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_secs(1));
         if !self.machines[at].disk.has_power() {
             return self.cut_power(at);
         }
-        if lacks_feature(self, at, fatal)? || self.is_superseded(at, fatal)? {
+        if releases::handle_unsupported_feature(self, at, fatal)?
+            || self.is_superseded(at, fatal)?
+        {
             return Ok(());
         }
         match fatal.code {
-            ExitCode::Io | ExitCode::DiskFull if self.has_disk_trouble => Ok(()),
+            ExitCode::Io | ExitCode::DiskFull if self.has_disk_faults => Ok(()),
             ExitCode::Removed if self.is_being_removed(at) => Ok(()),
-            ExitCode::Clock if self.has_clock_trouble => {
-                self.diary.note("the operator sets the clock right");
+            ExitCode::Clock if self.has_clock_faults => {
+                self.trace.note("the operator sets the clock right");
                 let true_ns = self.true_ns();
                 self.machines[at].set_wall_ns(true_ns);
                 Ok(())
             }
             ExitCode::PoisonRecord if self.has_poison => {
-                self.diary.count_fault(Trouble::Poison);
+                self.trace.count_fault(FaultKind::Poison);
                 self.skip_while_stopped(at)
             }
             // Under `local` nothing is synced, so a power cut may leave a hole before complete batches.
             ExitCode::JournalDamaged if self.lost_after == Some(u64::MAX) => {
-                self.diary.note("the operator cuts the log at the damage");
+                self.trace.note("the operator cuts the log at the damage");
                 let cut = crate::forks::cut_at_damage(self.machines[at].disk.inner());
-                cut.map_err(|e| Broken::new(Rule::Refusals, format!("{fatal}; no cut: {e}")))
+                cut.map_err(|e| {
+                    Violation::new(Invariant::ExpectedExit, format!("{fatal}; no cut: {e}"))
+                })
             }
-            ExitCode::JournalDamaged if self.machines[at].lies() > 0 => {
-                self.diary
-                    .note("the only copy was damaged, and the node says so: the run ends");
+            ExitCode::JournalDamaged if self.machines[at].silent_corruptions() > 0 => {
+                self.trace
+                    .note("the only copy was damaged, and the node reports it: the run ends");
                 self.is_over = true;
                 Ok(())
             }
-            _ => Err(Broken::new(Rule::Refusals, fatal)),
+            _ => Err(Violation::new(Invariant::ExpectedExit, fatal)),
         }
     }
 
@@ -417,20 +423,25 @@ impl World {
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_millis(500));
     }
 
-    pub(crate) fn cut_power(&mut self, at: usize) -> Result<(), Broken> {
-        self.diary.note(format_args!("host {at} loses power"));
+    pub(crate) fn cut_power(&mut self, at: usize) -> Result<(), Violation> {
+        self.trace.note(format_args!("host {at} loses power"));
         self.has_lost_power = true;
         if self.is_local() {
             self.lost_after = Some(u64::MAX);
         }
         let cut = self.machines[at].cut_power();
-        cut.map_err(|e| Broken::new(Rule::Refusals, format!("the simulator's own memory: {e}")))?;
+        cut.map_err(|e| {
+            Violation::new(
+                Invariant::ExpectedExit,
+                format!("the simulator's own memory: {e}"),
+            )
+        })?;
         self.start_ns[at] = self.now_ns + self.random.around(Duration::from_secs(1));
         Ok(())
     }
 
-    /// Handles the end of a node that has stopped cleanly.
-    fn finish(&mut self, at: usize) -> Result<(), Broken> {
+    /// Handles a node that has stopped cleanly.
+    fn finish(&mut self, at: usize) -> Result<(), Violation> {
         let Some(node) = self.machines[at].node.take() else {
             return Ok(());
         };
@@ -443,70 +454,71 @@ impl World {
         };
         if end.is_none() && is_held && self.has_poison {
             // Its engine has not applied the whole committed log, so it reports no final state.
-            self.diary
+            self.trace
                 .note(format_args!("node {at} has stopped before a poison record"));
             return Ok(());
         }
         let Some(end) = end else {
-            return Err(Broken::new(
-                Rule::Refusals,
+            return Err(Violation::new(
+                Invariant::ExpectedExit,
                 "a clean stop without a final state",
             ));
         };
         if self.is_group() {
-            // The others may be ahead. The next start compares its state.
-            self.diary.note(format_args!("node {at} has stopped"));
+            // Its peers may be ahead. The next start compares its state.
+            self.trace.note(format_args!("node {at} has stopped"));
             return Ok(());
         }
         if !self.machines[at].is_repaired() {
-            self.diary
-                .note("the disk lied, and no start could repair it: the run ends");
+            self.trace
+                .note("silent corruption that no start could repair: the run ends");
             self.is_over = true;
             return Ok(());
         }
         let disk = self.machines[at].disk.inner().clone();
         self.auditor.follow(&disk, u64::MAX)?;
-        self.diary.note(format_args!(
+        self.trace.note(format_args!(
             "node {at} has stopped after record {}",
             end.sequence.0
         ));
         self.auditor.compare_hash(&end.hash)
     }
 
-    fn step_members(&mut self) -> Result<usize, Broken> {
-        self.guide_members();
+    fn step_clients(&mut self) -> Result<usize, Violation> {
+        self.route_clients();
         self.avoid_free_hosts();
         let address = |machine: &Machine| machine.config.network.listen;
         let venue = Venue {
             addresses: &self.machines.iter().map(address).collect::<Vec<_>>(),
             leader: self.leader(),
             today: self.auditor.day().session_name,
-            // After a second promotion the venue no longer knows which names the first one lost.
-            may_lose_days: self.has_lost_power || self.has_disk_trouble || self.sites.history > 1,
+            // After a second promotion the venue no longer records which session names the first
+            // one lost.
+            may_lose_days: self.has_lost_power || self.has_disk_faults || self.sites.history > 1,
             may_lose_data: self.sites.history > 0 || (self.has_lost_power && self.is_local()),
         };
         let (mut work, mut failures) = (0, Vec::new());
-        for (at, member) in self.members.iter_mut().enumerate() {
-            let auditor = match member.history == self.sites.history {
+        for (at, client) in self.clients.iter_mut().enumerate() {
+            let auditor = match client.history == self.sites.history {
                 true => &mut self.auditor,
                 false => self.sites.before(),
             };
-            let mut hear = |told| {
-                self.meanings.hear(told);
-                auditor.hear(told);
+            let mut receive = |message| {
+                self.meanings.receive(message);
+                auditor.receive(message);
             };
-            match member.poll(self.now_ns, &venue, &self.diary, &mut hear) {
+            match client.poll(self.now_ns, &venue, &self.trace, &mut receive) {
                 Ok(done) => work += done,
-                Err(broken) => failures.push((at, broken)),
+                Err(violation) => failures.push((at, violation)),
             }
         }
-        for (at, broken) in failures {
+        for (at, violation) in failures {
             self.read_log()?;
-            let member = &mut self.members[at];
-            if !(self.meanings).is_replaced(member.session_name(), member.session) {
-                return Err(broken);
+            let client = &mut self.clients[at];
+            if !(self.meanings).is_replaced(client.session_name(), client.session) {
+                return Err(violation);
             }
-            member.abandon_session(&self.diary);
+            client.abandon_session(&self.trace);
         }
         Ok(work)
     }
@@ -516,17 +528,17 @@ impl World {
     }
 
     /// The auditor reads the committed batches.
-    fn read_log(&mut self) -> Result<(), Broken> {
+    fn read_log(&mut self) -> Result<(), Violation> {
         for at in 0..self.machines.len() {
             let Some(node) = &self.machines[at].node else {
                 continue;
             };
             let committed = node.status.commit_index().0;
             let disk = self.machines[at].disk.inner().clone();
-            let has_news = self.machines[at].has_news(committed);
+            let has_new_commits = self.machines[at].has_new_commits(committed);
             if let Some(auditor) = self
                 .auditor_of(at)
-                .filter(|a| has_news && committed > a.index())
+                .filter(|a| has_new_commits && committed > a.index())
             {
                 auditor.follow(&disk, committed)?;
             }
@@ -535,11 +547,11 @@ impl World {
         self.lost_after.take_if(|after| index > *after);
         self.meanings.check(&mut self.auditor)?;
         self.check_before()?;
-        self.auditor.compare_heard()
+        self.auditor.compare_received()
     }
 
     /// The auditor reads the committed batches and compares its state with the running nodes.
-    fn audit(&mut self) -> Result<(), Broken> {
+    fn audit(&mut self) -> Result<(), Violation> {
         self.read_log()?;
         for at in 0..self.machines.len() {
             let node = self.machines[at].node.as_ref();
@@ -553,8 +565,8 @@ impl World {
 
     fn make_requests(&mut self) {
         if self.now_ns < self.rush_until_ns {
-            let at = self.random.below(self.members.len() as u64) as usize;
-            self.members[at].act(self.now_ns, &self.diary);
+            let at = self.random.below(self.clients.len() as u64) as usize;
+            self.clients[at].act(self.now_ns, &self.trace);
         }
         if self.now_ns < self.request_ns {
             return;
@@ -566,8 +578,8 @@ impl World {
         };
         self.request_ns = self.now_ns + several * self.random.around(REQUEST_INTERVAL);
         for _ in 0..several {
-            let at = self.random.below(self.members.len() as u64) as usize;
-            self.members[at].act(self.now_ns, &self.diary);
+            let at = self.random.below(self.clients.len() as u64) as usize;
+            self.clients[at].act(self.now_ns, &self.trace);
         }
     }
 

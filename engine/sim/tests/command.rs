@@ -18,7 +18,8 @@ fn sim(line: &str) -> (Result<(), Failure>, String) {
     (result, String::from_utf8(out).unwrap())
 }
 
-/// Story: CI ran `poison-sites` with a binary that has no poison records, and every run said "every rule holds".
+/// Regression: CI ran `poison-sites` with a binary that has no poison records, and every run
+/// passed.
 #[test]
 fn a_poison_scenario_aborts_a_node_or_is_refused() {
     let (result, out) = sim("--scenario poison-alone --duration 20s --report");

@@ -1,6 +1,6 @@
 //! Tests of whole runs.
 
-use lockstep_sim::{Diary, Run, Scenario, Summary, Trouble, simulate};
+use lockstep_sim::{FaultKind, Run, Scenario, Summary, Trace, simulate};
 
 #[track_caller]
 fn run(seed: u64, scenario: &str, ticks: u64) -> Summary {
@@ -8,17 +8,17 @@ fn run(seed: u64, scenario: &str, ticks: u64) -> Summary {
 }
 
 #[track_caller]
-fn run_without(seed: u64, scenario: &str, ticks: u64, without: &[Trouble]) -> Summary {
+fn run_without(seed: u64, scenario: &str, ticks: u64, without: &[FaultKind]) -> Summary {
     let run = Run {
         seed,
         ticks,
         scenario: Scenario::named(scenario).unwrap(),
         without: without.to_vec(),
     };
-    let diary = Diary::default();
-    simulate(&run, &diary).unwrap_or_else(|broken| {
-        let events = diary.last_events().join("\n");
-        panic!("{}\n{broken}\n{events}", lockstep_sim::cli::command(&run))
+    let trace = Trace::default();
+    simulate(&run, &trace).unwrap_or_else(|violation| {
+        let events = trace.last_events().join("\n");
+        panic!("{}\n{violation}\n{events}", run.command())
     })
 }
 
@@ -37,16 +37,16 @@ fn the_same_seed_gives_the_same_run() {
     }
 }
 
-/// An order aborts every node that applies it. An operator takes it out of the log, and all states and messages are as if it had
-/// never been there.
+/// A poison record aborts every node that applies it. After an operator skips it, all states and
+/// messages are as if it had never been sequenced.
 #[cfg(debug_assertions)]
 #[test]
-fn a_poison_record_on_every_node_is_taken_out_of_the_log() {
-    use Trouble::{Kill, Members, PowerCut, Stop};
+fn poison_record_is_skipped_on_every_node() {
+    use FaultKind::{Clients, Kill, PowerCut, Stop};
     for (scenario, nodes) in [("poison-alone", 1), ("poison", 3)] {
         // Not every seed sends such an order within this time.
         let starts = (1..=6).map(|seed| {
-            let without = [Kill, PowerCut, Stop, Members];
+            let without = [Kill, PowerCut, Stop, Clients];
             run_without(seed, scenario, 20_000, &without).starts
         });
         let has_aborted = starts.into_iter().any(|starts| starts >= 2 * nodes);

@@ -75,7 +75,7 @@ fn a_change_can_wait_and_a_guard_takes_it_back() {
         folder,
         &["activate", "quantity_max=9", "--at", "2020-01-01"],
         1,
-        &["over"],
+        &["has passed"],
     );
     bad(
         folder,
@@ -211,7 +211,7 @@ fn the_history_has_who_planned_a_change_and_what_ended_with_an_instrument() {
     good(folder, &["activate", "quantity_max=50", "--symbol", "AAPL"]);
     // Story: this time meant the opening of the next day.
     let past = ["activate", "price_max=9", "--at", "1970-01-01T00:00:00Z"];
-    bad(folder, &past, 1, &["over"]);
+    bad(folder, &past, 1, &["has passed"]);
     for code in ["0x00", "0x99"] {
         let guard = format!("reject-{code}=1/10s");
         let guarded = ["activate", "price_max=9", "--guard", &guard];

@@ -15,9 +15,9 @@ use std::path::{Path, PathBuf};
 use xshell::{Shell, TempDir, cmd};
 
 const DIRECTORY: &str = "engine/sim/mutants";
-/// In place of a scenario: the consensus core's own simulator, which is a test of `lockstep-raft`.
-const CONSENSUS: &str = "groups";
-/// The rule of a run that an assertion or an overflow check has ended.
+/// In place of a scenario: the Raft core's own simulator, which is a test of `lockstep-raft`.
+const CONSENSUS: &str = "raft";
+/// The invariant of a run that an assertion or an overflow check has ended.
 const NO_PANIC: &str = "no-panic";
 /// The limit of one search, unless the patch has a line `Seeds:`.
 const SEEDS_MAX: u64 = 500;
@@ -84,7 +84,7 @@ fn kill_all(sh: &Shell, mutants: &[&Mutant], searches: usize) -> Result<()> {
                 |seeds| mutant.simulate(sh, &original, seeds),
             )?;
             let (name, seeds) = (&mutant.name, kill.seed - first + 1);
-            println!("killed {name} after {seeds} seeds: {}", kill.rule);
+            println!("killed {name} after {seeds} seeds: {}", kill.invariant);
             first = kill.seed + 1;
         }
         Ok(())
@@ -113,17 +113,17 @@ struct Mutant {
     patch: PathBuf,
     /// The files that it changes.
     files: Vec<String>,
-    /// The rules that are expected to find it.
-    rules: Vec<String>,
+    /// The invariants that are expected to find it.
+    invariants: Vec<String>,
     scenario: String,
     seeds_max: u64,
 }
 
-/// The first run of a search that broke a rule.
+/// The first run of a search that violated an invariant.
 #[derive(PartialEq, Debug)]
 struct Violation {
     seed: u64,
-    rule: String,
+    invariant: String,
 }
 
 impl Mutant {
@@ -145,7 +145,10 @@ impl Mutant {
             name: name.to_string_lossy().into_owned(),
             patch: patch.to_owned(),
             files: values("+++ b/").map(str::to_owned).collect(),
-            rules: value("Rules: ")?.split(", ").map(str::to_owned).collect(),
+            invariants: value("Invariants: ")?
+                .split(", ")
+                .map(str::to_owned)
+                .collect(),
             scenario: value("Scenario: ")?.to_owned(),
             seeds_max: value("Seeds: ").map_or(Ok(SEEDS_MAX), str::parse)?,
         })
@@ -175,7 +178,7 @@ impl Mutant {
         Ok(path.context("cargo named no test executable")?.into())
     }
 
-    /// Runs the seeds until one breaks a rule.
+    /// Runs the seeds until one violates an invariant.
     fn simulate(&self, sh: &Shell, binary: &Path, seeds: Range<u64>) -> Result<Option<Violation>> {
         let scenario = &self.scenario;
         let [first, count] = [seeds.start, seeds.end - seeds.start].map(|n| n.to_string());
@@ -195,7 +198,12 @@ impl Mutant {
         let text = [output.stdout, output.stderr].concat();
         let text = String::from_utf8_lossy(&text);
         let violation = Violation::parse(&text);
-        let unexplained = || format!("{command}: {}, and no rule named:\n{text}", output.status);
+        let unexplained = || {
+            format!(
+                "{command}: {}, and no invariant named:\n{text}",
+                output.status
+            )
+        };
         violation.with_context(unexplained).map(Some)
     }
 
@@ -212,22 +220,26 @@ impl Mutant {
             let Some(violation) = mutated(seeds.clone())? else {
                 break;
             };
-            if let Some(Violation { seed, rule }) = original(violation.seed..violation.seed + 1)? {
+            if let Some(Violation { seed, invariant }) =
+                original(violation.seed..violation.seed + 1)?
+            {
                 let scenario = &self.scenario;
-                bail!("seed {seed} of {scenario} breaks `{rule}` without the mutant: fix that bug");
+                bail!(
+                    "seed {seed} of {scenario} violates `{invariant}` without the mutant: fix that bug"
+                );
             }
-            if violation.rule == NO_PANIC || self.rules.contains(&violation.rule) {
+            if violation.invariant == NO_PANIC || self.invariants.contains(&violation.invariant) {
                 return Ok(violation);
             }
             seeds.start = violation.seed + 1;
-            unlisted.insert(violation.rule);
+            unlisted.insert(violation.invariant);
         }
         bail!(
-            "survived {} seeds of {} from seed {first}: none broke one of {:?} (other rules broken: {unlisted:?}). \
+            "survived {} seeds of {} from seed {first}: none violated one of {:?} (others violated: {unlisted:?}). \
              The simulator lacks a fault or a check",
             self.seeds_max,
             self.scenario,
-            self.rules
+            self.invariants
         )
     }
 }
@@ -236,19 +248,20 @@ impl Violation {
     /// From the output of either simulator.
     fn parse(output: &str) -> Option<Self> {
         let number = |text, key| between(text, key, |c| !c.is_ascii_digit())?.parse().ok();
-        let (seed, rule) = match number(output, "LOCKSTEP_GROUP_SEED=") {
+        let (seed, invariant) = match number(output, "LOCKSTEP_GROUP_SEED=") {
             Some(seed) => {
-                let rule = between(output, "RULE ", |c| c == ':' || c == '\n');
-                (seed, rule.unwrap_or(NO_PANIC))
+                let invariant = between(output, "RULE ", |c| c == ':' || c == '\n');
+                (seed, invariant.unwrap_or(NO_PANIC))
             }
             None => {
                 let mut lines = output.lines();
-                let (seed, rule) = lines.find_map(|line| line.split_once(" broke a rule: "))?;
-                (seed.split_once(':')?.1.parse().ok()?, rule)
+                let (seed, invariant) =
+                    lines.find_map(|line| line.split_once(" violated an invariant: "))?;
+                (seed.split_once(':')?.1.parse().ok()?, invariant)
             }
         };
-        let rule = rule.to_owned();
-        Some(Self { seed, rule })
+        let invariant = invariant.to_owned();
+        Some(Self { seed, invariant })
     }
 }
 
@@ -314,26 +327,26 @@ impl Sandbox {
 mod tests {
     use super::*;
 
-    fn violation(seed: u64, rule: &str) -> Violation {
-        let rule = rule.to_owned();
-        Violation { seed, rule }
+    fn violation(seed: u64, invariant: &str) -> Violation {
+        let invariant = invariant.to_owned();
+        Violation { seed, invariant }
     }
 
-    /// Searches 10 seeds for the rule `streams`. The arguments are the seeds that break a rule.
+    /// Searches 10 seeds for the invariant `streams`. The arguments are the seeds that violate an invariant.
     fn kill(mutated: &[(u64, &str)], original: &[(u64, &str)]) -> Result<Violation, String> {
-        let header = "Rules: replay, streams\nScenario: mixed\nSeeds: 10\n";
+        let header = "Invariants: replay, streams\nScenario: mixed\nSeeds: 10\n";
         let mutant = Mutant::parse(Path::new("a.patch"), header).unwrap();
         let simulate = |broken: &[(u64, &str)], seeds: Range<u64>| {
             let first = broken.iter().find(|(seed, _)| seeds.contains(seed));
-            Ok(first.map(|(seed, rule)| violation(*seed, rule)))
+            Ok(first.map(|(seed, invariant)| violation(*seed, invariant)))
         };
         let kill = mutant.kill(1, |s| simulate(mutated, s), |s| simulate(original, s));
         kill.map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_listed_rule_or_an_assertion_kills_a_mutant() {
-        let unlisted_first = [(2, "serves"), (10, "streams")];
+    fn a_listed_invariant_or_an_assertion_kills_a_mutant() {
+        let unlisted_first = [(2, "liveness"), (10, "streams")];
         assert_eq!(kill(&unlisted_first, &[]), Ok(violation(10, "streams")));
         assert_eq!(kill(&[(3, NO_PANIC)], &[]), Ok(violation(3, NO_PANIC)));
     }
@@ -342,7 +355,7 @@ mod tests {
     fn other_failures_do_not_kill_a_mutant() {
         let survived = |mutated| kill(mutated, &[]).unwrap_err().contains("survived");
         assert!(survived(&[]));
-        assert!(survived(&[(10, "serves"), (11, "streams")]));
+        assert!(survived(&[(10, "liveness"), (11, "streams")]));
         let both = [(3, NO_PANIC)];
         let error = kill(&both, &both).unwrap_err();
         assert!(error.contains("without the mutant"), "{error}");
@@ -351,10 +364,11 @@ mod tests {
     #[test]
     fn the_output_of_both_simulators_is_understood() {
         let repeat = "repeat it with LOCKSTEP_GROUP_SEED=12 LOCKSTEP_GROUP_LIVES=1";
-        for (output, rule) in [
+        for (output, invariant) in [
             (
-                "seed 10:11: every rule holds\nseed 10:12 broke a rule: one-order\n".to_owned(),
-                "one-order",
+                "seed 10:11: all invariants hold\nseed 10:12 violated an invariant: total-order\n"
+                    .to_owned(),
+                "total-order",
             ),
             (
                 format!("RULE one leader a term: 1 and 2\n{repeat}"),
@@ -362,7 +376,7 @@ mod tests {
             ),
             (format!("assertion failed\n{repeat}"), NO_PANIC),
         ] {
-            assert_eq!(Violation::parse(&output), Some(violation(12, rule)));
+            assert_eq!(Violation::parse(&output), Some(violation(12, invariant)));
         }
         assert_eq!(Violation::parse("Segmentation fault"), None);
     }

@@ -134,7 +134,7 @@ fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result
         .output()?;
     let text = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&text);
-    let lines = text.lines().filter(|l| !l.contains("every rule holds"));
+    let lines = text.lines().filter(|l| !l.contains("all invariants hold"));
     let text: String = lines.flat_map(|line| ["  ", line, "\n"]).collect();
     print!("sim {arguments}: {}\n{text}", output.status);
     Ok(output.status.success())

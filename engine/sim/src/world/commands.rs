@@ -1,15 +1,18 @@
-//! An operator who gives one cluster command after another, and repeats it until it is done. `injection.rs` aims a fault at each.
+//! An operator who runs one cluster command after another, and retries each until it is done.
+//! `injection` aims a fault at each.
 //!
-//! The operator only ever talks to a leader that serves clients, and never recovers a cluster. So the deadline of a command also
-//! checks that the cluster serves again by itself once the fault has healed.
+//! The operator only contacts a leader that serves clients, and never forces a recovery. So the
+//! deadline of a command also checks that the cluster recovers by itself once the fault has healed.
+
+mod injection;
 
 use super::World;
-use super::injection::Injection;
 use crate::aim::ClusterCommand;
-use crate::machine::{Duty, Machine};
+use crate::fault::FaultKind;
+use crate::invariant::{Invariant, Violation};
+use crate::machine::{Machine, Role};
 use crate::random::Random;
-use crate::rule::{Broken, Rule};
-use crate::scenario::Trouble;
+use injection::Injection;
 use lockstep_api::admin::protocol::{
     self, AddNode, ChangeState, ClusterPolicy, Command, Outcome, RemoveNode, ReplaceNode, Reply,
     SetPolicy, TransferLeadership,
@@ -20,16 +23,17 @@ use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(60);
-/// After a command is given or its fault has healed, it is done and all nodes have caught up within this time.
+/// After a command is sent or its fault has healed, it must be done, and all nodes caught up,
+/// within this time.
 const DONE_WITHIN: Duration = Duration::from_secs(30);
 
 #[derive(Debug)]
 pub(super) struct ClusterOperator {
     pub random: Random,
     /// The faults of this run.
-    pub faults: Vec<Trouble>,
+    pub faults: Vec<FaultKind>,
     pub operation: Option<Operation>,
-    pub injection: Option<Injection>,
+    injection: Option<Injection>,
     /// No further command begins.
     is_ending: bool,
     poll_ns: u64,
@@ -47,14 +51,14 @@ pub(super) struct Operation {
     pub leader: usize,
     pub voters: Vec<usize>,
     pub standbys: Vec<usize>,
-    /// With its new node id.
+    /// The joining host, with its new node id.
     pub joining: Option<(usize, u64)>,
     pub leaving: Option<usize>,
     is_done: bool,
 }
 
 impl ClusterOperator {
-    pub fn new(random: Random, faults: &[Trouble], hosts: usize) -> Self {
+    pub fn new(random: Random, faults: &[FaultKind], hosts: usize) -> Self {
         Self {
             random,
             faults: faults.to_vec(),
@@ -96,7 +100,7 @@ impl ClusterOperator {
 
 impl World {
     /// Injects the fault and sends the next request, if they are due.
-    pub(super) fn operate_cluster(&mut self) -> Result<(), Broken> {
+    pub(super) fn operate_cluster(&mut self) -> Result<(), Violation> {
         let Some(mut operator) = self.cluster_operator.take() else {
             return Ok(());
         };
@@ -131,15 +135,15 @@ impl World {
         if self.cluster_operator.is_none() {
             return;
         }
-        for member in &mut self.members {
-            let is_due = member.reconnect_ns().is_some_and(|at| at <= self.now_ns);
-            if is_due && self.machines[member.node].duty == Duty::Free {
-                member.choose_another(self.machines.len(), self.now_ns);
+        for client in &mut self.clients {
+            let is_due = client.reconnect_ns().is_some_and(|at| at <= self.now_ns);
+            if is_due && self.machines[client.node].role == Role::Free {
+                client.choose_another(self.machines.len(), self.now_ns);
             }
         }
     }
 
-    fn poll_command(&mut self, operator: &mut ClusterOperator) -> Result<(), Broken> {
+    fn poll_command(&mut self, operator: &mut ClusterOperator) -> Result<(), Violation> {
         if self.now_ns < operator.poll_ns || operator.is_ending && operator.operation.is_none() {
             return Ok(());
         }
@@ -162,16 +166,16 @@ impl World {
         };
         operation.is_done = operation.is_done || self.is_done(operation, response)?;
         if !is_faulty && operation.kind == ClusterCommand::Replace {
-            // Only a node that is out of reach can be replaced.
+            // Only an unreachable node can be replaced.
             self.partition(operation.leaving.as_slice());
         }
         if !operation.is_done {
             operator.response = self.request(operation);
         } else if !is_faulty {
-            self.diary.note("the cluster command is done");
+            self.trace.note("the cluster command is done");
             if let Some(at) = operation.leaving {
                 self.machines[at].kill();
-                self.machines[at].duty = Duty::Free;
+                self.machines[at].role = Role::Free;
             }
             self.network.heal_all();
             (operator.operation, operator.injection) = (None, None);
@@ -179,7 +183,7 @@ impl World {
         Ok(())
     }
 
-    fn overdue(&self, operator: &ClusterOperator) -> Broken {
+    fn overdue(&self, operator: &ClusterOperator) -> Violation {
         let what = match (self.leader(), &operator.operation) {
             (None, _) => "no node serves".to_owned(),
             (_, Some(operation)) => format!("{:?} is not done", operation.command),
@@ -190,13 +194,14 @@ impl World {
             let [voters, old] = [group.voters, group.leaving_voters].map(|set| members::set(&set));
             format!("node id {node} has voters {voters:?}, old voters {old:?}")
         };
-        let nodes = self.machines.iter().filter(|m| m.duty == Duty::Node);
+        let nodes = self.machines.iter().filter(|m| m.role == Role::Node);
         let nodes = nodes.map(stored).collect::<Vec<_>>().join("; ");
         let what = format!("{DONE_WITHIN:?} after the last aimed fault, {what}: {nodes}");
-        Broken::new(Rule::Serves, what)
+        Violation::new(Invariant::Liveness, what)
     }
 
-    /// Begins a command, if a node leads and all others have caught up with the last one.
+    /// Begins a command, if there is a leader and all followers have caught up with the previous
+    /// one.
     fn begin_command(&mut self, operator: &mut ClusterOperator) {
         let Some(leader) = self.leader() else {
             return;
@@ -206,12 +211,12 @@ impl World {
             let stored = machine.hard_state();
             machine.node.is_some() && stored.group == group && stored.owed_index == 0
         };
-        let mut nodes = self.machines.iter().filter(|m| m.duty == Duty::Node);
+        let mut nodes = self.machines.iter().filter(|m| m.role == Role::Node);
         if group.leaving_voters[0] != 0 || !nodes.all(is_ready) {
             return;
         }
         let operation = self.plan_command(operator, leader, &group);
-        self.diary
+        self.trace
             .note(format_args!("the operator begins {operation:?}"));
         operator.injection = self.plan_injection(operator, &operation);
         (operator.operation, operator.since_ns) = (Some(operation), self.now_ns);
@@ -228,7 +233,7 @@ impl World {
             let hosts = nodes.into_iter().filter_map(|node| self.host_of(node));
             hosts.collect::<Vec<_>>()
         });
-        let free = self.machines.iter().position(|m| m.duty == Duty::Free);
+        let free = self.machines.iter().position(|m| m.role == Role::Free);
         let kind = operator.choose(group, free.is_some());
         let followers: Vec<_> = voters.iter().copied().filter(|at| *at != leader).collect();
         let leaving = match kind {
@@ -277,7 +282,7 @@ impl World {
         &mut self,
         operation: &Operation,
         response: Option<Outcome>,
-    ) -> Result<bool, Broken> {
+    ) -> Result<bool, Violation> {
         if let Some((at, node)) = operation.joining {
             return Ok(self.prepare_host(at, node, response)? == Some(ChangeState::Done));
         }
@@ -286,7 +291,7 @@ impl World {
             Some(Outcome::Ok(Reply::Transfer(_))) => false,
             Some(Outcome::Ok(reply)) => !reply.is_in_progress(),
             Some(Outcome::Error(problem)) => {
-                self.diary
+                self.trace
                     .note(format_args!("the command is refused: {}", problem.message));
                 false
             }

@@ -1,7 +1,7 @@
-//! The operator takes records out of the log that abort the nodes.
+//! The operator skips poison records.
 
 use super::World;
-use crate::rule::{Broken, Rule};
+use crate::invariant::{Invariant, Violation};
 use lockstep_api::admin::protocol::{Command, SkipPoison};
 use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::storage::Storage;
@@ -9,7 +9,7 @@ use lockstep_pipeline::poison::read_poison;
 use lockstep_storage::recovery::skip_while_stopped;
 
 impl World {
-    /// In a group, the leader takes the decision.
+    /// In a cluster, the operator sends the skip to the leader.
     pub(super) fn decide_about_poison(&mut self) {
         if self.operator.is_waiting() {
             return;
@@ -19,26 +19,27 @@ impl World {
         let held = leading.find_map(|node| Some((&node.commands, node.status.held()?.0)));
         if let Some((commands, sequence)) = held {
             let command = Command::SkipPoison(SkipPoison { sequence });
-            self.operator.give(commands, command, &self.diary);
+            self.operator.give(commands, command, &self.trace);
         }
     }
 
-    /// A node alone does not start with such a record, so its journal takes the decision.
-    pub(super) fn skip_while_stopped(&mut self, at: usize) -> Result<(), Broken> {
+    /// A single node does not start with a poison record, so the skip is written to its journal
+    /// offline.
+    pub(super) fn skip_while_stopped(&mut self, at: usize) -> Result<(), Violation> {
         if self.is_group() {
             return Ok(());
         }
-        let failed = |what: String| Broken::new(Rule::Refusals, what);
+        let failed = |what: String| Violation::new(Invariant::ExpectedExit, what);
         let journal = self.machines[at].disk.inner().open_folder(JOURNAL_FOLDER);
         let journal = journal.map_err(|e| failed(e.to_string()))?;
         let poison = read_poison(&journal).map_err(|e| failed(e.to_string()))?;
         let Some(poison) = poison else {
             return Err(failed(
-                "a start names a record that no file names".to_owned(),
+                "the node reported a poison record but wrote no poison file".to_owned(),
             ));
         };
-        self.diary.note(format_args!(
-            "the operator takes out record {}",
+        self.trace.note(format_args!(
+            "the operator skips record {}",
             poison.sequence
         ));
         skip_while_stopped(&journal, poison.sequence, "simulator")
@@ -49,23 +50,23 @@ impl World {
 #[cfg(all(test, debug_assertions))]
 mod tests {
     use super::*;
-    use crate::diary::Diary;
     use crate::machine::Machine;
     use crate::scenario::Scenario;
+    use crate::trace::Trace;
 
-    /// Story: a node was stopped while it waited for the operator's decision about a poison record. Such a node reports no
-    /// final state, by design, and the simulator took that for a broken rule.
+    /// Regression: a node was stopped while it was held at a poison record. Such a node reports no
+    /// final state, by design, and the simulator took that for a violation.
     #[test]
     fn a_node_that_waits_before_a_poison_record_may_be_stopped() {
         let scenario = Scenario::named("poison").unwrap();
-        let mut world = World::new(1, scenario, &[], &Diary::default()).unwrap();
-        world.members[0].poison();
+        let mut world = World::new(1, scenario, &[], &Trace::default()).unwrap();
+        world.clients[0].poison();
         let is_held = |m: &Machine| m.node.as_ref().is_some_and(|n| n.status.held().is_some());
         let at = loop {
             if let Some(at) = world.machines.iter().position(is_held) {
                 break at;
             }
-            assert!(world.now_ns < 30_000_000_000, "no node met the record");
+            assert!(world.now_ns < 30_000_000_000, "no node reached the record");
             world.step().unwrap();
             world.make_requests();
         };

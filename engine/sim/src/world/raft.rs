@@ -1,11 +1,11 @@
-//! Raft's safety properties (figure 3 of the paper), checked after every step. Election safety is in `group.rs`.
+//! Raft's safety properties (figure 3 of the paper), checked after every step. Election safety is in `cluster.rs`.
 //!
 //! A header's checksum covers the checksum of the header before, so two logs with the same header are equal up to there. Each
 //! batch is therefore compared twice on each node, when it is appended and when it is committed, and no log is ever scanned.
 
 use super::World;
+use crate::invariant::{Invariant, Violation};
 use crate::log_observer::LogObserver;
-use crate::rule::{Broken, Rule};
 use lockstep_journal::{BatchHeader, Checksum, LogTail};
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ pub(super) struct RaftChecker {
 
 impl RaftChecker {
     /// Log matching: batches with the same term and index are equal, and so are all before them.
-    fn check_appended(&mut self, at: usize, header: &BatchHeader) -> Result<(), Broken> {
+    fn check_appended(&mut self, at: usize, header: &BatchHeader) -> Result<(), Violation> {
         let (term, index) = (header.term, header.index);
         let known = self.appended.entry((header.lineage.0, term, index));
         if *known.or_insert(header.header_checksum) != header.header_checksum {
             let what = format!(
-                "log matching: node {at} has another batch {index} of term {term} than an earlier log"
+                "log matching: node {at} has a batch {index} of term {term} that differs from an earlier log"
             );
-            return Err(Broken::new(Rule::OneOrder, what));
+            return Err(Violation::new(Invariant::TotalOrder, what));
         }
         Ok(())
     }
@@ -39,7 +39,7 @@ impl RaftChecker {
         (at, history): (usize, u32),
         batch: LogTail,
         leader_term: u64,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let known = *self
             .committed
             .entry((history, batch.index))
@@ -49,7 +49,7 @@ impl RaftChecker {
                 "state machine safety: node {at} commits batch {} of term {}, but that of term {} was committed",
                 batch.index, batch.term, known.term
             );
-            return Err(Broken::new(Rule::NothingLost, what));
+            return Err(Violation::new(Invariant::Durability, what));
         }
         if batch.term == leader_term {
             let last = self.last_committed.entry((history, leader_term));
@@ -67,7 +67,7 @@ impl RaftChecker {
         (at, history): (usize, u32),
         term: u64,
         log: &LogObserver,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         let mut earlier = self.last_committed.range((history, 0)..(history, term));
         match earlier.next_back() {
             Some((_, batch)) if !log.has(batch) => {
@@ -75,7 +75,7 @@ impl RaftChecker {
                     "leader completeness: node {at} leads term {term} without batch {}, which was committed in term {}",
                     batch.index, batch.term
                 );
-                Err(Broken::new(Rule::NothingLost, what))
+                Err(Violation::new(Invariant::Durability, what))
             }
             _ => Ok(()),
         }
@@ -83,7 +83,7 @@ impl RaftChecker {
 }
 
 impl World {
-    pub(super) fn check_logs(&mut self) -> Result<(), Broken> {
+    pub(super) fn check_logs(&mut self) -> Result<(), Violation> {
         for at in 0..self.machines.len() {
             // The history of a node is unknown during its promotion.
             let has_history = !self.is_promoted(at);
@@ -113,21 +113,21 @@ impl World {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::diary::Diary;
     use crate::scenario::Scenario;
+    use crate::trace::Trace;
 
-    /// Runs a cluster without faults until it has committed batches, falsifies what the checker has recorded, and restarts the
-    /// nodes. Returns the rule that this breaks.
+    /// Runs a cluster without faults until it has committed batches, falsifies what the checker has
+    /// recorded, and restarts the nodes. Returns the resulting violation.
     fn failure_after(falsify: impl FnOnce(&mut RaftChecker)) -> String {
         let scenario = Scenario::named("cluster").unwrap();
-        let mut world = World::new(1, scenario, scenario.troubles, &Diary::default()).unwrap();
+        let mut world = World::new(1, scenario, scenario.faults, &Trace::default()).unwrap();
         while world.leader().is_none() {
             world.step().unwrap();
         }
         falsify(&mut world.raft);
         (0..world.machines.len()).for_each(|at| world.cut_power(at).unwrap());
-        let broken = (0..100_000).find_map(|_| world.step().err());
-        broken.expect("a broken rule").what
+        let violation = (0..100_000).find_map(|_| world.step().err());
+        violation.expect("a violation").what
     }
 
     #[test]

@@ -1,16 +1,17 @@
-//! A group with a second site: it moves to its standbys, or goes on with one of them when the first site is lost. Then the old nodes come
-//! back.
+//! A cluster with a DR site: a planned switchover to the standbys, or a forced promotion after the
+//! primary site is lost. Then the old nodes rejoin.
 //!
-//! The operator takes one step after the other, and repeats a command whose answer was lost. Nodes die at each moment in between. When a
-//! node goes on alone, another *history* of the log begins. The log of the old one ends, and what only it has is lost: it must be in the
-//! journals of the old nodes, where `lockstep cluster loss` finds it.
+//! The operator takes one step at a time, and retries a command whose reply was lost. Nodes crash
+//! at any moment in between. A forced promotion begins a new *history* of the log. What only the
+//! old one has is lost, but must be in the journals of the old nodes, where `lockstep cluster loss`
+//! finds it.
 
 use super::World;
 use crate::auditor::Auditor;
-use crate::machine::{Duty, Machine};
+use crate::fault::FaultKind;
+use crate::invariant::{Invariant, Violation};
+use crate::machine::{Machine, Role};
 use crate::random::Random;
-use crate::rule::{Broken, Rule};
-use crate::scenario::Trouble;
 use crate::venue;
 use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, RemoveNode, Reply,
@@ -21,11 +22,11 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
-/// Between two steps of the operator.
-const LOOK: Duration = Duration::from_millis(100);
-/// A new node has the whole log after this time, although clients trade and nodes fail.
+/// The mean time between two steps of the operator.
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// A new node must catch up within this time, although clients trade and nodes fail.
 const JOINS_WITHIN_NS: u64 = 30_000_000_000;
-/// After this time without an event, the nodes know how far the others are.
+/// After this time without an event, each node has its peers' log positions.
 const SETTLED_NS: u64 = 1_000_000_000;
 
 /// Time until a connection attempt to a partitioned host is given up.
@@ -34,17 +35,18 @@ const PROBE_NS: u64 = 1_000_000_000;
 /// What the operator is doing.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Step {
-    /// Nothing: each host has a node of the group.
+    /// Nothing: each host has a node of the cluster.
     Rest,
-    /// The host at `at` joins as a standby, and its node gets this number.
+    /// Host `at` joins as a standby with the id `node`.
     Join { at: usize, node: u64, until_ns: u64 },
-    /// One standby has lost its links, so its log is shorter than that of the others. Then the site of the voters is lost.
-    Apart { until_ns: u64 },
-    /// The site of the voters is lost, and the node at this place is to go on alone.
+    /// One standby is partitioned, so it lags behind the other. Then the voters' site is lost.
+    Lagging { until_ns: u64 },
+    /// The voters' site is lost, and this host is to be force-promoted.
     Promote(usize),
-    /// The host at `from` has gone on alone, and the one at `to` takes its place, as `node`. So the old site knows nobody who could tell it.
+    /// Host `from` has been promoted, and host `to` replaces it as `node`. So no node that the old
+    /// site has an address for can fence it.
     Exchange { from: usize, to: usize, node: u64 },
-    /// Another history has begun. The nodes of the old one come back after this time, and end.
+    /// A new history has begun. The nodes of the old one return at this time, and are fenced.
     Return { at_ns: u64 },
 }
 
@@ -52,28 +54,28 @@ enum Step {
 pub(crate) struct Sites {
     step: Step,
     random: Random,
-    look_ns: u64,
-    asked: Option<Receiver<Outcome>>,
-    /// A number is never used twice.
+    poll_ns: u64,
+    pending: Option<Receiver<Outcome>>,
+    /// Node ids are never reused.
     next_node: u64,
     /// A host that fails soon, in the middle of a command.
     failure: Option<(usize, u64)>,
-    /// A host whose node was removed from the group, and may not have heard it yet.
+    /// A host whose node was removed from the cluster, and may not have exited yet.
     removed: Option<usize>,
     /// The hosts of the lost site, and since when.
     lost: Vec<usize>,
     lost_ns: u64,
-    /// When it came back.
+    /// When the lost site returned.
     back_ns: u64,
-    /// When the operator has noticed it.
+    /// When the operator notices the loss.
     noticed_ns: u64,
-    /// What each other node had applied that could have been promoted as well.
-    rivals: Vec<(usize, AppliedDigest)>,
+    /// The applied position of each other candidate for promotion.
+    candidates: Vec<(usize, AppliedDigest)>,
     /// Counts the histories.
     pub history: u32,
-    /// The lineage of the present one, as the nodes store it.
+    /// The timeline of the current history, as the nodes store it.
     lineage: u64,
-    /// The log of the history before. True: it was read to its end.
+    /// The auditor of the previous history, and whether it has read that log to its end.
     before: Option<(Auditor, bool)>,
 }
 
@@ -82,8 +84,8 @@ impl Sites {
         Self {
             step: Step::Rest,
             random,
-            look_ns: 0,
-            asked: None,
+            poll_ns: 0,
+            pending: None,
             next_node: hosts as u64 + 1,
             failure: None,
             removed: None,
@@ -91,7 +93,7 @@ impl Sites {
             lost_ns: 0,
             back_ns: 0,
             noticed_ns: 0,
-            rivals: Vec::new(),
+            candidates: Vec::new(),
             history: 0,
             lineage: 0,
             before: None,
@@ -103,20 +105,21 @@ impl Sites {
         &mut self.before.get_or_insert_default().0
     }
 
-    /// The answer to the last command; `None` if it was lost, or if there was no command. `Err`: it is still awaited.
-    fn answer(&mut self) -> Result<Option<Outcome>, ()> {
-        let answer = match self.asked.as_ref().map(Receiver::try_recv) {
+    /// The reply to the last command; `None` if it was lost or there was no command, `Err` while it
+    /// is pending.
+    fn response(&mut self) -> Result<Option<Outcome>, ()> {
+        let response = match self.pending.as_ref().map(Receiver::try_recv) {
             Some(Err(TryRecvError::Empty)) => return Err(()),
             Some(Ok(outcome)) => Some(outcome),
             Some(Err(TryRecvError::Disconnected)) | None => None,
         };
-        self.asked = None;
-        Ok(answer)
+        self.pending = None;
+        Ok(response)
     }
 }
 
 impl World {
-    /// The auditor of the log that a node has. `None`: nobody can know yet which one it has.
+    /// The auditor of a node's history; `None` during its promotion, when that is not yet known.
     pub(super) fn auditor_of(&mut self, at: usize) -> Option<&mut Auditor> {
         match self.machines[at].history == self.sites.history {
             _ if self.is_promoted(at) => None,
@@ -125,13 +128,13 @@ impl World {
         }
     }
 
-    /// Whether the operator has asked the node to go on alone, and it may have done so.
+    /// Whether the node's forced promotion has been requested, and may have happened.
     pub(super) fn is_promoted(&self, at: usize) -> bool {
         self.sites.step == Step::Promote(at)
     }
 
-    /// Trouble: the group moves to its standbys, or its site is lost.
-    pub(crate) fn change_sites(&mut self, random: &mut Random) -> Result<(), Broken> {
+    /// Injects a switchover to the standbys, or the loss of the voters' site.
+    pub(crate) fn change_sites(&mut self, random: &mut Random) -> Result<(), Violation> {
         let is_whole = self.is_whole();
         let Some(leader) = self.leader().filter(|_| is_whole) else {
             return Ok(());
@@ -146,10 +149,10 @@ impl World {
         }
         if random.happens(40) {
             if let Some(node) = &self.machines[leader].node {
-                let fault = Some(Trouble::Sites);
+                let fault = Some(FaultKind::Sites);
                 let to = self.machines[self.others(&voters)[0]].config.cluster.node;
                 let command = Command::SwitchSite(SwitchSite { to });
-                (self.operator).give_as(fault, &node.commands, command, &self.diary);
+                (self.operator).send_as(fault, &node.commands, command, &self.trace);
             }
             let other = random.below(self.machines.len() as u64) as usize;
             self.plan_failure(&[leader, other]);
@@ -165,11 +168,11 @@ impl World {
                 .filter(|host| *host != hosts[apart])
                 .collect();
             self.network.partition(&[hosts[apart]], &others);
-            self.diary.note(format_args!(
+            self.trace.note(format_args!(
                 "host {apart} loses its links, and its site is needed soon"
             ));
             let until_ns = self.now_ns + random.around(Duration::from_millis(500));
-            self.sites.step = Step::Apart { until_ns };
+            self.sites.step = Step::Lagging { until_ns };
             return Ok(());
         }
         self.lose_site(voters, random)
@@ -181,35 +184,35 @@ impl World {
         all.filter(|at| !hosts.contains(at)).collect()
     }
 
-    /// The site with these hosts is lost, and the operator lets the other one go on.
-    fn lose_site(&mut self, mut voters: Vec<usize>, random: &mut Random) -> Result<(), Broken> {
-        // One of them may stay, if no majority does.
+    /// Loses the site with these hosts. The operator will promote a node of the other site.
+    fn lose_site(&mut self, mut voters: Vec<usize>, random: &mut Random) -> Result<(), Violation> {
+        // One voter may survive, as long as no quorum does.
         if voters.len() > 1 && random.happens(30) {
             voters.swap_remove(random.below(voters.len() as u64) as usize);
         }
-        let is_cut_off = random.happens(40);
-        let has_power = is_cut_off || random.happens(50);
-        let how = match (is_cut_off, has_power) {
-            (true, _) => "is cut off from the others, and lives",
-            (_, true) => "is gone",
+        let is_partitioned = random.happens(40);
+        let has_power = is_partitioned || random.happens(50);
+        let how = match (is_partitioned, has_power) {
+            (true, _) => "is partitioned but running",
+            (_, true) => "crashes",
             _ => "loses power",
         };
-        self.diary
+        self.trace
             .note(format_args!("the site of the hosts {voters:?} {how}"));
-        for at in voters.iter().copied().filter(|_| !is_cut_off) {
+        for at in voters.iter().copied().filter(|_| !is_partitioned) {
             match has_power {
                 true => self.machines[at].kill(),
                 false => self.cut_power(at)?,
             }
-            self.machines[at].duty = Duty::Lost;
+            self.machines[at].role = Role::Lost;
         }
         self.sites.lost = voters;
         self.sites.lost_ns = self.now_ns;
-        // Some operators are quicker than the nodes, which need a moment to learn how far the others are.
+        // Half of the operators act before the nodes have exchanged their log positions.
         let notices = random.happens(50);
         self.sites.noticed_ns = self.now_ns + u64::from(notices) * 2 * SETTLED_NS;
         self.network.heal_all();
-        self.keep_apart();
+        self.partition_lost_site();
         let left = self.left();
         self.sites.step = Step::Promote(*random.pick(&left));
         Ok(())
@@ -220,7 +223,7 @@ impl World {
         self.others(&self.sites.lost)
     }
 
-    fn keep_apart(&self) {
+    fn partition_lost_site(&self) {
         let host = |at: &usize| self.machines[*at].host;
         let left: Vec<_> = self.left().iter().map(host).collect();
         let lost: Vec<_> = self.sites.lost.iter().map(host).collect();
@@ -232,13 +235,13 @@ impl World {
         machines.position(|m| node != 0 && m.config.cluster.node == node)
     }
 
-    /// Whether the operator has nothing to do, and each host has a node of the group.
+    /// Whether the operator is idle, and each host has a node of the cluster.
     pub(super) fn is_whole(&self) -> bool {
         let mut machines = self.machines.iter();
-        self.sites.step == Step::Rest && machines.all(|machine| machine.duty == Duty::Node)
+        self.sites.step == Step::Rest && machines.all(|machine| machine.role == Role::Node)
     }
 
-    /// One of these hosts may fail soon, in the middle of the command that was just given.
+    /// May schedule a crash of one of these hosts during the command that was just sent.
     fn plan_failure(&mut self, hosts: &[usize]) {
         let random = &mut self.sites.random;
         if random.happens(40) {
@@ -249,13 +252,13 @@ impl World {
     }
 
     /// The operator takes the next step, if it is due.
-    pub(super) fn manage_sites(&mut self) -> Result<(), Broken> {
+    pub(super) fn manage_sites(&mut self) -> Result<(), Violation> {
         if let Some((at, at_ns)) = self.sites.failure
             && self.now_ns >= at_ns
         {
             self.sites.failure = None;
             if self.machines[at].node.is_some() {
-                self.diary
+                self.trace
                     .note(format_args!("host {at} fails in the middle of a command"));
                 match self.sites.random.happens(50) {
                     true => self.kill(at),
@@ -266,39 +269,38 @@ impl World {
         if let Step::Promote(at) = self.sites.step
             && self.serves(at)
         {
-            self.look_at_history(at)?;
+            self.check_promotion(at)?;
         }
         self.check_old_site()?;
-        if self.now_ns < self.sites.look_ns {
+        if self.now_ns < self.sites.poll_ns {
             return Ok(());
         }
-        self.sites.look_ns = self.now_ns + self.sites.random.around(LOOK);
-        let Ok(answer) = self.sites.answer() else {
+        self.sites.poll_ns = self.now_ns + self.sites.random.around(POLL_INTERVAL);
+        let Ok(response) = self.sites.response() else {
             return Ok(());
         };
         match self.sites.step {
-            Step::Rest => self.look_for_host(),
+            Step::Rest => self.add_free_host(),
             Step::Join { at, node, until_ns } => {
                 if self.now_ns > until_ns {
-                    let what =
-                        format!("node {node} does not get the log, although it is asked for");
-                    return Err(Broken::new(Rule::Serves, what));
+                    let what = format!("node {node} has not caught up in time");
+                    return Err(Violation::new(Invariant::Liveness, what));
                 }
-                return self.join(at, node, answer);
+                return self.join(at, node, response);
             }
-            Step::Apart { until_ns } if self.now_ns >= until_ns => return self.end_apart(),
-            Step::Apart { .. } => {}
-            Step::Promote(at) => self.promote(at, answer),
-            Step::Exchange { from, to, node } => return self.exchange((from, to), node, answer),
-            Step::Return { at_ns } if self.now_ns >= at_ns => return self.take_back(),
+            Step::Lagging { until_ns } if self.now_ns >= until_ns => return self.end_lagging(),
+            Step::Lagging { .. } => {}
+            Step::Promote(at) => self.promote(at, response),
+            Step::Exchange { from, to, node } => return self.exchange((from, to), node, response),
+            Step::Return { at_ns } if self.now_ns >= at_ns => return self.restore_lost_site(),
             Step::Return { .. } => {}
         }
         Ok(())
     }
 
-    /// The site of the voters is lost, while a standby lacks what the others have.
-    fn end_apart(&mut self) -> Result<(), Broken> {
-        // While nobody leads, nobody can say who votes.
+    /// Loses the voters' site while one standby lags.
+    fn end_lagging(&mut self) -> Result<(), Violation> {
+        // Without a leader, the voters are not known.
         let Some(leader) = self.leader() else {
             return Ok(());
         };
@@ -314,8 +316,9 @@ impl World {
         lost
     }
 
-    /// A node of the old site that starts when the new one works serves nobody: it hears first that the group has gone on.
-    fn check_old_site(&self) -> Result<(), Broken> {
+    /// Checks that a node of the old site, started after the promotion, is fenced before it serves
+    /// a client.
+    fn check_old_site(&self) -> Result<(), Violation> {
         let is_back = matches!(self.sites.step, Step::Return { .. }) && self.sites.lost.is_empty();
         let Some(leader) = self.leader().filter(|_| is_back) else {
             return Ok(());
@@ -325,8 +328,8 @@ impl World {
             let is_old = machine.history != self.sites.history;
             if is_old && machine.since_ns > since_ns && self.serves(at) {
                 let what =
-                    format!("host {at} of the old site takes orders, and so does host {leader}");
-                return Err(Broken::new(Rule::OneOrder, what));
+                    format!("host {at} of the old site accepts orders, and so does host {leader}");
+                return Err(Violation::new(Invariant::TotalOrder, what));
             }
         }
         Ok(())
@@ -337,8 +340,8 @@ impl World {
         node.is_some_and(|node| node.status.is_serving())
     }
 
-    fn look_for_host(&mut self) {
-        let free = |machine: &Machine| machine.duty == Duty::Free;
+    fn add_free_host(&mut self) {
+        let free = |machine: &Machine| machine.role == Role::Free;
         if let Some(at) = self.machines.iter().position(free) {
             let node = self.sites.next_node;
             self.sites.next_node += 1;
@@ -347,10 +350,10 @@ impl World {
         }
     }
 
-    /// Brings the host at `at` in as the standby `node`. The operator repeats the command until it is done.
-    fn join(&mut self, at: usize, node: u64, answer: Option<Outcome>) -> Result<(), Broken> {
-        if self.prepare_host(at, node, answer)? == Some(ChangeState::Done) {
-            self.diary.note(format_args!("node {node} is a standby"));
+    /// Adds host `at` as the standby `node`. The operator retries the command until it is done.
+    fn join(&mut self, at: usize, node: u64, response: Option<Outcome>) -> Result<(), Violation> {
+        if self.prepare_host(at, node, response)? == Some(ChangeState::Done) {
+            self.trace.note(format_args!("node {node} is a standby"));
             self.sites.step = Step::Rest;
             return Ok(());
         }
@@ -365,17 +368,18 @@ impl World {
         Ok(())
     }
 
-    /// Gives the host at `at` an empty journal as soon as the group has made a place for `node`. Returns how far that node is.
+    /// Gives host `at` an empty journal as soon as the cluster has added `node`. Returns the state
+    /// of the join.
     pub(super) fn prepare_host(
         &mut self,
         at: usize,
         node: u64,
-        answer: Option<Outcome>,
-    ) -> Result<Option<ChangeState>, Broken> {
-        let state = match answer {
+        response: Option<Outcome>,
+    ) -> Result<Option<ChangeState>, Violation> {
+        let state = match response {
             Some(Outcome::Ok(Reply::Membership(change))) => Some(change.state),
             Some(Outcome::Error(problem)) => {
-                self.diary.note(format_args!(
+                self.trace.note(format_args!(
                     "node {node} does not join yet: {}",
                     problem.message
                 ));
@@ -383,12 +387,17 @@ impl World {
             }
             _ => None,
         };
-        if state == Some(ChangeState::AwaitingNode) && self.machines[at].duty == Duty::Free {
-            self.diary.note(format_args!(
+        if state == Some(ChangeState::AwaitingNode) && self.machines[at].role == Role::Free {
+            self.trace.note(format_args!(
                 "host {at} gets an empty journal as node {node}"
             ));
-            let begun = self.machines[at].begin_again(node);
-            begun.map_err(|e| Broken::new(Rule::Refusals, format!("the simulator's disk: {e}")))?;
+            let begun = self.machines[at].reformat(node);
+            begun.map_err(|e| {
+                Violation::new(
+                    Invariant::ExpectedExit,
+                    format!("the simulator's disk: {e}"),
+                )
+            })?;
             self.machines[at].history = self.sites.history;
             self.start_ns[at] = self.now_ns;
             self.write_members()?;
@@ -396,22 +405,22 @@ impl World {
         Ok(state)
     }
 
-    /// Another host takes the place of the one that went on alone. The operator takes the next step until that is done.
+    /// Takes the next step in replacing the promoted host by another.
     fn exchange(
         &mut self,
         (from, to): (usize, usize),
         node: u64,
-        answer: Option<Outcome>,
-    ) -> Result<(), Broken> {
-        self.keep_apart();
-        self.prepare_host(to, node, answer)?;
+        response: Option<Outcome>,
+    ) -> Result<(), Violation> {
+        self.partition_lost_site();
+        self.prepare_host(to, node, response)?;
         let Some(leader) = self.leader() else {
             return Ok(());
         };
         let old = self.machines[from].config.cluster.node;
         let voters = self.machines[leader].voters();
         let command = match [node, old].map(|node| voters.contains(&node)) {
-            // They change.
+            // Joint consensus.
             _ if voters.is_empty() => return Ok(()),
             [false, _] => Command::AddNode(AddNode {
                 node: Some(node),
@@ -425,8 +434,8 @@ impl World {
                 Command::RemoveNode(RemoveNode { node: old })
             }
             [true, false] => {
-                self.diary
-                    .note(format_args!("host {to} has the place of host {from}"));
+                self.trace
+                    .note(format_args!("host {to} has replaced host {from}"));
                 self.await_return();
                 return Ok(());
             }
@@ -435,7 +444,7 @@ impl World {
         Ok(())
     }
 
-    /// The old site comes back after a while.
+    /// Schedules the return of the old site.
     fn await_return(&mut self) {
         let pause_ns = self.sites.random.around(Duration::from_secs(2));
         self.sites.step = Step::Return {
@@ -445,37 +454,42 @@ impl World {
 
     fn command(&mut self, at: usize, command: Command, may_fail: &[usize]) {
         if let Some(node) = &self.machines[at].node {
-            self.sites.asked = Some(node.commands.give(command, "simulator"));
+            self.sites.pending = Some(node.commands.give(command, "simulator"));
             self.plan_failure(may_fail);
         }
     }
 
-    /// All files name all nodes, the old ones too, as the guide says.
-    fn write_members(&mut self) -> Result<(), Broken> {
+    /// Lists all nodes in all configuration files, the old ones too, as the guide recommends.
+    fn write_members(&mut self) -> Result<(), Violation> {
         let has_node = |(at, machine): (usize, &Machine)| {
             let node = machine.config.cluster.node;
-            (machine.duty != Duty::Free).then(|| venue::member(node, at as u8 + 1))
+            (machine.role != Role::Free).then(|| venue::member(node, at as u8 + 1))
         };
         let members = self.machines.iter().enumerate().filter_map(has_node);
         let members: Vec<_> = members.collect();
         for machine in &mut self.machines {
             let changed = machine.configure(|config| config.cluster.members.clone_from(&members));
-            changed
-                .map_err(|e| Broken::new(Rule::Refusals, format!("the simulator's files: {e}")))?;
+            changed.map_err(|e| {
+                Violation::new(
+                    Invariant::ExpectedExit,
+                    format!("the simulator's files: {e}"),
+                )
+            })?;
         }
         Ok(())
     }
 
-    /// Asks the node at `at` to go on alone, until it does. If another one must, the operator asks that one.
-    fn promote(&mut self, at: usize, answer: Option<Outcome>) {
-        self.keep_apart();
+    /// Retries the promotion of host `at`. If the refusal points to another node, the operator
+    /// tries that one.
+    fn promote(&mut self, at: usize, response: Option<Outcome>) {
+        self.partition_lost_site();
         if self.now_ns < self.sites.noticed_ns {
             return;
         }
         let mut at = at;
-        if let Some(Outcome::Error(problem)) = answer {
-            self.diary.note(format_args!(
-                "host {at} does not go on alone: {}",
+        if let Some(Outcome::Error(problem)) = response {
+            self.trace.note(format_args!(
+                "host {at} refuses the promotion: {}",
                 problem.message
             ));
             let is_other = ["give the command there", "Promote another"]
@@ -487,18 +501,18 @@ impl World {
             }
         }
         let is_settled = |machine: &Machine| machine.since_ns + SETTLED_NS < self.now_ns;
-        self.sites.rivals.clear();
+        self.sites.candidates.clear();
         if self.sites.lost_ns + SETTLED_NS < self.now_ns && is_settled(&self.machines[at]) {
             let others = self.left().into_iter().filter(|other| *other != at);
             let others = others.filter(|other| is_settled(&self.machines[*other]));
-            let rivals = others.filter_map(|other| {
+            let candidates = others.filter_map(|other| {
                 let node = self.machines[other].node.as_ref()?;
                 Some((other, node.status.applied()))
             });
-            self.sites.rivals = rivals.collect();
+            self.sites.candidates = candidates.collect();
         }
         let command = Command::PromoteNode(PromoteNode {
-            fenced_by: "the simulator says so".to_owned(),
+            fenced_by: "fenced by the simulator".to_owned(),
             accept_loss: AcceptedLoss::Unknown,
             accept_clock: true,
             dry_run: false,
@@ -513,21 +527,22 @@ impl World {
         }
     }
 
-    /// Looks whether the node at `at` has gone on alone. Call this only when its hard state cannot be lost any more.
-    pub(super) fn look_at_history(&mut self, at: usize) -> Result<(), Broken> {
+    /// Checks whether host `at` has been promoted. Call this only when its hard state can no longer
+    /// be lost.
+    pub(super) fn check_promotion(&mut self, at: usize) -> Result<(), Violation> {
         let lineage = self.machines[at].lineage();
         if self.sites.step != Step::Promote(at) || lineage <= self.sites.lineage {
             return Ok(());
         }
         self.sites.lineage = lineage;
-        self.diary.note(format_args!(
-            "host {at} goes on alone; the old group had committed batch {}",
+        self.trace.note(format_args!(
+            "host {at} is promoted; the old cluster had committed batch {}",
             self.auditor.index()
         ));
         let before = std::mem::take(&mut self.auditor);
         self.sites.before = Some((before, false));
         self.sites.history += 1;
-        self.diary.count_fault(Trouble::Sites);
+        self.trace.count_fault(FaultKind::Sites);
         self.machines[at].history = self.sites.history;
         let next = self.left().into_iter().find(|other| *other != at);
         match next.filter(|_| self.sites.random.happens(50)) {
@@ -538,36 +553,36 @@ impl World {
             }
             None => self.await_return(),
         }
-        // It may have been a voter of the old group, to which clients were connected.
-        for member in &mut self.members {
-            member.leave(at);
+        // It may have been a voter of the old cluster, with clients connected.
+        for client in &mut self.clients {
+            client.leave(at);
         }
         Ok(())
     }
 
-    /// The lost hosts come back. Their nodes hear that the group has gone on without them, and end.
-    fn take_back(&mut self) -> Result<(), Broken> {
+    /// Brings the lost hosts back. Their nodes are fenced, and exit.
+    fn restore_lost_site(&mut self) -> Result<(), Violation> {
         if self.leader().is_none() {
             return Ok(());
         }
         self.read_log()?;
-        self.check_rivals()?;
+        self.check_candidates()?;
         let lost = std::mem::take(&mut self.sites.lost);
         if !lost.is_empty() {
             self.network.heal_all();
             self.sites.back_ns = self.now_ns;
-            self.diary.note("the lost site comes back");
+            self.trace.note("the lost site comes back");
         }
         for at in lost {
-            if self.machines[at].duty == Duty::Lost {
-                self.machines[at].duty = Duty::Node;
+            if self.machines[at].role == Role::Lost {
+                self.machines[at].role = Role::Node;
                 self.start_ns[at] = self.now_ns + self.random.around(Duration::from_millis(500));
             }
         }
         let history = self.sites.history;
         let old = self.machines.iter().filter(|m| m.history != history);
-        let disks: Vec<_> = old.map(|m| (m.duty, m.disk.inner().clone())).collect();
-        if disks.iter().any(|(duty, _)| *duty != Duty::Free) {
+        let disks: Vec<_> = old.map(|m| (m.role, m.disk.inner().clone())).collect();
+        if disks.iter().any(|(role, _)| *role != Role::Free) {
             return Ok(());
         }
         if let Some((before, is_read)) = &mut self.sites.before {
@@ -575,7 +590,7 @@ impl World {
             before.read_to_end(disks)?;
             *is_read = true;
             let lost = before.messages_without(&self.auditor);
-            self.diary.note(format_args!(
+            self.trace.note(format_args!(
                 "the old site has ended; {lost} messages to clients are lost"
             ));
         }
@@ -583,36 +598,37 @@ impl World {
         self.check_before()
     }
 
-    /// A node that was there, and had more, is the one that must go on.
-    fn check_rivals(&mut self) -> Result<(), Broken> {
-        for (other, applied) in std::mem::take(&mut self.sites.rivals) {
+    /// Checks that no connected node had a longer log than the promoted one.
+    fn check_candidates(&mut self) -> Result<(), Violation> {
+        for (other, applied) in std::mem::take(&mut self.sites.candidates) {
             if applied.index.0 != 0 && !self.auditor.has(applied) {
                 let what = format!(
-                    "a node went on alone without batch {}, although host {other} had it and was connected",
+                    "a node was promoted without batch {}, although host {other} had it and was connected",
                     applied.index
                 );
-                return Err(Broken::new(Rule::NothingLost, what));
+                return Err(Violation::new(Invariant::Durability, what));
             }
         }
         Ok(())
     }
 
-    /// Compares what clients got from the old group with its log.
-    pub(super) fn check_before(&mut self) -> Result<(), Broken> {
+    /// Compares what clients received from the old cluster with its log.
+    pub(super) fn check_before(&mut self) -> Result<(), Violation> {
         match &mut self.sites.before {
-            Some((before, true)) => before.check_all_heard("the longest log of the old site"),
-            Some((before, false)) => before.compare_heard(),
+            Some((before, true)) => before.check_all_received("the longest log of the old site"),
+            Some((before, false)) => before.compare_received(),
             None => Ok(()),
         }
     }
 
-    /// Whether a node ended because its group has gone on without it. Its host waits for a new number then.
-    pub(super) fn is_superseded(&mut self, at: usize, fatal: &Fatal) -> Result<bool, Broken> {
+    /// Whether a node exited because it was fenced or removed. Its host then waits for a new node
+    /// id.
+    pub(super) fn is_superseded(&mut self, at: usize, fatal: &Fatal) -> Result<bool, Violation> {
         if fatal.code != ExitCode::Removed {
             return Ok(false);
         }
         if let Step::Promote(promoted) = self.sites.step {
-            self.look_at_history(promoted)?;
+            self.check_promotion(promoted)?;
         }
         let is_old = self.machines[at].history != self.sites.history
             || self
@@ -621,41 +637,43 @@ impl World {
                 .take_if(|removed| *removed == at)
                 .is_some();
         if is_old {
-            self.machines[at].duty = Duty::Free;
+            self.machines[at].role = Role::Free;
         }
         Ok(is_old)
     }
 
-    /// A client connects to a node of another history than it knows. It is not told: it must find out from the protocol.
-    pub(super) fn guide_members(&mut self) {
+    /// Lets clients move to a newer history, but not back. They must detect the change from the
+    /// protocol alone.
+    pub(super) fn route_clients(&mut self) {
         let history = self.sites.history;
         if history == 0 {
             return;
         }
-        for member in &mut self.members {
-            let is_due = member.reconnect_ns().is_some_and(|at| at <= self.now_ns);
-            let to = self.machines[member.node].history;
-            if !is_due || to == member.history {
+        for client in &mut self.clients {
+            let is_due = client.reconnect_ns().is_some_and(|at| at <= self.now_ns);
+            let to = self.machines[client.node].history;
+            if !is_due || to == client.history {
                 continue;
             }
-            if to < member.history {
-                member.choose_another(self.machines.len(), self.now_ns);
+            if to < client.history {
+                client.choose_another(self.machines.len(), self.now_ns);
                 continue;
             }
-            member.history = to;
+            client.history = to;
         }
     }
 
-    /// Trouble ends. A site that was cut off while it lives is switched off: otherwise no other one could go on.
+    /// Ends the site faults. A partitioned site that is still running is switched off, because it
+    /// would block the promotion.
     pub(crate) fn end_of_sites(&mut self) {
         self.sites.failure = None;
-        if let Step::Apart { .. } = self.sites.step {
+        if let Step::Lagging { .. } = self.sites.step {
             self.sites.step = Step::Rest;
         }
         if let Step::Promote(_) = self.sites.step {
             for at in self.sites.lost.clone() {
                 self.machines[at].kill();
-                self.machines[at].duty = Duty::Lost;
+                self.machines[at].role = Role::Lost;
             }
         }
     }

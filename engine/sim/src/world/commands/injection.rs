@@ -1,15 +1,16 @@
 //! Aims a crash, a power loss or a partition at one step of a cluster command.
 //!
-//! The fault hits one side of the cluster. A crash mostly comes with a partition of that side and with slow hard-state writes on
-//! it: what a node has lost in a crash does harm only if it finds a quorum before the leader finds it.
+//! The fault hits one side of the cluster. A crash mostly comes with a partition of that side and
+//! with slow hard-state writes on it: state lost in a crash does harm only if the node forms a
+//! quorum before the leader reaches it.
 
-use super::World;
-use super::commands::{ClusterOperator, Operation};
+use super::{ClusterOperator, Operation};
 use crate::aim::{AIMED_FAULTS, Aim, ClusterCommand, CommandStep};
-use crate::machine::{Duty, Machine};
+use crate::fault::FaultKind;
+use crate::invariant::Violation;
+use crate::machine::{Machine, Role};
 use crate::random::Random;
-use crate::rule::Broken;
-use crate::scenario::Trouble;
+use crate::world::World;
 use lockstep_journal::folder::AcknowledgementPolicy;
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const FAULT_DURATION: Duration = Duration::from_millis(2_500);
 const CRASH_DELAY: Duration = Duration::from_millis(300);
 const STALL_DURATION: Duration = Duration::from_millis(500);
 
-/// The faults of one command. Each step is taken out when its fault is injected.
+/// The faults of one command. Each step is cleared when its fault is injected.
 #[derive(Debug)]
 pub(super) struct Injection {
     aim: Aim,
@@ -65,14 +66,14 @@ impl World {
         let mut side = self.choose_side(operation, random);
         // `replicated` needs an operator after a quorum has lost power.
         let is_durable = command != ClusterCommand::Policy && self.is_durable();
-        if fault == Trouble::AimedPowerLoss && !is_durable {
+        if fault == FaultKind::AimedPowerLoss && !is_durable {
             if command != ClusterCommand::Policy || operation.voters.len() < 3 {
                 return None;
             }
             side.truncate(1);
         }
         let partition = match random.below(10) {
-            _ if fault == Trouble::AimedPartition => Some(step),
+            _ if fault == FaultKind::AimedPartition => Some(step),
             0..=4 => Some(step),
             5..=7 => Some(onset),
             _ => None,
@@ -85,11 +86,11 @@ impl World {
                 fault,
             },
             side,
-            stall: (random.happens(70) && faults.contains(&Trouble::SlowHardState))
+            stall: (random.happens(70) && faults.contains(&FaultKind::SlowHardState))
                 .then_some(onset),
-            partition: partition.filter(|_| faults.contains(&Trouble::AimedPartition)),
-            crash: (fault != Trouble::AimedPartition).then_some(step),
-            crashes_other_side: fault != Trouble::AimedPartition
+            partition: partition.filter(|_| faults.contains(&FaultKind::AimedPartition)),
+            crash: (fault != FaultKind::AimedPartition).then_some(step),
+            crashes_other_side: fault != FaultKind::AimedPartition
                 && is_durable
                 && random.happens(30),
             crash_ns: u64::MAX,
@@ -102,7 +103,7 @@ impl World {
     }
 
     fn is_durable(&self) -> bool {
-        let mut nodes = self.machines.iter().filter(|m| m.duty == Duty::Node);
+        let mut nodes = self.machines.iter().filter(|m| m.role == Role::Node);
         nodes.all(|machine| machine.hard_state().policy == Some(AcknowledgementPolicy::Durable))
     }
 
@@ -133,7 +134,7 @@ impl World {
     }
 
     /// Injects what is due at the step that the command has reached, and heals it later.
-    pub(super) fn inject(&mut self, operator: &mut ClusterOperator) -> Result<(), Broken> {
+    pub(super) fn inject(&mut self, operator: &mut ClusterOperator) -> Result<(), Violation> {
         let (Some(operation), Some(injection)) = (&operator.operation, &mut operator.injection)
         else {
             return Ok(());
@@ -149,7 +150,7 @@ impl World {
         let (aim, side) = (injection.aim, &injection.side);
         if stalls {
             injection.stall = None;
-            self.diary
+            self.trace
                 .note(format_args!("hard-state writes of hosts {side:?} stall"));
             for at in side {
                 self.machines[*at].stall_hard_state(random.around(STALL_DURATION));
@@ -159,27 +160,27 @@ impl World {
             injection.partition = None;
             injection.crash_ns = self.now_ns + random.around(CRASH_DELAY);
             injection.heal_ns = Some(self.now_ns + random.around(FAULT_DURATION));
-            self.diary
+            self.trace
                 .note(format_args!("hosts {side:?} are partitioned, for {aim}"));
             self.network.heal_all();
             self.partition(side);
-            self.diary.count_fault(Trouble::AimedPartition);
-            if aim.fault == Trouble::AimedPartition {
-                self.diary.count_aim(aim);
+            self.trace.count_fault(FaultKind::AimedPartition);
+            if aim.fault == FaultKind::AimedPartition {
+                self.trace.count_aim(aim);
             }
         }
         if crashes || injection.crash.is_some() && self.now_ns >= injection.crash_ns {
             injection.crash = None;
             injection.heal_ns = Some(self.now_ns + random.around(FAULT_DURATION));
             if self.crash(side, aim)? && crashes {
-                self.diary.count_aim(aim);
+                self.trace.count_aim(aim);
             }
         }
         if injection.heal_ns.is_some_and(|at_ns| self.now_ns >= at_ns) {
             if injection.crashes_other_side {
                 self.crash(&self.others(side), aim)?;
             }
-            self.diary.note("the aimed fault heals");
+            self.trace.note("the aimed fault heals");
             self.network.heal_all();
             (operator.injection, operator.since_ns) = (None, self.now_ns);
         }
@@ -220,18 +221,18 @@ impl World {
     }
 
     /// Returns whether a node was running on one of the hosts.
-    fn crash(&mut self, hosts: &[usize], aim: Aim) -> Result<bool, Broken> {
+    fn crash(&mut self, hosts: &[usize], aim: Aim) -> Result<bool, Violation> {
         let mut has_fired = false;
         for at in hosts.iter().copied() {
             if self.machines[at].node.is_none() {
                 continue;
             }
-            self.diary.note(format_args!("node {at} fails: {aim}"));
+            self.trace.note(format_args!("node {at} fails: {aim}"));
             match aim.fault {
-                Trouble::AimedPowerLoss => self.cut_power(at)?,
+                FaultKind::AimedPowerLoss => self.cut_power(at)?,
                 _ => self.kill(at),
             }
-            self.diary.count_fault(aim.fault);
+            self.trace.count_fault(aim.fault);
             has_fired = true;
         }
         Ok(has_fired)

@@ -1,9 +1,9 @@
-//! One client of the venue: it trades, loses its connection, comes back, and remembers every answer.
+//! A simulated client: it trades, loses its connection, reconnects, and records every response.
 
-use crate::auditor::{Told, text};
-use crate::diary::Diary;
+use crate::auditor::{StreamMessage, text};
+use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
-use crate::rule::{Broken, Rule};
+use crate::trace::Trace;
 use crate::venue;
 use lockstep_client::request::{
     LimitOrder, REQUEST_LENGTH_MAX, encode_account_query, encode_cancel, encode_enter,
@@ -48,55 +48,58 @@ const TRADER_LIMITS: TraderLimits = TraderLimits {
     messages_max: 1 << 22,
     requests_max: 256,
 };
-/// Where an order has the client's own id, and the id of one that aborts the node (`pipeline::poison::mark`).
+/// The position of ClOrdID in an Enter Order message, and the value that aborts a node
+/// (`lockstep_pipeline::poison::mark`).
 const CLIENT_ORDER_ID: std::ops::Range<usize> = 31..45;
 const POISON: &[u8; 14] = b"poison-planted";
-/// The name of the trading session that is open now, whichever it is.
+/// Requests whichever trading session is current.
 const NO_DAY: [u8; 10] = lockstep_client::CURRENT_SESSION;
-/// With more live orders than this, a member mostly cancels.
+/// With more live orders than this, a client mostly cancels.
 const ORDERS_MANY: usize = 60;
 
-/// What clients need to know of the venue.
+/// The state of the venue, as far as clients need it.
 #[derive(Clone, Copy, Debug)]
 pub struct Venue<'a> {
-    /// Of each node.
+    /// The order entry address of each node.
     pub addresses: &'a [SocketAddr],
-    /// The node that takes logins.
+    /// The node that accepts logins.
     pub leader: Option<usize>,
-    /// The latest trading session that the auditor knows.
+    /// The latest trading session that the auditor has read.
     pub today: [u8; 10],
-    /// Whether anything has happened that can take the stream files of earlier days. They are not synced at once.
+    /// Whether a fault may have destroyed the stream files of earlier days, which are not synced at
+    /// once.
     pub may_lose_days: bool,
-    /// Whether anything has happened that can take acknowledged records.
+    /// Whether a fault may have destroyed acknowledged records.
     pub may_lose_data: bool,
 }
 
-/// In a group another node may have become the leader just after it has refused a login.
-const GROUP_REJECTIONS: u32 = 3;
+/// How often a client retries a rejected login: in a cluster, a node may become leader just after
+/// it has rejected one.
+const LOGIN_ATTEMPTS: u32 = 3;
 
-pub struct Member {
+pub struct SimClient {
     pub session: u32,
     pub host: IpAddr,
     client: Client<MemoryDriver, NetworkClock>,
     pub trader: Trader,
-    /// The trading day to which its memory belongs, as the venue names it; spaces: none yet.
+    /// The trading session that its state belongs to; spaces if there is none yet.
     day: [u8; 10],
     /// True after the last message of that day.
     is_day_over: bool,
     /// The venue has ended that session without the end of the day, so the next login may bring another one.
     may_move: bool,
-    /// How often the venue has reported that messages which it had received are lost.
+    /// How often the venue has reported that received messages are lost.
     pub truncations: u32,
     reconnect_ns: u64,
     /// The node to which it connects.
     pub node: usize,
-    /// Which history of the log it knows: see `world/sites.rs`.
+    /// The history of the log that it follows; see `world/sites.rs`.
     pub history: u32,
-    /// How often the leader has refused to send the rest of an earlier day.
+    /// How often the leader has refused to replay the rest of an earlier day.
     rejections: u32,
-    /// Whether it comes back only after a longer time.
+    /// Whether its next reconnect has a long delay.
     stays_away: bool,
-    /// It never stays away for long again.
+    /// Set once the faults have ended: reconnect delays are short.
     is_steady: bool,
     random: Random,
     /// Its next order aborts every node.
@@ -104,7 +107,7 @@ pub struct Member {
     pub requests: u64,
 }
 
-impl std::fmt::Debug for Member {
+impl std::fmt::Debug for SimClient {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Member")
             .field("session", &self.session)
@@ -117,33 +120,33 @@ fn is_end_of_day(payload: &[u8]) -> bool {
 }
 
 /// Collects what one poll receives.
-struct Ear<'a> {
+struct Receiver<'a> {
     session: u32,
     day: &'a mut [u8; 10],
     is_day_over: &'a mut bool,
     may_move: &'a mut bool,
     trader: &'a mut Trader,
-    diary: &'a Diary,
-    told: &'a mut dyn FnMut(Told),
+    trace: &'a Trace,
+    message: &'a mut dyn FnMut(StreamMessage),
     has_joined: bool,
     end: Option<SessionEnd>,
     error: Option<TraderError>,
-    /// The venue gave it another day than it asked for.
+    /// Set if the venue accepted the login for a different day than requested.
     wrong_day: Option<String>,
 }
 
-impl Listener for Ear<'_> {
+impl Listener for Receiver<'_> {
     fn day(&mut self, _: usize, name: &[u8; 10]) {
         if !std::mem::take(self.may_move) && *self.day != NO_DAY && self.day != name {
             let (asked, given) = (text(self.day), text(name));
-            self.wrong_day = Some(format!("asked for the day {asked} and is given {given}"));
+            self.wrong_day = Some(format!("requested day {asked} and was given {given}"));
         }
         *self.day = *name;
         self.trader.handle_session(name);
     }
 
     fn logged_in(&mut self, _: usize, number: StreamNumber) {
-        self.diary.note(format_args!(
+        self.trace.note(format_args!(
             "session {} is logged in to {}, next message {}",
             self.session,
             text(self.day),
@@ -155,13 +158,13 @@ impl Listener for Ear<'_> {
 
     fn answer(&mut self, _: usize, number: StreamNumber, payload: &[u8], _: u64) {
         let (session, number) = (self.session, number.0);
-        let told = Told::of(*self.day, session, number, payload);
-        let fingerprint = told.fingerprint;
+        let message = StreamMessage::of(*self.day, session, number, payload);
+        let fingerprint = message.fingerprint;
         let kind = char::from(payload.first().copied().unwrap_or(b'?'));
-        self.diary.note(format_args!(
-            "session {session} hears {number}: {kind} {fingerprint:016x}"
+        self.trace.note(format_args!(
+            "session {session} receives {number}: {kind} {fingerprint:016x}"
         ));
-        (self.told)(told);
+        (self.message)(message);
         *self.is_day_over = is_end_of_day(payload);
         match self.trader.handle_message(number, payload) {
             Ok(Change::None | _) => {}
@@ -172,7 +175,7 @@ impl Listener for Ear<'_> {
     }
 
     fn ended(&mut self, _: usize, why: SessionEnd) {
-        self.diary.note(format_args!(
+        self.trace.note(format_args!(
             "session {} has lost its connection: {why:?}",
             self.session
         ));
@@ -181,7 +184,7 @@ impl Listener for Ear<'_> {
     }
 }
 
-impl Member {
+impl SimClient {
     pub fn new(session: u32, network: &MemoryNetwork, random: Random) -> Self {
         let host = IpAddr::V4(Ipv4Addr::new(10, 1, 0, session as u8));
         let (driver, login) = (
@@ -218,7 +221,7 @@ impl Member {
         self.trader.phase() == Phase::Ready
     }
 
-    /// The trading session to which its memory belongs; spaces: none yet.
+    /// The trading session that its state belongs to; spaces if there is none yet.
     pub fn session_name(&self) -> [u8; 10] {
         self.day
     }
@@ -241,84 +244,84 @@ impl Member {
         &mut self,
         now_ns: u64,
         venue: &Venue<'_>,
-        diary: &Diary,
-        told: &mut dyn FnMut(Told),
-    ) -> Result<usize, Broken> {
+        trace: &Trace,
+        message: &mut dyn FnMut(StreamMessage),
+    ) -> Result<usize, Violation> {
         let is_due = !self.client.is_connected(0) && now_ns >= self.reconnect_ns;
-        if is_due && !self.connect(venue.addresses[self.node], diary)? {
-            // If no socket is free, it tries again soon.
+        if is_due && !self.connect(venue.addresses[self.node], trace)? {
+            // No socket is free: retry soon.
             self.reconnect_ns = now_ns + 20_000_000;
         }
-        let mut ear = Ear {
+        let mut receiver = Receiver {
             session: self.session,
             day: &mut self.day,
             is_day_over: &mut self.is_day_over,
             may_move: &mut self.may_move,
             trader: &mut self.trader,
-            diary,
-            told,
+            trace,
+            message,
             has_joined: false,
             end: None,
             error: None,
             wrong_day: None,
         };
-        let work = self.client.poll(&mut ear);
-        let Ear {
+        let work = self.client.poll(&mut receiver);
+        let Receiver {
             has_joined,
             end,
             error,
             wrong_day,
             ..
-        } = ear;
+        } = receiver;
         if let Some(what) = wrong_day {
             let what = format!("session {} {what}", self.session);
-            return Err(Broken::new(Rule::Streams, what));
+            return Err(Violation::new(Invariant::Streams, what));
         }
         if let Some(error) = error {
-            let rule = match error {
-                TraderError::Account { .. } => Rule::NothingLost,
-                _ => Rule::Streams,
+            let invariant = match error {
+                TraderError::Account { .. } => Invariant::Durability,
+                _ => Invariant::Streams,
             };
-            return Err(Broken::new(
-                rule,
+            return Err(Violation::new(
+                invariant,
                 format!("session {}: {error}", self.session),
             ));
         }
         if let Some(user_ref) = self.trader.outbox().lost_order() {
             let what = format!(
-                "session {}: order {user_ref} has no answer, though a later one has",
+                "session {}: order {user_ref} has no response, though a later one has",
                 self.session
             );
-            return Err(Broken::new(Rule::NothingLost, what));
+            return Err(Violation::new(Invariant::Durability, what));
         }
         if let Some(SessionEnd::Violation(violation)) = end {
             let what = format!(
                 "session {}: the venue violated SoupBinTCP: {violation:?}",
                 self.session
             );
-            return Err(Broken::new(Rule::Streams, what));
+            return Err(Violation::new(Invariant::Streams, what));
         }
         if let Some(SessionEnd::Gap { asked, given }) = end {
             let what = format!(
-                "session {} asked for message {asked} but got {given}",
+                "session {} requested message {asked} but got {given}",
                 self.session
             );
-            return Err(Broken::new(Rule::Streams, what));
+            return Err(Violation::new(Invariant::Streams, what));
         }
         match end {
             Some(SessionEnd::EndOfSession) => self.may_move = true,
             Some(SessionEnd::Truncated { first_lost }) => {
                 if !venue.may_lose_data {
                     let what = format!("session {}: message {first_lost} is lost", self.session);
-                    return Err(Broken::new(Rule::NothingLost, what));
+                    return Err(Violation::new(Invariant::Durability, what));
                 }
                 (self.may_move, self.truncations) = (true, self.truncations + 1);
             }
             Some(SessionEnd::LoginRejected(b'S')) if !self.may_move && self.day != NO_DAY => {
-                // It insists on its session, so that a stream which the venue has lost is noticed.
+                // Keep requesting this session, so that a lost stream is detected.
                 self.client.follow_day(0, self.day);
                 if self.is_before(&venue.today) && venue.leader == Some(self.node) {
-                    self.handle_lost_day(venue, diary)?;
+                    self.handle_lost_day(venue, trace)?;
                 }
             }
             _ => {}
@@ -350,37 +353,38 @@ impl Member {
         Ok(work)
     }
 
-    /// The venue cannot send the rest of an earlier day any more.
-    fn handle_lost_day(&mut self, venue: &Venue<'_>, diary: &Diary) -> Result<(), Broken> {
+    /// Handles a venue that can no longer replay the rest of an earlier day.
+    fn handle_lost_day(&mut self, venue: &Venue<'_>, trace: &Trace) -> Result<(), Violation> {
         let (session, day) = (self.session, text(&self.day));
         self.rejections += 1;
-        if venue.addresses.len() > 1 && self.rejections < GROUP_REJECTIONS {
+        if venue.addresses.len() > 1 && self.rejections < LOGIN_ATTEMPTS {
             return Ok(());
         }
         self.rejections = 0;
         if !venue.may_lose_days {
-            let what = format!("session {session} cannot hear the end of the day {day}");
-            return Err(Broken::new(Rule::Streams, what));
+            let what = format!("session {session} cannot retrieve the end of the day {day}");
+            return Err(Violation::new(Invariant::Streams, what));
         }
-        diary.note(format_args!("session {session} gives up the day {day}"));
-        self.forget_day();
+        trace.note(format_args!("session {session} gives up the day {day}"));
+        self.reset_session();
         Ok(())
     }
 
-    /// It has found that a recovery replaced the end of its stream, and relies on the restatements of the new session.
-    pub fn abandon_session(&mut self, diary: &Diary) {
+    /// Handles a recovery that replaced the end of its stream: relies on the restatements of the
+    /// new session.
+    pub fn abandon_session(&mut self, trace: &Trace) {
         let (session, day) = (self.session, text(&self.day));
-        diary.note(format_args!(
+        trace.note(format_args!(
             "session {session} finds the end of {day} replaced"
         ));
-        self.forget_day();
+        self.reset_session();
         self.client.cut(0);
         self.client.flush();
     }
 
-    /// Its next login asks for the present day from the first message on.
-    fn forget_day(&mut self) {
-        // After a recovery the day goes on, and with it the numbers of requests.
+    /// Makes the next login request the current session from its first message.
+    fn reset_session(&mut self) {
+        // After a recovery the trading day continues, and so do the UserRefNums.
         let next = self.trader.next_user_ref();
         self.trader.begin_day();
         while self.trader.next_user_ref() < next {
@@ -391,7 +395,7 @@ impl Member {
         (self.day, self.is_day_over) = (NO_DAY, false);
     }
 
-    /// Connects to another node than the one that it has tried.
+    /// Picks a random node for the next connection attempt.
     pub fn choose_another(&mut self, nodes: usize, now_ns: u64) {
         self.node = self.random.below(nodes as u64) as usize;
         self.reconnect_ns = now_ns + self.random.around(Duration::from_millis(50));
@@ -405,10 +409,14 @@ impl Member {
         }
     }
 
-    /// It asks for the rest of the day that it knows, and for the next one when it has heard everything.
-    fn connect(&mut self, address: SocketAddr, diary: &Diary) -> Result<bool, Broken> {
+    /// Requests the rest of its current day, or the next day once it has received the end of this
+    /// one.
+    fn connect(&mut self, address: SocketAddr, trace: &Trace) -> Result<bool, Violation> {
         if std::mem::take(&mut self.is_day_over) {
-            diary.note(format_args!("session {} wants the next day", self.session));
+            trace.note(format_args!(
+                "session {} requests the next day",
+                self.session
+            ));
             self.day = NO_DAY;
             let open = self.trader.begin_day();
             if open != 0 {
@@ -416,13 +424,13 @@ impl Member {
                     "session {} has {open} open orders after the day's end",
                     self.session
                 );
-                return Err(Broken::new(Rule::NothingLost, what));
+                return Err(Violation::new(Invariant::Durability, what));
             }
             self.client.rewind(0, 1);
             self.client.follow_day(0, NO_DAY);
         } else if self.random.happens(30) {
-            diary.note(format_args!(
-                "session {} wants to hear everything again",
+            trace.note(format_args!(
+                "session {} requests a full replay",
                 self.session
             ));
             self.client.rewind(0, 1);
@@ -430,26 +438,26 @@ impl Member {
         Ok(self.client.connect(0, address).is_ok())
     }
 
-    /// Faults have ended: it comes back within a second, now and later.
-    pub fn come_back(&mut self, now_ns: u64) {
+    /// Called when the faults end: from now on it reconnects within a second.
+    pub fn end_faults(&mut self, now_ns: u64) {
         self.is_steady = true;
         self.reconnect_ns = self.reconnect_ns.min(now_ns + 1_000_000_000);
     }
 
-    /// Makes its next order poisonous (see `Trouble::is_available`).
+    /// Makes its next order poisonous (see `FaultKind::is_available`).
     pub fn poison(&mut self) {
         self.is_poisonous = true;
     }
 
-    /// Drops its connection without a word.
+    /// Drops its connection without logging out.
     pub fn cut(&mut self) {
         self.stays_away = self.random.happens(25);
         self.client.cut(0);
         self.client.flush();
     }
 
-    /// Sends one request, if this is possible.
-    pub fn act(&mut self, now_ns: u64, diary: &Diary) {
+    /// Sends one random request, if it is ready.
+    pub fn act(&mut self, now_ns: u64, trace: &Trace) {
         if !self.is_ready() || self.trader.outbox().len() > 200 {
             return;
         }
@@ -460,25 +468,25 @@ impl Member {
             .some_order()
             .filter(|_| choice < 25 || live > ORDERS_MANY)
         {
-            None => self.enter(&mut message, diary),
+            None => self.enter(&mut message, trace),
             Some(order) if choice.is_multiple_of(3) => {
                 let (quantity, price) = (100 * (1 + self.random.below(9) as u32), self.price());
                 let user_ref = self.trader.next_user_ref();
-                diary.note(format_args!(
+                trace.note(format_args!(
                     "session {} replaces {order} by {user_ref}",
                     self.session
                 ));
                 encode_replace(order, user_ref, quantity, price, &mut message)
             }
             Some(order) => {
-                diary.note(format_args!("session {} cancels {order}", self.session));
+                trace.note(format_args!("session {} cancels {order}", self.session));
                 encode_cancel(order, 0, &mut message)
             }
         };
         self.send(&message[..length], now_ns);
     }
 
-    /// Asks for the number of its next message. When this is answered, all earlier requests are answered too.
+    /// Sends an Account Query. Its response follows those of all earlier requests.
     pub fn settle(&mut self, now_ns: u64) {
         let mut query = [0; REQUEST_LENGTH_MAX];
         let length = encode_account_query(&mut query);
@@ -499,7 +507,7 @@ impl Member {
         Price(10_000 * (95 + self.random.below(11)))
     }
 
-    fn enter(&mut self, message: &mut [u8], diary: &Diary) -> usize {
+    fn enter(&mut self, message: &mut [u8], trace: &Trace) -> usize {
         let side = if self.random.happens(50) {
             Side::Buy
         } else {
@@ -517,7 +525,7 @@ impl Member {
             price: self.price(),
             is_immediate: self.random.happens(15),
         };
-        diary.note(format_args!(
+        trace.note(format_args!(
             "session {} enters {}",
             self.session, order.user_ref
         ));
@@ -536,7 +544,7 @@ impl Member {
         if matches!(message[0], b'O' | b'U') {
             self.trader.take_user_ref();
         }
-        // There is room: this was checked. If the message is lost, it is sent again later.
+        // The capacity was checked above. A lost message is resubmitted later.
         let _ = self.client.send(0, message, now_ns);
         self.client.flush();
         self.requests += 1;

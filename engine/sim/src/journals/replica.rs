@@ -1,7 +1,7 @@
-//! One member: a journal on a disk in memory, with the same parts as in a running node.
+//! One replica: a journal on an in-memory disk, with the same parts as in a running node.
 
+use crate::invariant::{Invariant, Violation};
 use crate::random::Random;
-use crate::rule::{Broken, Rule};
 use lockstep_journal::folder::{
     AcknowledgementPolicy, FormatOptions, HardState, OpenOptions, format,
 };
@@ -20,22 +20,23 @@ use tempfile::TempDir;
 
 const DATA_LENGTH: u64 = 16 << 10;
 
-/// A batch, as the member's consensus has read it from the log buffer.
+/// A batch, as consensus has read it from the log buffer.
 #[derive(Clone, Debug)]
 pub struct Entry {
     bytes: Arc<[u8]>,
     pub end: LogTail,
 }
 
-/// How many first batches two logs have in common. Comparing one is enough, because each header has the checksum of the
-/// previous one.
-pub fn alike(one: &[Entry], other: &[Entry]) -> usize {
+/// The length of the common prefix of two logs, in batches. Comparing one batch is enough, because
+/// each header has the checksum of the previous one.
+pub fn common_prefix(one: &[Entry], other: &[Entry]) -> usize {
     let same = |count: &usize| *count == 0 || one[*count - 1].end == other[*count - 1].end;
     let shorter = one.len().min(other.len());
     (0..=shorter).rev().find(same).unwrap_or(0)
 }
 
-/// Every batch that some member has applied. No member may ever apply another one in its place.
+/// Every batch that any replica has applied. No replica may apply a different one at the same
+/// index.
 #[derive(Debug, Default)]
 pub struct Committed {
     pub batches: Vec<Arc<[u8]>>,
@@ -43,22 +44,23 @@ pub struct Committed {
 }
 
 impl Committed {
-    fn apply(&mut self, member: usize, index: usize, bytes: &[u8]) -> Result<(), Broken> {
+    fn apply(&mut self, replica: usize, index: usize, bytes: &[u8]) -> Result<(), Violation> {
         match self.batches.get(index - 1) {
             Some(known) if **known == *bytes => self.compared += 1,
             None if index == self.batches.len() + 1 => self.batches.push(bytes.into()),
             _ => {
-                let what =
-                    format!("member {member} applies another batch {index} than was committed");
-                return Err(Broken::new(Rule::OneOrder, what));
+                let what = format!(
+                    "replica {replica} applies a batch {index} that differs from the committed one"
+                );
+                return Err(Violation::new(Invariant::TotalOrder, what));
             }
         }
         Ok(())
     }
 }
 
-/// One run of the member, from a start to the next end.
-struct Life {
+/// The volatile state of a replica, from a start to the next stop or crash.
+struct Process {
     consensus: LogBufferReader,
     engine: LogBufferReader,
     follower: Follower,
@@ -68,32 +70,32 @@ struct Life {
     journal: Journal<MemoryStorage>,
 }
 
-pub struct Member {
+pub struct Replica {
     number: usize,
     storage: MemoryStorage,
     policy: AcknowledgementPolicy,
-    life: Option<Life>,
+    process: Option<Process>,
     pub log: Vec<Entry>,
     applied: usize,
-    /// Until its log reaches this index, the member does not vote, and its storage does not count.
+    /// Until its log reaches this index, the replica neither votes nor counts towards a quorum.
     pub owed_index: u64,
     boots: u8,
-    lives: u64,
+    starts: u64,
     memory: TempDir,
 }
 
-fn refused(error: impl Display) -> Broken {
-    Broken::new(Rule::Refusals, error)
+fn refused(error: impl Display) -> Violation {
+    Violation::new(Invariant::ExpectedExit, error)
 }
 
-impl Member {
-    /// A member with an empty journal.
+impl Replica {
+    /// Creates a replica with an empty journal.
     pub fn new(
         number: usize,
         seed: u64,
         policy: AcknowledgementPolicy,
         committed: &mut Committed,
-    ) -> Result<Self, Broken> {
+    ) -> Result<Self, Violation> {
         let storage = MemoryStorage::new().deferring(seed);
         let options = FormatOptions {
             cluster_id: ClusterId([1; 16]),
@@ -103,26 +105,26 @@ impl Member {
             created: 0,
         };
         format(&storage, &options).map_err(refused)?;
-        let mut member = Self {
+        let mut replica = Self {
             number,
             storage,
             policy,
-            life: None,
+            process: None,
             log: Vec::new(),
             applied: 0,
             owed_index: 0,
             boots: 1,
-            lives: 0,
+            starts: 0,
             memory: crate::machine::memory_folder().map_err(refused)?,
         };
-        member.start(committed)?;
-        Ok(member)
+        replica.start(committed)?;
+        Ok(replica)
     }
 
-    fn start(&mut self, committed: &mut Committed) -> Result<(), Broken> {
-        self.lives += 1;
+    fn start(&mut self, committed: &mut Committed) -> Result<(), Violation> {
+        self.starts += 1;
         let mut log_buffer_id = [0; 16];
-        log_buffer_id[..8].copy_from_slice(&self.lives.to_le_bytes());
+        log_buffer_id[..8].copy_from_slice(&self.starts.to_le_bytes());
         let options = StartOptions {
             open: OpenOptions {
                 policy: self.policy,
@@ -151,7 +153,7 @@ impl Member {
         let mut appender = buffer.appender(lineage).map_err(refused)?;
         appender.rest();
         follower.resume().map_err(refused)?;
-        self.life = Some(Life {
+        self.process = Some(Process {
             consensus,
             engine,
             follower,
@@ -168,7 +170,7 @@ impl Member {
         &mut self,
         journal: &Journal<MemoryStorage>,
         committed: &mut Committed,
-    ) -> Result<(), Broken> {
+    ) -> Result<(), Violation> {
         self.log.clear();
         self.applied = 0;
         let mut reader = journal.reader(LogTail::EMPTY);
@@ -183,20 +185,21 @@ impl Member {
         Ok(())
     }
 
-    /// Kills the process. What the disk does not have is in the log buffer.
-    pub fn kill(&mut self, committed: &mut Committed) -> Result<(), Broken> {
-        self.life = None;
+    /// Kills the process. Batches that are not on disk survive in the log buffer.
+    pub fn kill(&mut self, committed: &mut Committed) -> Result<(), Violation> {
+        self.process = None;
         self.start(committed)
     }
 
-    /// A clean stop: the disk has the whole log, committed or not, and the hard state says so.
-    pub fn stop(&mut self, committed: &mut Committed) -> Result<(), Broken> {
+    /// Stops cleanly: the disk has the whole log, committed or not, and the hard state records
+    /// that.
+    pub fn stop(&mut self, committed: &mut Committed) -> Result<(), Violation> {
         self.drain()?;
         let commit_index = self.commit_index();
-        let life = self.life();
-        life.writer.sync().map_err(refused)?;
-        life.journal.stopped(commit_index).map_err(refused)?;
-        self.life = None;
+        let process = self.process();
+        process.writer.sync().map_err(refused)?;
+        process.journal.stopped(commit_index).map_err(refused)?;
+        self.process = None;
         self.start(committed)
     }
 
@@ -205,26 +208,26 @@ impl Member {
         &mut self,
         random: &mut Random,
         committed: &mut Committed,
-    ) -> Result<(), Broken> {
-        self.life = None;
+    ) -> Result<(), Violation> {
+        self.process = None;
         self.storage = self.storage.power_cut(|| random.happens(50));
         self.memory = crate::machine::memory_folder().map_err(refused)?;
         self.boots = self.boots.wrapping_add(1).max(1);
         self.start(committed)
     }
 
-    fn life(&mut self) -> &mut Life {
-        let Some(life) = &mut self.life else {
-            unreachable!("a member is down only while it starts");
+    fn process(&mut self) -> &mut Process {
+        let Some(process) = &mut self.process else {
+            unreachable!("a replica is down only while it starts");
         };
-        life
+        process
     }
 
     fn buffer(&self) -> &lockstep_journal::LogBuffer {
-        let Some(life) = &self.life else {
-            unreachable!("a member is down only while it starts");
+        let Some(process) = &self.process else {
+            unreachable!("a replica is down only while it starts");
         };
-        &life.journal.buffer
+        &process.journal.buffer
     }
 
     pub fn tail(&self) -> LogTail {
@@ -243,14 +246,15 @@ impl Member {
         self.buffer().commit_index()
     }
 
-    /// Whether a power cut removed batches that others may have counted. They must come back first.
-    pub fn owes_batches(&self) -> bool {
+    /// Whether a power cut removed batches that this replica may have acknowledged. It must catch
+    /// up first.
+    pub fn must_catch_up(&self) -> bool {
         (self.log.len() as u64) < self.owed_index
     }
 
-    /// How many batches count as stored with this member's policy.
+    /// How many batches count as stored under this replica's policy.
     pub fn stored(&self) -> usize {
-        if self.owes_batches() {
+        if self.must_catch_up() {
             return 0;
         }
         let stored = match self.policy {
@@ -262,61 +266,61 @@ impl Member {
     }
 
     /// Consensus reads new batches from the log buffer, and the engine applies the committed ones.
-    pub fn read(&mut self, committed: &mut Committed) -> Result<(), Broken> {
-        let Some(life) = &mut self.life else {
+    pub fn read(&mut self, committed: &mut Committed) -> Result<(), Violation> {
+        let Some(process) = &mut self.process else {
             return Ok(());
         };
-        while let Some(batch) = life.consensus.next_published() {
+        while let Some(batch) = process.consensus.next_published() {
             let index = batch.header.index as usize;
-            // After batches were dropped, the log continues at a lower index.
+            // After a truncation, the log continues at a lower index.
             self.log.truncate(index - 1);
             if index != self.log.len() + 1 {
-                let what = format!("member {}: batch {index} follows a gap", self.number);
-                return Err(Broken::new(Rule::OneOrder, what));
+                let what = format!("replica {}: batch {index} follows a gap", self.number);
+                return Err(Violation::new(Invariant::TotalOrder, what));
             }
             let end = LogTail::after(&batch.header, batch.position);
             let bytes = batch.bytes().into();
             self.log.push(Entry { bytes, end });
         }
-        life.consensus.release();
-        while let Some(batch) = life.engine.next_committed() {
+        process.consensus.release();
+        while let Some(batch) = process.engine.next_committed() {
             self.applied += 1;
             committed.apply(self.number, self.applied, batch.bytes())?;
         }
-        life.engine.release();
+        process.engine.release();
         Ok(())
     }
 
     /// Runs a few duty cycles of the journal's agents.
-    pub fn write(&mut self, random: &mut Random) -> Result<(), Broken> {
+    pub fn write(&mut self, random: &mut Random) -> Result<(), Violation> {
         let cycles = random.below(12);
-        let life = self.life();
+        let process = self.process();
         for _ in 0..cycles {
-            life.preparer.do_work();
-            life.writer.do_work().map_err(refused)?;
+            process.preparer.do_work();
+            process.writer.do_work().map_err(refused)?;
         }
         Ok(())
     }
 
     /// Runs the journal until the disk has everything.
-    pub fn drain(&mut self) -> Result<(), Broken> {
-        let life = self.life();
-        while !life.writer.is_drained() {
-            life.preparer.do_work();
-            life.writer.do_work().map_err(refused)?;
-            life.follower.poll_truncated();
-            life.consensus.release();
+    pub fn drain(&mut self) -> Result<(), Violation> {
+        let process = self.process();
+        while !process.writer.is_drained() {
+            process.preparer.do_work();
+            process.writer.do_work().map_err(refused)?;
+            process.follower.poll_truncated();
+            process.consensus.release();
         }
         Ok(())
     }
 
-    /// Consensus stores what it knows to be committed, but never more than is on disk.
-    pub fn store_hard_state(&mut self) -> Result<(), Broken> {
+    /// Stores the commit index, but never beyond the durable part of the log.
+    pub fn store_hard_state(&mut self) -> Result<(), Violation> {
         let durable = self.buffer().durable_position();
         let on_disk = |entry: &Entry| entry.end.position <= durable;
         let stored = self.log.partition_point(on_disk) as u64;
         let commit_index = self.commit_index().min(stored);
-        let hard_state = &mut self.life().journal.hard_state;
+        let hard_state = &mut self.process().journal.hard_state;
         let state = *hard_state.state();
         let commit_index = state.commit_index.max(commit_index);
         let state = HardState {
@@ -326,32 +330,32 @@ impl Member {
         hard_state.store(&state).map_err(refused)
     }
 
-    /// Becomes the leader. Consensus names the end of the log.
-    pub fn lead(&mut self) -> Result<(), Broken> {
+    /// Becomes the leader, and appends from the end of the log as consensus has read it.
+    pub fn lead(&mut self) -> Result<(), Violation> {
         let end = self.tail();
-        let life = self.life();
-        assert!(life.follower.rest(), "no end is being dropped");
-        let tail = life.appender.resume_at(end.index, end.position);
+        let process = self.process();
+        assert!(process.follower.rest(), "no truncation is in progress");
+        let tail = process.appender.resume_at(end.index, end.position);
         match tail.map_err(refused)? == end {
             true => Ok(()),
-            false => Err(Broken::new(
-                Rule::OneOrder,
-                "a new leader continues another log than it has",
+            false => Err(Violation::new(
+                Invariant::TotalOrder,
+                "a new leader's appender does not resume at the end of its log",
             )),
         }
     }
 
-    pub fn follow(&mut self) -> Result<(), Broken> {
-        let life = self.life();
-        life.appender.rest();
-        life.follower.resume().map(drop).map_err(refused)
+    pub fn follow(&mut self) -> Result<(), Violation> {
+        let process = self.process();
+        process.appender.rest();
+        process.follower.resume().map(drop).map_err(refused)
     }
 
-    /// Appends a batch as the leader. Returns false if there is no room. It reserves more space than it needs, so the
-    /// log has gaps which no follower can calculate.
+    /// Appends a batch as the leader. Returns false if the log buffer is full. It reserves more
+    /// space than it needs, so the log has gaps that a follower cannot compute.
     pub fn append(&mut self, term: u64, random: &mut Random) -> bool {
         let commit_index = self.commit_index();
-        let appender = &mut self.life().appender;
+        let appender = &mut self.process().appender;
         if appender
             .begin(8 * (1 + random.below(1000) as usize))
             .is_err()
@@ -378,9 +382,9 @@ impl Member {
         true
     }
 
-    /// Takes batches from the leader, as far as there is room.
+    /// Appends the leader's batches until the log buffer is full.
     pub fn take(&mut self, batches: Vec<Entry>) {
-        let follower = &mut self.life().follower;
+        let follower = &mut self.process().follower;
         for entry in batches {
             if follower.append(&entry.bytes).is_err() {
                 break;
@@ -388,15 +392,15 @@ impl Member {
         }
     }
 
-    /// Whether all dropped batches are removed.
+    /// Whether the truncation has finished.
     pub fn poll_truncated(&mut self) -> bool {
-        self.life().follower.poll_truncated()
+        self.process().follower.poll_truncated()
     }
 
-    /// Begins to drop everything after the first `count` batches.
-    pub fn truncate(&mut self, count: usize) -> Result<(), Broken> {
+    /// Starts truncating the log after its first `count` batches.
+    pub fn truncate(&mut self, count: usize) -> Result<(), Violation> {
         let end = self.end_of(count);
-        self.life().follower.truncate(&end).map_err(refused)?;
+        self.process().follower.truncate(&end).map_err(refused)?;
         self.log.truncate(count);
         Ok(())
     }
@@ -413,7 +417,7 @@ impl Member {
         (0..count).map(|number| self.storage.get(&segment_name(number)).unwrap_or_default())
     }
 
-    /// Header blocks of the segments that the log has reached, without the fields that name this member.
+    /// The headers of the segments that the log has reached, without the journal id.
     pub fn segment_headers(&self) -> Vec<Option<SegmentHeader>> {
         let header = |file: Vec<u8>| {
             let header = SegmentHeader::decode(&file).ok()?;

@@ -1,42 +1,43 @@
-//! Causes trouble: what goes wrong, when, and how it ends.
+//! Injects faults: what goes wrong, when, and how it heals.
 
+use super::World;
+use super::releases;
+use crate::fault::FaultKind;
+use crate::invariant::{Invariant, Violation};
 use crate::operator::Operator;
 use crate::random::Random;
-use crate::release;
-use crate::rule::{Broken, Rule};
-use crate::scenario::{Scenario, Trouble};
-use crate::world::World;
+use crate::scenario::Scenario;
 use lockstep_api::admin::protocol::{Command, OpenDay, Reload, TransferLeadership};
 use lockstep_api::config::{JOURNAL_FOLDER, STREAM_FOLDER};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, MemoryStorage};
 use lockstep_net::Link;
 use std::time::Duration;
 
-const DISK_PATIENCE_NS: u64 = 300_000_000;
-/// A leader hands over within this time.
+const DISK_WAIT_NS_MAX: u64 = 300_000_000;
+/// A leadership transfer takes less than this; clients send in every step meanwhile.
 const RUSH_NS: u64 = 20_000_000;
-/// A suspended gateway resumes after this time, even if its node has not become leader again.
+/// Suspended order entry resumes after this time, even if its node has not become leader again.
 const PREEMPTION_NS_MAX: u64 = 1_000_000_000;
 
-/// When a kind of trouble occurs next.
+/// When a kind of fault is next injected.
 #[derive(Clone, Debug)]
 pub struct Due {
-    trouble: Trouble,
+    kind: FaultKind,
     pub at_ns: u64,
     interval: Duration,
     random: Random,
 }
 
 impl Due {
-    pub fn all(seed: u64, scenario: &Scenario, chosen: &[Trouble]) -> Vec<Self> {
-        let due = |trouble: &Trouble| {
-            let interval = match trouble {
-                Trouble::Kill => scenario.kill_interval.or(trouble.interval())?,
-                _ => trouble.interval()?,
+    pub fn all(seed: u64, scenario: &Scenario, chosen: &[FaultKind]) -> Vec<Self> {
+        let due = |kind: &FaultKind| {
+            let interval = match kind {
+                FaultKind::Kill => scenario.kill_interval.or(kind.interval())?,
+                _ => kind.interval()?,
             };
-            let mut random = Random::new(seed, trouble.name());
+            let mut random = Random::new(seed, kind.name());
             Some(Self {
-                trouble: *trouble,
+                kind: *kind,
                 at_ns: random.around(interval),
                 interval,
                 random,
@@ -46,17 +47,8 @@ impl Due {
     }
 }
 
-/// The troubles of one run.
-pub fn choose(seed: u64, scenario: &Scenario, without: &[Trouble]) -> Vec<Trouble> {
-    let comes = |trouble: &Trouble| {
-        let is_drawn = Random::new(seed, trouble.name()).happens(50);
-        (!scenario.is_mixed || is_drawn) && !without.contains(trouble)
-    };
-    scenario.troubles.iter().copied().filter(comes).collect()
-}
-
-/// `has_power`: the host never loses it, because answers leave before the disk has the batch.
-pub fn disk_plan(seed: u64, chosen: &[Trouble], has_power: bool) -> FaultPlan {
+/// `has_power`: the host never loses power, because its policy does not survive that.
+pub fn disk_plan(seed: u64, chosen: &[FaultKind], has_power: bool) -> FaultPlan {
     let honest = [
         (Fault::Fail, 60),
         (Fault::NoSpace, 30),
@@ -82,22 +74,23 @@ pub fn disk_plan(seed: u64, chosen: &[Trouble], has_power: bool) -> FaultPlan {
         };
         chances.extend(faults.iter().map(chance));
     };
-    for trouble in chosen {
-        match trouble {
-            Trouble::Disk => {
+    for kind in chosen {
+        match kind {
+            FaultKind::Disk => {
                 add(&honest, "");
                 // Only about one torn write in ten leaves a batch with its header and without all of its records.
                 add(&[(Fault::Torn, 1_000)], JOURNAL_FOLDER);
             }
-            Trouble::SlowDisk => {
+            FaultKind::SlowDisk => {
                 add(&slow, "");
-                if chosen.contains(&Trouble::PowerCut) {
+                if chosen.contains(&FaultKind::PowerCut) {
                     add(&hanging, "");
                 }
             }
-            Trouble::LyingDisk => add(&lying(100), JOURNAL_FOLDER),
-            // Much more often than in the journal: nothing is lost, because these files are made from the log again.
-            Trouble::DamagedStreams => add(&lying(1_000), STREAM_FOLDER),
+            FaultKind::LyingDisk => add(&lying(100), JOURNAL_FOLDER),
+            // Much more often than in the journal: nothing is lost, because these files are rebuilt
+            // from the log.
+            FaultKind::DamagedStreams => add(&lying(1_000), STREAM_FOLDER),
             _ => {}
         }
     }
@@ -113,50 +106,50 @@ pub fn disk_plan(seed: u64, chosen: &[Trouble], has_power: bool) -> FaultPlan {
 /// Counts the faults that the hosts have injected, and their disks from their plans. Call it once, at the end of a run.
 pub fn count_disk_faults(world: &World) {
     for fault in world.machines.iter().flat_map(|machine| &machine.fired) {
-        world.diary.count_fault(*fault);
+        world.trace.count_fault(*fault);
     }
     for hit in world.machines.iter().flat_map(|m| m.disk.hits()) {
-        world.diary.count_fault(match hit.fault {
+        world.trace.count_fault(match hit.fault {
             Fault::Fail | Fault::NoSpace | Fault::ShortWrite | Fault::PowerCut | Fault::Torn => {
-                Trouble::Disk
+                FaultKind::Disk
             }
-            Fault::Stall(_) | Fault::Hang => Trouble::SlowDisk,
+            Fault::Stall(_) | Fault::Hang => FaultKind::SlowDisk,
             Fault::Flip | Fault::Misdirect | Fault::Lost
                 if hit.path.starts_with(JOURNAL_FOLDER) =>
             {
-                Trouble::LyingDisk
+                FaultKind::LyingDisk
             }
-            Fault::Flip | Fault::Misdirect | Fault::Lost => Trouble::DamagedStreams,
+            Fault::Flip | Fault::Misdirect | Fault::Lost => FaultKind::DamagedStreams,
         });
     }
 }
 
-/// Causes every trouble that is due.
-pub fn come(world: &mut World) -> Result<(), Broken> {
+/// Injects every fault that is due.
+pub fn inject_due(world: &mut World) -> Result<(), Violation> {
     return_leadership(world);
-    for at in 0..world.troubles.len() {
-        if world.now_ns < world.troubles[at].at_ns || waits_for_disk(at, world) {
+    for at in 0..world.faults.len() {
+        if world.now_ns < world.faults[at].at_ns || waits_for_disk(at, world) {
             continue;
         }
-        let mut due = world.troubles[at].clone();
+        let mut due = world.faults[at].clone();
         due.at_ns = world.now_ns + due.random.around(due.interval);
-        let happened = happen(world, due.trouble, &mut due.random);
-        if due.trouble == Trouble::Days && !world.auditor.day().open {
-            // In the meantime nobody trades.
+        let injected = inject(world, due.kind, &mut due.random);
+        if due.kind == FaultKind::Days && !world.auditor.day().open {
+            // Reopen soon: there is no trading meanwhile.
             due.at_ns = world.now_ns + due.random.around(Duration::from_secs(2));
         }
-        world.troubles[at] = due;
-        happened?;
+        world.faults[at] = due;
+        injected?;
     }
     Ok(())
 }
 
-/// Suspends the leader's gateway, and moves leadership to another node.
+/// Suspends the leader's order entry, and transfers leadership to another node.
 fn preempt_gateway(world: &mut World) {
     if let Some(at) = world.leader() {
         world
-            .diary
-            .note(format_args!("the gateway of node {at} is suspended"));
+            .trace
+            .note(format_args!("order entry of node {at} is suspended"));
         world.machines[at].preempt_gateway(PREEMPTION_NS_MAX);
         let command = Command::TransferLeadership(TransferLeadership::default());
         command_node(world, at, command, None);
@@ -164,7 +157,7 @@ fn preempt_gateway(world: &mut World) {
     }
 }
 
-/// Moves leadership back to a node whose gateway is suspended, as soon as another node serves.
+/// Moves leadership back to a node whose order entry is suspended, as soon as another node serves.
 fn return_leadership(world: &mut World) {
     for at in 0..world.machines.len() {
         if world.machines[at].awaits_leadership
@@ -178,87 +171,87 @@ fn return_leadership(world: &mut World) {
     }
 }
 
-/// Whether to wait until the disk is at work. Half of the kills and power cuts do this for a short time, because a
-/// death between two writes shows little.
+/// Whether to delay a crash until a disk operation is in flight. Half of the kills and power cuts
+/// wait briefly for that, because a crash between two writes tests little.
 fn waits_for_disk(at: usize, world: &mut World) -> bool {
-    let due = &world.troubles[at];
-    let is_death = matches!(due.trouble, Trouble::Kill | Trouble::PowerCut);
-    if !is_death || due.at_ns % 2 == 1 || world.now_ns > due.at_ns + DISK_PATIENCE_NS {
+    let due = &world.faults[at];
+    let is_crash = matches!(due.kind, FaultKind::Kill | FaultKind::PowerCut);
+    if !is_crash || due.at_ns % 2 == 1 || world.now_ns > due.at_ns + DISK_WAIT_NS_MAX {
         return false;
     }
     let mut disks = world.machines.iter().map(|machine| machine.disk.inner());
     !disks.any(MemoryStorage::is_at_work) || !world.random.happens(20)
 }
 
-fn happen(world: &mut World, trouble: Trouble, random: &mut Random) -> Result<(), Broken> {
+fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(), Violation> {
     let mut at = random.below(world.machines.len() as u64) as usize;
-    // In a group only the leader executes commands. The other nodes name the leader.
+    // In a cluster only the leader executes commands. Followers redirect.
     let is_command = matches!(
-        trouble,
-        Trouble::Operator | Trouble::Days | Trouble::Features | Trouble::Transfers
+        kind,
+        FaultKind::Operator | FaultKind::Days | FaultKind::Features | FaultKind::Transfers
     );
     if is_command && world.is_group() && !random.happens(10) {
         at = world.leader().unwrap_or(at);
     }
     let is_up = world.machines[at].node.is_some();
-    match trouble {
-        Trouble::Kill if is_up => {
-            world.diary.note(format_args!("node {at} is killed"));
+    match kind {
+        FaultKind::Kill if is_up => {
+            world.trace.note(format_args!("node {at} is killed"));
             world.kill(at);
-            world.diary.count_fault(trouble);
+            world.trace.count_fault(kind);
         }
-        Trouble::PowerCut => {
+        FaultKind::PowerCut => {
             world.cut_power(at)?;
-            world.diary.count_fault(trouble);
+            world.trace.count_fault(kind);
         }
-        Trouble::Stop if is_up => {
-            world.diary.note(format_args!("node {at} is asked to stop"));
+        FaultKind::Stop if is_up => {
+            world.trace.note(format_args!("node {at} gets SIGTERM"));
             world.stop(at);
-            world.diary.count_fault(trouble);
+            world.trace.count_fault(kind);
         }
-        Trouble::FullDisk => fill_disk(world, at, random),
-        Trouble::Clock => move_clock(world, at, random),
-        Trouble::Network => change_network(world, random),
-        Trouble::Members => {
-            let member = random.below(world.members.len() as u64) as usize;
-            world.diary.note(format_args!(
-                "session {} vanishes",
-                world.members[member].session
+        FaultKind::FullDisk => fill_disk(world, at, random),
+        FaultKind::Clock => move_clock(world, at, random),
+        FaultKind::Network => change_network(world, random),
+        FaultKind::Clients => {
+            let client = random.below(world.clients.len() as u64) as usize;
+            world.trace.note(format_args!(
+                "session {} disconnects",
+                world.clients[client].session
             ));
-            if world.members[member].is_ready() {
-                world.diary.count_fault(trouble);
+            if world.clients[client].is_ready() {
+                world.trace.count_fault(kind);
             }
-            world.members[member].cut();
+            world.clients[client].cut();
         }
-        Trouble::Operator if is_up => {
+        FaultKind::Operator if is_up => {
             let command = match random.happens(10) {
                 true => edit_configuration(world, random)?,
                 false => world.operator.some_command(),
             };
-            command_node(world, at, command, Some(trouble));
+            command_node(world, at, command, Some(kind));
         }
-        Trouble::Days if is_up => command_node(world, at, change_day(world), Some(trouble)),
-        Trouble::Poison => {
-            let member = random.below(world.members.len() as u64) as usize;
-            world.members[member].poison();
+        FaultKind::Days if is_up => command_node(world, at, change_day(world), Some(kind)),
+        FaultKind::Poison => {
+            let client = random.below(world.clients.len() as u64) as usize;
+            world.clients[client].poison();
         }
-        Trouble::Features if is_up => {
-            let command = release::change_rules(world, random);
-            command_node(world, at, command, Some(trouble));
+        FaultKind::Features if is_up => {
+            let command = releases::change_rules(world, random);
+            command_node(world, at, command, Some(kind));
         }
-        Trouble::Releases if is_up => release::restart(world, at, random),
-        Trouble::Sites => world.change_sites(random)?,
-        Trouble::SlowHardState => {
+        FaultKind::Releases if is_up => releases::restart(world, at, random),
+        FaultKind::Sites => world.change_sites(random)?,
+        FaultKind::SlowHardState => {
             let mean = Duration::from_millis(*random.pick(&[10, 100, 1_000]));
             world
-                .diary
+                .trace
                 .note(format_args!("hard-state writes of host {at} stall"));
             world.machines[at].stall_hard_state(random.around(mean));
         }
-        Trouble::Preemption => preempt_gateway(world),
-        Trouble::Transfers => {
+        FaultKind::Preemption => preempt_gateway(world),
+        FaultKind::Transfers => {
             let command = Command::TransferLeadership(TransferLeadership::default());
-            command_node(world, at, command, Some(trouble));
+            command_node(world, at, command, Some(kind));
             world.rush_until_ns = world.now_ns + RUSH_NS;
         }
         _ => {}
@@ -266,22 +259,26 @@ fn happen(world: &mut World, trouble: Trouble, random: &mut Random) -> Result<()
     Ok(())
 }
 
-fn command_node(world: &mut World, at: usize, command: Command, fault: Option<Trouble>) {
+fn command_node(world: &mut World, at: usize, command: Command, fault: Option<FaultKind>) {
     if let Some(node) = &world.machines[at].node {
         world
             .operator
-            .give_as(fault, &node.commands, command, &world.diary);
+            .send_as(fault, &node.commands, command, &world.trace);
     }
 }
 
-fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command, Broken> {
-    // All nodes of a group get the same file.
+fn edit_configuration(world: &mut World, random: &mut Random) -> Result<Command, Violation> {
+    // All nodes of a cluster get the same file.
     let before = random.clone();
     for machine in &mut world.machines {
         *random = before.clone();
         let edited = machine.configure(|config| Operator::edit(random, config));
-        edited
-            .map_err(|e| Broken::new(Rule::Refusals, format!("the simulator's own files: {e}")))?;
+        edited.map_err(|e| {
+            Violation::new(
+                Invariant::ExpectedExit,
+                format!("the simulator's own files: {e}"),
+            )
+        })?;
     }
     let apply = !random.happens(20);
     Ok(Command::Reload(Reload { apply }))
@@ -315,11 +312,11 @@ fn fill_disk(world: &mut World, at: usize, random: &mut Random) {
     let size = if is_full {
         1 << 40
     } else {
-        world.diary.count_fault(Trouble::FullDisk);
+        world.trace.count_fault(FaultKind::FullDisk);
         used + random.below(3 << 20)
     };
     disk.set_size(size);
-    world.diary.note(format_args!(
+    world.trace.note(format_args!(
         "the disk of host {at} has {} free bytes",
         size - used
     ));
@@ -332,45 +329,45 @@ fn move_clock(world: &mut World, at: usize, random: &mut Random) {
         0 => machine.set_drift(0),
         1 => {
             machine.set_drift(random.below(1_000) as i64 - 500);
-            world.diary.count_fault(Trouble::Clock);
+            world.trace.count_fault(FaultKind::Clock);
         }
         2 => machine.set_wall_ns(true_ns),
         _ => {
-            let leap_ns = random.below(12_000_000_000) as i64 - 6_000_000_000;
-            machine.set_wall_ns(machine.wall_ns().saturating_add_signed(leap_ns));
-            world.diary.count_fault(Trouble::Clock);
+            let step_ns = random.below(12_000_000_000) as i64 - 6_000_000_000;
+            machine.set_wall_ns(machine.wall_ns().saturating_add_signed(step_ns));
+            world.trace.count_fault(FaultKind::Clock);
         }
     }
     let ahead_ms = (machine.wall_ns() as i64 - true_ns as i64) / 1_000_000;
-    world.diary.note(format_args!(
+    world.trace.note(format_args!(
         "the clock of host {at} is moved: {ahead_ms} ms ahead"
     ));
 }
 
 fn change_network(world: &mut World, random: &mut Random) {
-    let mut member = world.members[random.below(world.members.len() as u64) as usize].host;
+    let mut client = world.clients[random.below(world.clients.len() as u64) as usize].host;
     let at = random.below(world.machines.len() as u64) as usize;
     let node = world.machines[at].host;
     if world.is_group() && random.happens(60) {
         // The link between two nodes.
         let other = at + 1 + random.below(world.machines.len() as u64 - 1) as usize;
-        member = world.machines[other % world.machines.len()].host;
+        client = world.machines[other % world.machines.len()].host;
     }
     let change = random.below(6);
     if change <= 3 {
-        world.diary.count_fault(Trouble::Network);
+        world.trace.count_fault(FaultKind::Network);
     }
     let what = match change {
         0 => {
-            world.network.cut(node, member);
-            "nothing arrives there"
+            world.network.cut(node, client);
+            "outbound traffic is dropped"
         }
         1 => {
-            world.network.cut(member, node);
-            "nothing comes from there"
+            world.network.cut(client, node);
+            "inbound traffic is dropped"
         }
         2 => {
-            world.network.forget_connections(member, node);
+            world.network.forget_connections(client, node);
             "its connections go silent"
         }
         3 => {
@@ -386,8 +383,8 @@ fn change_network(world: &mut World, random: &mut Random) {
                 resets_per_million: random.below(5_000) as u32,
                 ..Link::default()
             };
-            world.network.set_link(node, member, link);
-            world.network.set_link(member, node, link);
+            world.network.set_link(node, client, link);
+            world.network.set_link(client, node, link);
             "its link is slow, trickles and resets"
         }
         _ => {
@@ -396,23 +393,23 @@ fn change_network(world: &mut World, random: &mut Random) {
         }
     };
     world
-        .diary
-        .note(format_args!("network of {member} to {node}: {what}"));
+        .trace
+        .note(format_args!("network of {client} to {node}: {what}"));
 }
 
-/// Ends all trouble, and repairs what was broken.
+/// Stops fault injection, and heals every fault.
 pub fn end(world: &mut World) {
-    world.troubles.clear();
+    world.faults.clear();
     world.end_of_sites();
     world.end_cluster_commands();
     world.network.heal_all();
     let (now_ns, true_ns) = (world.now_ns, world.true_ns());
-    for member in &mut world.members {
-        member.come_back(now_ns);
+    for client in &mut world.clients {
+        client.end_faults(now_ns);
     }
     world.machines.iter_mut().for_each(|m| m.heal(true_ns));
     let nodes = world.machines.iter().map(|machine| machine.host);
-    let hosts: Vec<_> = nodes.chain(world.members.iter().map(|m| m.host)).collect();
+    let hosts: Vec<_> = nodes.chain(world.clients.iter().map(|m| m.host)).collect();
     for from in &hosts {
         for to in hosts.iter().filter(|to| *to != from) {
             world.network.set_link(*from, *to, Link::default());
@@ -420,7 +417,7 @@ pub fn end(world: &mut World) {
     }
 }
 
-/// Opens a trading day and lets all members trade, whatever was commanded before.
+/// Opens a trading day and lets all clients trade, whatever was commanded before.
 pub fn open_for_all(world: &mut World) {
     let Some(leader) = world.leader() else {
         return;
@@ -428,7 +425,7 @@ pub fn open_for_all(world: &mut World) {
     if !world.auditor.day().open {
         command_node(world, leader, change_day(world), None);
     }
-    for command in Operator::calm_commands() {
+    for command in Operator::resume_commands() {
         command_node(world, leader, command, None);
     }
 }

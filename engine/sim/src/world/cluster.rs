@@ -1,9 +1,9 @@
-//! A group of nodes: which one leads, and what must hold for all of them together.
+//! Cluster-wide state: the leader, election safety, and convergence.
 
 use super::World;
-use crate::machine::{Duty, Machine};
-use crate::member::Member;
-use crate::rule::{Broken, Rule};
+use crate::client::SimClient;
+use crate::invariant::{Invariant, Violation};
+use crate::machine::{Machine, Role};
 use lockstep_pipeline::status::Status;
 
 impl World {
@@ -11,30 +11,30 @@ impl World {
         self.machines.len() > 1
     }
 
-    /// The node that serves clients. A node that runs alone always leads.
+    /// The node that serves clients. A single node always leads.
     pub(crate) fn leader(&self) -> Option<usize> {
         let leads = |status: &Status| !self.is_group() || status.is_serving();
         let serves = |machine: &Machine| machine.node.as_ref().is_some_and(|n| leads(&n.status));
-        // A node whose group has gone on without it does not count.
+        // A leader of an abandoned history does not count.
         let history = self.sites.history;
         let mut machines = self.machines.iter();
         machines.position(|machine| machine.history == history && serves(machine))
     }
 
     /// Election safety: checks that no two nodes ever lead in the same term of a history.
-    pub(super) fn check_leaders(&mut self) -> Result<(), Broken> {
+    pub(super) fn check_leaders(&mut self) -> Result<(), Violation> {
         for (at, machine) in self.machines.iter().enumerate() {
             let Some(term) = machine.node.as_ref().and_then(|node| node.status.leading()) else {
                 continue;
             };
-            // One that is being promoted leads itself, in which history nobody can know yet.
+            // A node that is being promoted leads itself, and its history is not yet known.
             if self.is_promoted(at) {
                 continue;
             }
             let first = *self.leaders.entry((machine.history, term.0)).or_insert(at);
             if first != at {
                 let what = format!("nodes {first} and {at} both lead in term {}", term.0);
-                return Err(Broken::new(Rule::OneOrder, what));
+                return Err(Violation::new(Invariant::TotalOrder, what));
             }
         }
         Ok(())
@@ -47,11 +47,11 @@ impl World {
             let node = machine.node.as_ref();
             node.is_some_and(|node| node.status.applied().index.0 == last)
         };
-        let has_everything = |member: &Member| {
-            let sent = self.auditor.sent(member.session_name(), member.session);
-            member.trader.memory().next_number() == sent + 1
+        let has_everything = |client: &SimClient| {
+            let sent = self.auditor.sent(client.session_name(), client.session);
+            client.trader.memory().next_number() == sent + 1
         };
-        let mut nodes = self.machines.iter().filter(|m| m.duty != Duty::Free);
-        nodes.all(has_applied_all) && self.members.iter().all(has_everything)
+        let mut nodes = self.machines.iter().filter(|m| m.role != Role::Free);
+        nodes.all(has_applied_all) && self.clients.iter().all(has_everything)
     }
 }

@@ -1,0 +1,165 @@
+//! The kinds of fault that the simulator injects.
+
+use FaultKind::*;
+use std::time::Duration;
+
+/// A kind of fault. Each has its own random number stream, so disabling one barely changes the
+/// others.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
+pub enum FaultKind {
+    Kill,
+    PowerCut,
+    Stop,
+    Disk,
+    SlowDisk,
+    LyingDisk,
+    DamagedStreams,
+    FullDisk,
+    Clock,
+    Network,
+    Clients,
+    Operator,
+    Days,
+    Poison,
+    Features,
+    Releases,
+    Sites,
+    Transfers,
+    SlowHardState,
+    Preemption,
+    AimedCrash,
+    AimedPowerLoss,
+    AimedPartition,
+}
+
+impl FaultKind {
+    pub const ALL: &[Self] = &[
+        Self::Kill,
+        Self::PowerCut,
+        Self::Stop,
+        Self::Disk,
+        Self::SlowDisk,
+        Self::LyingDisk,
+        Self::DamagedStreams,
+        Self::FullDisk,
+        Self::Clock,
+        Self::Network,
+        Self::Clients,
+        Self::Operator,
+        Self::Days,
+        Self::Poison,
+        Self::Features,
+        Self::Releases,
+        Self::Sites,
+        Self::Transfers,
+        Self::SlowHardState,
+        Self::Preemption,
+        Self::AimedCrash,
+        Self::AimedPowerLoss,
+        Self::AimedPartition,
+    ];
+
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Kill => "kill",
+            Self::PowerCut => "power-cut",
+            Self::Stop => "stop",
+            Self::Disk => "disk",
+            Self::SlowDisk => "slow-disk",
+            Self::LyingDisk => "lying-disk",
+            Self::DamagedStreams => "damaged-streams",
+            Self::FullDisk => "full-disk",
+            Self::Clock => "clock",
+            Self::Network => "network",
+            Self::Clients => "clients",
+            Self::Operator => "operator",
+            Self::Days => "days",
+            Self::Poison => "poison",
+            Self::Features => "features",
+            Self::Releases => "releases",
+            Self::Sites => "sites",
+            Self::Transfers => "transfers",
+            Self::SlowHardState => "slow-hard-state",
+            Self::Preemption => "preemption",
+            Self::AimedCrash => "aimed-crash",
+            Self::AimedPowerLoss => "aimed-power-loss",
+            Self::AimedPartition => "aimed-partition",
+        }
+    }
+
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::Kill => "the node's process is killed",
+            Self::PowerCut => "the host loses power, and any part of what was not synced",
+            Self::Stop => "the node is stopped cleanly and started again",
+            Self::Disk => "operations fail, are short or torn",
+            Self::SlowDisk => "operations stall or hang",
+            Self::LyingDisk => "writes to the journal are silently lost, misdirected or corrupted",
+            Self::DamagedStreams => "the same with writes to the stream files",
+            Self::FullDisk => "the disk fills up for a while",
+            Self::Clock => "the wall clock drifts and steps",
+            Self::Network => "links delay, trickle, are cut and reset connections",
+            Self::Clients => "clients disconnect and reconnect",
+            Self::Operator => "halts, kill switches, snapshots, limits, mass cancels",
+            Self::Days => "trading days are closed and opened",
+            Self::Poison => "a client sends an order that aborts every node that applies it",
+            Self::Features => "features are activated, scheduled, migrated and reverted",
+            Self::Releases => "nodes are upgraded and downgraded, and leadership is transferred",
+            Self::Sites => "site switchovers, and site losses with a forced promotion",
+            Self::Transfers => "leadership is transferred under load",
+            Self::SlowHardState => {
+                "term, vote and membership reach the disk late, or not before a crash"
+            }
+            Self::Preemption => {
+                "the order entry thread is suspended while its node loses and regains leadership"
+            }
+            Self::AimedCrash => "processes are killed at a step of a cluster command",
+            Self::AimedPowerLoss => "hosts lose power at a step of a cluster command",
+            Self::AimedPartition => "the network is partitioned at a step of a cluster command",
+        }
+    }
+
+    pub fn named(name: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|kind| kind.name() == name)
+    }
+
+    /// Whether this build can inject the fault. Poison records exist only with debug assertions, and the simulator must
+    /// survive the panic that they cause.
+    pub fn is_available(self) -> bool {
+        self != Self::Poison || cfg!(all(debug_assertions, panic = "unwind"))
+    }
+
+    /// Whether operations of the disk may fail or lose data.
+    pub fn is_disk_fault(self) -> bool {
+        matches!(
+            self,
+            Disk | SlowDisk | LyingDisk | DamagedStreams | FullDisk
+        )
+    }
+
+    /// The mean time between two occurrences; `None` if the disk's fault plan or a cluster command
+    /// triggers it.
+    pub fn interval(self) -> Option<Duration> {
+        let seconds = match self {
+            Self::Kill => 9,
+            Self::PowerCut => 11,
+            Self::Stop => 31,
+            Self::FullDisk => 37,
+            Self::Clock => 7,
+            Self::Network => 3,
+            Self::Clients => 4,
+            Self::Operator => 1,
+            Self::Days => 23,
+            Self::Poison => 13,
+            Self::Features => 2,
+            Self::Releases => 8,
+            Self::Sites => 5,
+            Self::Transfers => 4,
+            Self::SlowHardState => 3,
+            Self::Preemption => 9,
+            Self::AimedCrash | Self::AimedPowerLoss | Self::AimedPartition => return None,
+            Self::Disk | Self::SlowDisk | Self::LyingDisk | Self::DamagedStreams => return None,
+        };
+        Some(Duration::from_secs(seconds))
+    }
+}

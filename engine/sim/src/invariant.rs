@@ -1,0 +1,84 @@
+//! The invariants that every run must keep, and the report of a violation.
+
+use std::fmt;
+
+/// An invariant of the whole venue. [`Invariant::text`] states each.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Invariant {
+    TotalOrder,
+    Durability,
+    Streams,
+    Replay,
+    Consistency,
+    Liveness,
+    ExpectedExit,
+    NoPanic,
+}
+
+impl Invariant {
+    pub const ALL: &[Self] = &[
+        Self::TotalOrder,
+        Self::Durability,
+        Self::Streams,
+        Self::Replay,
+        Self::Consistency,
+        Self::Liveness,
+        Self::ExpectedExit,
+        Self::NoPanic,
+    ];
+
+    /// The name in scripts and in `docs/simulator.md`.
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::TotalOrder => "total-order",
+            Self::Durability => "durability",
+            Self::Streams => "streams",
+            Self::Replay => "replay",
+            Self::Consistency => "consistency",
+            Self::Liveness => "liveness",
+            Self::ExpectedExit => "expected-exit",
+            Self::NoPanic => "no-panic",
+        }
+    }
+
+    pub fn text(self) -> &'static str {
+        match self {
+            Self::TotalOrder => "records have one total order, which never changes",
+            Self::Durability => "nothing that was acknowledged is lost or executed twice",
+            Self::Streams => "each session's stream has no gap and never changes",
+            Self::Replay => "the node's state is what an independent replay of the log gives",
+            Self::Consistency => "books, sessions and the totals between them agree",
+            Self::Liveness => "once faults end, the node serves again",
+            Self::ExpectedExit => {
+                "a node exits or refuses to start only because of an injected fault"
+            }
+            Self::NoPanic => "no external event makes the node panic",
+        }
+    }
+}
+
+/// A violated invariant, with the values that differ.
+#[derive(Clone, Debug)]
+pub struct Violation {
+    pub invariant: Invariant,
+    pub what: String,
+}
+
+impl Violation {
+    pub fn new(invariant: Invariant, what: impl fmt::Display) -> Self {
+        let what = what.to_string();
+        Self { invariant, what }
+    }
+}
+
+impl fmt::Display for Violation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{} ({}): {}",
+            self.invariant.name(),
+            self.invariant.text(),
+            self.what
+        )
+    }
+}

@@ -17,9 +17,10 @@ use lockstep_record::{BatchInfo, LogIndex, Record, Sequence, Timestamp};
 use look_ahead::LookAhead;
 
 impl StateMachine {
-    /// Applies one committed batch. `records` are the bytes of its records, 8-aligned, without gaps.
+    /// Applies one committed batch. `records` holds its records, contiguous and 8-byte aligned.
     ///
-    /// After an error the node must stop: the batch may be half applied, and every later call is refused.
+    /// After an error the node must stop: the batch may be partially applied, and every later call
+    /// fails.
     pub fn apply(
         &mut self,
         batch: &BatchInfo,
@@ -31,27 +32,27 @@ impl StateMachine {
 
     /// Like [`Self::apply`], with the next batch's bytes as a prefetch hint.
     ///
-    /// `coming` is prefetched while the last records are applied, which makes a replay faster. It may hold any bytes and
+    /// `next_batch` is prefetched while the last records are applied, which makes a replay faster. It may hold any bytes and
     /// never changes the result.
     pub fn apply_before(
         &mut self,
         batch: &BatchInfo,
         records: &[u8],
-        coming: &[u8],
+        next_batch: &[u8],
         mut sink: &mut dyn EventSink,
     ) -> Result<(), ApplyError> {
-        self.apply_for(batch, records, coming, &mut sink)
+        self.apply_for(batch, records, next_batch, &mut sink)
     }
 
-    /// Like [`Self::apply_before`], compiled for one type of sink.
+    /// Like [`Self::apply_before`], monomorphized for one sink type.
     ///
-    /// Each type costs another copy of all rules: some seconds of build time and 200 KB of code. So this is only for the
-    /// path of an order, and for benches that measure it.
+    /// Each sink type instantiates all rules again: several seconds of build time and 200 KB of
+    /// code. Use it only on the order path and in benches that measure that path.
     pub fn apply_for<S: EventSink>(
         &mut self,
         batch: &BatchInfo,
         records: &[u8],
-        coming: &[u8],
+        next_batch: &[u8],
         sink: &mut S,
     ) -> Result<(), ApplyError> {
         if self.stopped {
@@ -72,7 +73,8 @@ impl StateMachine {
             self.end_term();
             // Connections end with the leader that held them; cancel-on-disconnect does not fire.
             self.begin_grace(batch.timestamp);
-            // This comes before what is due, whose messages and numbers must be those of the new timeline.
+            // The timeline starts before due timers fire, because their messages and numbers belong
+            // to the new timeline.
             if record_count > 0
                 && let Some(after) = self.apply_start_timeline(rest, &mut out)?
             {
@@ -92,9 +94,9 @@ impl StateMachine {
         self.expire(&mut out);
         self.end_grace(&mut out);
         self.finish(&mut out);
-        self.go_on_sweeping(&mut out);
+        self.advance_sweep(&mut out);
         let mut ahead = LookAhead::new(rest);
-        ahead.begin(self, record_count, coming);
+        ahead.begin(self, record_count, next_batch);
         for _ in 0..record_count {
             ahead.step(self);
             let sequence = Sequence(self.position.sequence.0 + 1);
@@ -106,7 +108,7 @@ impl StateMachine {
             out.sink.record(sequence, &record);
             self.apply_record(&record, &mut out)?;
             self.finish(&mut out);
-            self.go_on_sweeping(&mut out);
+            self.advance_sweep(&mut out);
             rest = after;
         }
         if !rest.is_empty() {
@@ -134,9 +136,9 @@ impl StateMachine {
         }
     }
 
-    /// Continues the oldest cancel of many orders by one slice.
+    /// Advances the oldest sweep (incremental mass cancel) by one slice.
     #[inline(always)]
-    fn go_on_sweeping<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
+    fn advance_sweep<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         if self.sessions.sweeps.any() {
             self.sweep_slice(out);
             self.finish(out);
@@ -196,10 +198,11 @@ impl StateMachine {
         self.position.index
     }
 
-    /// The time at which the next batch is needed, even if no record arrives: an idle leader then makes an empty one.
+    /// When the next batch is needed even if no record arrives. An idle leader then sequences an
+    /// empty batch.
     ///
-    /// While a cancel of many orders, a migration or a backlog of triggered orders is in progress this is now, because
-    /// each batch continues it by one slice.
+    /// While a sweep, a migration or a backlog of triggered orders is in progress, the deadline is
+    /// the current time, because each batch advances that work by one slice.
     pub fn next_deadline(&self) -> Option<Timestamp> {
         let sweeps = (self.day.open && self.sessions.sweeps.any()) || self.is_migrating();
         let slice = (sweeps || self.has_backlog()).then_some(self.position.timestamp);

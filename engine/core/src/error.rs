@@ -1,7 +1,8 @@
-//! Errors that stop the state machine, and faults that the check of the whole state can find.
+//! Errors that stop the state machine, and invariant violations.
 //!
-//! Clients, operators and peers cannot cause an [`ApplyError`] with a well-formed log: their mistakes are answered by
-//! events and counted. After an error the state must not be used, and the node stops.
+//! Clients, operators and peers cannot cause an [`ApplyError`] with a well-formed log: invalid
+//! requests are rejected with events and counted. After an error the state must not be used, and
+//! the node stops.
 
 use core::fmt;
 use lockstep_record::{
@@ -9,7 +10,8 @@ use lockstep_record::{
 };
 use thiserror::Error;
 
-/// A name from a record or an image, for a message. Longer text is cut, and other bytes than visible ASCII become `?`.
+/// A name from a record or an image, for error messages. Longer text is truncated, and bytes other
+/// than visible ASCII become `?`.
 #[derive(Clone, Copy, PartialEq, Eq, Default)]
 pub struct ShortText {
     bytes: [u8; Self::LENGTH_MAX],
@@ -48,13 +50,13 @@ impl fmt::Debug for ShortText {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum ApplyError {
     #[error(
-        "record {sequence}: {error}; the log is damaged or of another version: verify the journal"
+        "record {sequence}: {error}; the log is corrupt or has another format version: verify the journal"
     )]
     Malformed {
         sequence: Sequence,
         error: RecordError,
     },
-    #[error("record {sequence}: body of {length} bytes does not fit kind {} version {version}; verify the journal", kind.0)]
+    #[error("record {sequence}: body of {length} bytes does not match kind {} version {version}; verify the journal", kind.0)]
     BodyLength {
         sequence: Sequence,
         kind: Kind,
@@ -63,21 +65,21 @@ pub enum ApplyError {
     },
     #[error("batch {index}: {bytes} bytes follow its last record; verify the journal")]
     TrailingBytes { index: LogIndex, bytes: usize },
-    #[error("batch has index {found}, the next is {expected}")]
+    #[error("batch has index {found}, expected {expected}")]
     IndexOutOfOrder { expected: LogIndex, found: LogIndex },
-    #[error("batch {index} begins at record {found}, the next is {expected}")]
+    #[error("batch {index} begins at record {found}, expected {expected}")]
     SequenceOutOfOrder {
         index: LogIndex,
         expected: Sequence,
         found: Sequence,
     },
-    #[error("batch {index} has term {found}, below {last}")]
+    #[error("batch {index} has term {found}, below the previous term {last}")]
     TermOutOfOrder {
         index: LogIndex,
         last: Term,
         found: Term,
     },
-    #[error("batch {index} has time {found}, which is not later than the last batch's {last}")]
+    #[error("batch {index} has timestamp {found}, which is not after the previous batch's {last}")]
     TimestampOutOfOrder {
         index: LogIndex,
         last: Timestamp,
@@ -94,7 +96,7 @@ pub enum ApplyError {
         release: ShortText,
     },
     #[error(
-        "record {sequence} sets {bound} to {wanted}, this node holds {held}: raise its capacity"
+        "record {sequence} sets {bound} to {wanted}, above this node's capacity of {held}: raise its capacity"
     )]
     BoundsExceedNode {
         sequence: Sequence,
@@ -114,17 +116,17 @@ pub enum ApplyError {
         kind: Kind,
         tag: u16,
     },
-    #[error("record {sequence} is for partition {partition}, this state has only 0")]
+    #[error("record {sequence} is for partition {partition}, but only partition 0 exists")]
     Partition {
         sequence: Sequence,
         partition: Partition,
     },
-    #[error("an earlier batch could not be applied: start again from the journal")]
+    #[error("an earlier batch could not be applied: restart from the journal")]
     Stopped,
 }
 
-/// What [`check_invariants`](crate::StateMachine::check_invariants) found wrong. This is always a fault of this
-/// program.
+/// A violation that [`check_invariants`](crate::StateMachine::check_invariants) found. It is always
+/// a bug.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum InvariantError {
     #[error("book of instrument {instrument}: {what}")]

@@ -3,9 +3,9 @@
 //! It takes committed batches of records and reports events to a sink. The same batches give the same events, digest
 //! and state hash on every node and in every build. `docs/matching.md` describes the rules.
 //!
-//! This crate never reads a clock, does I/O, draws a random number from outside, uses a float, iterates over an
-//! unordered map or starts a thread. It allocates only when an operator raises the bounds or defines the first pro-rata
-//! instrument, never because of a client.
+//! This crate never reads a clock, does I/O, uses external randomness or floats, iterates over an
+//! unordered map or starts a thread. It allocates only when an operator raises the capacity limits
+//! ([`Bounds`]) or defines the first pro-rata instrument, never because of a client.
 //!
 //! ```
 //! use lockstep_core::{Capacity, StateMachine};
@@ -47,7 +47,7 @@ pub use rules::confirmation::CONFIRMATION_TIME;
 pub use rules::feature::Changes;
 pub use rules::revert::UNDO_TIME;
 pub use state::active::{
-    Active, Earlier, FeatureState, OWN_VALUES_MAX, OwnValue, Planned, Since, WITH_THE_DAY,
+    Active, Earlier, FeatureState, OVERRIDES_MAX, Override, Planned, Since, WITH_THE_DAY,
 };
 pub use state::bounds::{Bounds, Capacity};
 pub use state::confirmation::Asked;

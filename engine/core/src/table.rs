@@ -1,12 +1,13 @@
-//! Tables whose lengths follow from the venue's bounds, and links between their entries.
+//! Tables that are sized by the venue's capacity limits, and links between their entries.
 
 use alloc::vec::Vec;
 
-/// A link to nothing: no order, no price level, no slot.
+/// The null link: no order, price level or slot.
 pub(crate) const NONE: u32 = u32::MAX;
 
-/// Lengthens a table to `length` entries and writes each, so that no later access waits for the memory.
-pub(crate) fn grown<T: Clone>(table: &mut Vec<T>, length: usize, value: T) {
+/// Grows a table to `length` entries and writes each one, so that no later access takes a page
+/// fault.
+pub(crate) fn grow_table<T: Clone>(table: &mut Vec<T>, length: usize, value: T) {
     table.reserve_exact(length - table.len());
     table.resize(length, value);
 }

@@ -1,7 +1,8 @@
-//! How many shares of each live order the market may see.
+//! Tracks the publicly displayed quantity of each live order.
 //!
-//! Nearly all of it follows from the events. Two things do not: whether a stop order acted at once or waits, which the
-//! state tells at the end of the batch, and that a call begins, which [`Displays::state`] must be told.
+//! Nearly all of it follows from the order events. There are two exceptions: whether a stop order
+//! activated immediately, which is read from the state at the end of the batch, and the start of a
+//! call phase, which [`Displays::state`] receives.
 
 use crate::ledger::{Ledger, LiveOrder, OrderKey, Touched};
 use lockstep_core::StateMachine;
@@ -11,14 +12,14 @@ use std::collections::{HashMap, HashSet};
 
 #[derive(Debug, Default)]
 pub struct Displays {
-    /// What each reserve order displays now, unless less than this is open.
+    /// The current display quantity of each reserve order, before capping by its open quantity.
     reserves: HashMap<OrderKey, u32>,
     /// Stop orders that wait for their trigger.
     waiting: HashSet<OrderKey>,
-    /// Stop orders of the present batch for which no later event has come.
+    /// Stop orders of the current batch that may or may not be waiting.
     undecided: Vec<OrderKey>,
     /// Instruments in a call phase or in pre-open.
-    called: HashSet<u32>,
+    in_call_phase: HashSet<u32>,
 }
 
 /// States in which orders rest without trading. A reserve order then takes part with its whole quantity, but still
@@ -28,11 +29,13 @@ fn accumulates(state: u8) -> bool {
 }
 
 impl Displays {
-    /// Begins with the live orders of a state, which `ledger` also has.
+    /// Initializes from the live orders of a state, which `ledger` must already hold.
     pub fn begin(&mut self, machine: &StateMachine, ledger: &Ledger) {
         let states = machine.instruments();
-        let called = states.filter(|instrument| accumulates(instrument.state as u8));
-        self.called = called.map(|instrument| instrument.instrument.0).collect();
+        let in_call_phase = states.filter(|instrument| accumulates(instrument.state as u8));
+        self.in_call_phase = in_call_phase
+            .map(|instrument| instrument.instrument.0)
+            .collect();
         for order in ledger.live() {
             let Some(view) = find(machine, &order.key) else {
                 continue;
@@ -46,16 +49,16 @@ impl Displays {
         }
     }
 
-    /// Shares of an order that the market may see; 0 = the order is not visible.
+    /// The displayed quantity of an order; 0 if it is not visible.
     pub fn of(&self, order: &LiveOrder) -> u32 {
-        let secret = order.display == b'N'
+        let is_hidden = order.display == b'N'
             || order.cross_type != b'N'
             || order.price.is_market()
             || self.waiting.contains(&order.key);
         let most = match order.max_floor {
-            _ if secret => 0,
+            _ if is_hidden => 0,
             0 => order.open,
-            floor if self.called.contains(&order.instrument.0) => floor,
+            floor if self.in_call_phase.contains(&order.instrument.0) => floor,
             floor => self.reserves.get(&order.key).copied().unwrap_or(floor),
         };
         most.min(order.open)
@@ -66,7 +69,7 @@ impl Displays {
         let order = &touched.after;
         let key = order.key;
         if let Some(original) = &touched.original {
-            self.forget(&original.key);
+            self.remove_order(&original.key);
         }
         match event {
             Event::Accepted(_) | Event::Replaced(_) => {
@@ -78,16 +81,18 @@ impl Displays {
                     self.undecided.push(key);
                 }
             }
-            // A triggered stop acts like a new order.
+            // A triggered stop behaves like a new order.
             Event::PriorityUpdate(_) => {
                 self.waiting.remove(&key);
                 if order.max_floor != 0 {
                     self.reserves.insert(key, order.max_floor);
                 }
             }
-            // Trades of a new order do not reduce what it will display.
-            Event::Executed(e) if e.liquidity != b'R' => self.less(&key, e.quantity),
-            Event::SelfMatchCanceled(c) if c.liquidity != b'R' => self.less(&key, c.decrement),
+            // Executions as the aggressor do not reduce what an order will display.
+            Event::Executed(e) if e.liquidity != b'R' => self.reduce_displayed(&key, e.quantity),
+            Event::SelfMatchCanceled(c) if c.liquidity != b'R' => {
+                self.reduce_displayed(&key, c.decrement)
+            }
             Event::Restated(restated) if order.max_floor != 0 => {
                 if let Some(shown) = restated.display_quantity {
                     self.reserves.insert(key, shown);
@@ -96,28 +101,28 @@ impl Displays {
             _ => {}
         }
         if order.open == 0 {
-            self.forget(&key);
+            self.remove_order(&key);
         }
     }
 
-    fn less(&mut self, key: &OrderKey, shares: u32) {
+    fn reduce_displayed(&mut self, key: &OrderKey, quantity: u32) {
         if let Some(shown) = self.reserves.get_mut(key) {
-            *shown = shown.saturating_sub(shares);
+            *shown = shown.saturating_sub(quantity);
         }
     }
 
-    fn forget(&mut self, key: &OrderKey) {
+    fn remove_order(&mut self, key: &OrderKey) {
         self.reserves.remove(key);
         self.waiting.remove(key);
     }
 
     /// Records an instrument's new trading state. Returns the orders whose display may have changed, in a fixed order.
     pub fn state(&mut self, instrument: u32, state: u8, ledger: &Ledger) -> Vec<LiveOrder> {
-        let called = accumulates(state);
-        let changed = if called {
-            self.called.insert(instrument)
+        let in_call_phase = accumulates(state);
+        let changed = if in_call_phase {
+            self.in_call_phase.insert(instrument)
         } else {
-            self.called.remove(&instrument)
+            self.in_call_phase.remove(&instrument)
         };
         if !changed {
             return Vec::new();
@@ -131,7 +136,7 @@ impl Displays {
         orders
     }
 
-    /// Asks the state which stop orders of this batch wait. Returns those that do not.
+    /// Checks in the state which stop orders of this batch are waiting. Returns those that are not.
     pub fn decide(&mut self, machine: &StateMachine) -> Vec<OrderKey> {
         let mut acted = std::mem::take(&mut self.undecided);
         acted.retain(|key| {

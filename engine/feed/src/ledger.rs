@@ -1,15 +1,15 @@
-//! Keeps the live orders, as the events of the state machine describe them.
+//! Reconstructs the live orders from the events of the state machine.
 //!
-//! An event names an order only by its session and user reference. The ledger adds the order's instrument, side, price,
-//! and the record that began its life. It must never decide anything: only the events say which orders live, and with
-//! how many shares.
+//! An event identifies an order only by its session and user reference. The ledger adds the order's
+//! instrument, side, price and originating record. It must never apply trading rules: the events
+//! alone determine which orders are live, and their quantities.
 
 use lockstep_core::StateMachine;
 use lockstep_record::event::{Delivery, Event, OrderState, OrderTerms, UserRef};
 use lockstep_record::{InstrumentId, OrderReference, PartTag, Price};
 use std::collections::HashMap;
 
-/// The name by which a session knows its order.
+/// Identifies an order by its session and user reference.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug, Default)]
 pub struct OrderKey {
     pub session: u32,
@@ -58,23 +58,23 @@ impl std::fmt::Display for OrderKey {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LiveOrder {
     pub key: OrderKey,
-    /// Sequence of the record that entered the first order of its chain.
+    /// Sequence of the record that entered the first order of its replace chain.
     pub life: u64,
     pub reference: OrderReference,
     pub instrument: InstrumentId,
     pub symbol: [u8; 8],
-    /// The letter in OUCH: `B`, `S`, `T` or `E`.
+    /// OUCH side: `B`, `S`, `T` or `E`.
     pub side: u8,
     pub price: Price,
-    /// Open shares, including a reserve.
+    /// Open quantity, including the reserve.
     pub open: u32,
-    /// Most shares that are displayed at a time; 0 = all.
+    /// Maximum displayed quantity; 0 = fully displayed.
     pub max_floor: u32,
     /// True if it was entered as a stop order, so that it may wait for a trade.
     pub is_stop: bool,
-    /// The letter in OUCH: `N`, or that of the auction for which the order is.
+    /// OUCH cross type: `N`, or the code of the order's auction.
     pub cross_type: u8,
-    /// Traded shares of this order, without those of the orders that it replaced.
+    /// Executed quantity of this order, excluding the orders that it replaced.
     pub executed: u32,
     pub time_in_force: u8,
     pub display: u8,
@@ -89,7 +89,7 @@ pub struct LiveOrder {
 pub struct Touched {
     /// The order that was replaced, if the event is a replacement.
     pub original: Option<LiveOrder>,
-    /// `None` if the event began this order.
+    /// `None` if the event created this order.
     pub before: Option<LiveOrder>,
     /// If `open` is 0, the order has ended.
     pub after: LiveOrder,
@@ -98,7 +98,7 @@ pub struct Touched {
 #[derive(Debug, Default)]
 pub struct Ledger {
     live: HashMap<OrderKey, LiveOrder>,
-    /// Sequence of the record whose events come now.
+    /// Sequence of the current record.
     sequence: u64,
 }
 
@@ -106,7 +106,8 @@ pub struct Ledger {
 pub const LIFE_BEFORE: u64 = 1 << 63;
 
 impl Ledger {
-    /// Begins with the live orders of a state. Used after a snapshot, if the log before it is not available.
+    /// Initializes from the live orders of a state. Used after a snapshot, if the log before it is
+    /// not available.
     pub fn begin(&mut self, machine: &StateMachine) {
         let symbols: HashMap<u32, [u8; 8]> = machine
             .instruments()

@@ -4,8 +4,8 @@
 //! ```text
 //! state machine ──events──▶ Feed ──ITCH messages──▶ Output (files of an export, a publisher)
 //! ```
-//! An order that trades at once is not on the feed until something of it rests. So a new order waits until the last
-//! event of its record. Only then it is added, or replaces another order.
+//! An aggressor appears on the feed only if a remainder rests. A new order is therefore buffered
+//! until the last event of its record, and only then published as an add or a replace.
 //!
 //! The feed depends only on the log: it uses no clock and no I/O. It must never show the hidden part of a hidden or
 //! reserve order.
@@ -27,7 +27,7 @@ use thiserror::Error;
 
 /// Receives the feed's messages.
 pub trait Output {
-    /// A trading session begins. Returns whether the output wants its messages.
+    /// Begins a trading session. Returns false to skip its messages.
     fn begin(&mut self, date: u32, session: &str) -> bool;
 
     /// The next message of the session, without framing.
@@ -37,7 +37,7 @@ pub trait Output {
     fn end(&mut self);
 }
 
-/// A fact that ITCH cannot express.
+/// A value that ITCH cannot represent.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum FeedError {
     #[error("instrument {instrument} has no ITCH locate code: at most 65535")]
@@ -46,7 +46,7 @@ pub enum FeedError {
     Price { price: u64 },
 }
 
-/// An order that the present record has entered.
+/// An order that the current record has entered.
 #[derive(Clone, Copy, Debug)]
 struct Incoming {
     key: OrderKey,
@@ -65,13 +65,13 @@ pub struct Feed<O> {
     displays: Displays,
     incoming: Option<Incoming>,
     listed: BTreeMap<u32, Listed>,
-    /// Instruments that the present batch defines, if the state machine accepts it.
+    /// Instruments that the current batch defines, if the state machine accepts it.
     defined: BTreeMap<u32, Listed>,
-    /// True if the present batch may have changed the instruments.
+    /// True if the current batch may have changed the instruments.
     redefined: bool,
-    /// True if the present record starts a timeline.
+    /// True if the current record starts a timeline.
     starts_timeline: bool,
-    /// The first match number of the auction whose executions come now.
+    /// The first match number of the auction that is being uncrossed.
     cross_match: Option<u64>,
     /// The last broken trade. Both sides get an event for it, but the feed reports it once.
     last_broken: u64,
@@ -106,8 +106,8 @@ impl<O: Output> Feed<O> {
         self.publisher.into_output()
     }
 
-    /// Takes over the state that the log continues. A trading session is reported only from its beginning. Orders from
-    /// earlier sessions are known from here.
+    /// Initializes from the state that the log continues, including its live orders. A trading
+    /// session is published only from its beginning.
     pub fn begin(&mut self, machine: &StateMachine) {
         self.ledger.begin(machine);
         self.displays.begin(machine, &self.ledger);
@@ -145,7 +145,8 @@ impl<O: Output> Feed<O> {
         self.publisher.system(SystemCode::StartOfMarketHours);
     }
 
-    /// Adds all live orders, oldest first. Their restatements come by session, which is not their priority.
+    /// Publishes all live orders, oldest first. Their restatements arrive by session, which is not
+    /// their priority order.
     fn show_book(&mut self) {
         let live = self.ledger.live().map(|order| (order.reference, order.key));
         let mut live: Vec<_> = live.collect();
@@ -176,8 +177,9 @@ impl<O: Output> Feed<O> {
         }
     }
 
-    /// Reports an instrument defined in this batch. An order in it shows that its definition was accepted.
-    fn know(&mut self, instrument: u32) {
+    /// Publishes an instrument defined in this batch. An event for it proves that its definition
+    /// was accepted.
+    fn publish_definition(&mut self, instrument: u32) {
         if let Some(listed) = self.defined.remove(&instrument) {
             self.list(instrument, listed);
         }
@@ -185,7 +187,7 @@ impl<O: Output> Feed<O> {
 
     fn state(&mut self, instrument: u32, state: u8) {
         self.settle();
-        self.know(instrument);
+        self.publish_definition(instrument);
         if let Some(listed) = self.listed.get(&instrument).copied() {
             self.list(instrument, Listed { state, ..listed });
         }
@@ -194,7 +196,7 @@ impl<O: Output> Feed<O> {
         }
     }
 
-    /// Displays the orders of the present record that are still live.
+    /// Publishes the incoming order of the current record, if it is still live.
     fn settle(&mut self) {
         let Some(Incoming { key, original }) = self.incoming.take() else {
             return;
@@ -210,7 +212,7 @@ impl<O: Output> Feed<O> {
         }
     }
 
-    /// Updates what the market sees of an order.
+    /// Publishes any change to an order's displayed state.
     fn refresh(&mut self, key: &OrderKey) {
         let is_incoming = self.incoming.is_some_and(|incoming| incoming.key == *key);
         if !self.open || is_incoming {
@@ -222,10 +224,10 @@ impl<O: Output> Feed<O> {
         }
     }
 
-    /// Handles a new order, or a triggered stop, which acts like one.
-    fn comes(&mut self, touched: &Touched) {
+    /// Handles a new order, or a triggered stop, which behaves like one.
+    fn buffer_incoming(&mut self, touched: &Touched) {
         self.settle();
-        self.know(touched.after.instrument.0);
+        self.publish_definition(touched.after.instrument.0);
         self.incoming = Some(Incoming {
             key: touched.after.key,
             original: touched.original.map(|original| original.key),
@@ -239,7 +241,7 @@ impl<O: Output> Feed<O> {
                 event,
                 Event::Accepted(_) | Event::Replaced(_) | Event::PriorityUpdate(_)
             ) {
-                return self.comes(touched);
+                return self.buffer_incoming(touched);
             }
             return self.refresh(&order.key);
         };
@@ -247,11 +249,12 @@ impl<O: Output> Feed<O> {
         if let Some(original) = self.incoming.as_mut().and_then(|i| i.original.take()) {
             self.publisher.hide(&original);
         }
-        if is_of_an_auction(executed.liquidity) {
+        if is_auction_execution(executed.liquidity) {
             self.cross_match.get_or_insert(executed.match_number.0);
             self.publisher.crossed(executed, order);
         } else if executed.liquidity != b'R' {
-            // The order that took the shares is not reported, because its counterpart's message reports the trade.
+            // The aggressor's execution is not published, because the resting order's message
+            // reports the trade.
             self.publisher.executed(executed, order);
         }
     }
@@ -281,7 +284,7 @@ impl<O: Output> Feed<O> {
     }
 }
 
-fn is_of_an_auction(liquidity: u8) -> bool {
+fn is_auction_execution(liquidity: u8) -> bool {
     matches!(liquidity, b'O' | b'C' | b'H' | b'K')
 }
 

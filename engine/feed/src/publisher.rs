@@ -1,7 +1,8 @@
-//! Keeps the orders as the feed's readers know them, and writes the messages that change them.
+//! Mirrors the book that subscribers have built, and encodes the messages that change it.
 //!
-//! No message may remove more shares than a reader's order has, or name an order that the reader does not know.
-//! Therefore [`Publisher::show`] and [`Publisher::executed`] compare the present order with what was reported before.
+//! No message may remove more quantity than a subscriber's order has, or refer to an order that was
+//! not published. [`Publisher::show`] and [`Publisher::executed`] therefore compare the current
+//! order with its published state.
 
 use crate::ledger::{LiveOrder, OrderKey};
 use crate::{FeedError, Output};
@@ -40,11 +41,11 @@ pub struct Shown {
 pub struct Listed {
     pub symbol: [u8; 8],
     pub lot: u32,
-    /// The venue's letter for its trading state.
+    /// The venue's code for its trading state.
     pub state: u8,
 }
 
-/// ITCH's letter for a trading state. Call phases are quotes without trading.
+/// The ITCH code for a trading state. Call phases are "quotation only".
 pub fn action(state: u8) -> u8 {
     match state {
         b'T' => b'T',
@@ -102,7 +103,7 @@ impl<O: Output> Publisher<O> {
         self.error.take().map_or(Ok(()), Err)
     }
 
-    /// Begins a trading session without any displayed order. Returns whether the output wants it.
+    /// Begins a trading session with an empty book. Returns false if the output skips it.
     pub fn begin(&mut self, date: u32, session: &str, midnight: u64) -> bool {
         let is_wanted = self.output.begin(date, session);
         if is_wanted {
@@ -117,7 +118,7 @@ impl<O: Output> Publisher<O> {
         self.output.end();
     }
 
-    fn tell(&mut self, encode: impl FnOnce(&mut [u8]) -> usize) {
+    fn emit(&mut self, encode: impl FnOnce(&mut [u8]) -> usize) {
         let mut message = [0; MESSAGE_LENGTH_MAX];
         let length = encode(&mut message);
         self.output.message(&message[..length]);
@@ -131,7 +132,7 @@ impl<O: Output> Publisher<O> {
         }
     }
 
-    /// The feed's code of an instrument is its id.
+    /// The stock locate code of an instrument is its id.
     fn locate(&mut self, instrument: u32) -> u16 {
         u16::try_from(instrument).unwrap_or_else(|_| {
             self.error.get_or_insert(FeedError::Locate { instrument });
@@ -152,10 +153,10 @@ impl<O: Output> Publisher<O> {
             header: self.header(0),
             code: code as u8,
         };
-        self.tell(|out| message.encode(out));
+        self.emit(|out| message.encode(out));
     }
 
-    /// Describes an instrument. Fields that this venue does not know are "not available".
+    /// Publishes a Stock Directory message. Fields that this venue lacks are "not available".
     pub fn directory(&mut self, instrument: u32, listed: &Listed) {
         let locate = self.locate(instrument);
         let message = StockDirectory {
@@ -175,7 +176,7 @@ impl<O: Output> Publisher<O> {
             etp_leverage: 1,
             inverse: b'N',
         };
-        self.tell(|out| message.encode(out));
+        self.emit(|out| message.encode(out));
     }
 
     pub fn trading_action(&mut self, instrument: u32, listed: &Listed) {
@@ -187,10 +188,10 @@ impl<O: Output> Publisher<O> {
             reserved: b' ',
             reason: *b"    ",
         };
-        self.tell(|out| message.encode(out));
+        self.emit(|out| message.encode(out));
     }
 
-    /// Sets the number of shares that the market sees of an order.
+    /// Sets the displayed quantity of an order.
     pub fn show(&mut self, order: &LiveOrder, shares: u32) {
         let Some(shown) = self.shown.get(&order.key).copied() else {
             return self.add(order, shares);
@@ -199,7 +200,8 @@ impl<O: Output> Publisher<O> {
         if shares == 0 {
             self.hide(&order.key);
         } else if !same || shares > shown.shares {
-            // ITCH cannot add shares to an order. So it is removed, and added again after all others at its price.
+            // ITCH cannot increase an order's quantity, so delete the order and add it at the back
+            // of its level.
             self.hide(&order.key);
             self.add(order, shares);
         } else if shares < shown.shares {
@@ -208,7 +210,7 @@ impl<O: Output> Publisher<O> {
                 order_reference: shown.reference,
                 shares: shown.shares - shares,
             };
-            self.tell(|out| message.encode(out));
+            self.emit(|out| message.encode(out));
             self.shown.insert(order.key, Shown { shares, ..shown });
         }
     }
@@ -227,11 +229,11 @@ impl<O: Output> Publisher<O> {
             stock: order.symbol,
             price,
         };
-        self.tell(|out| message.encode(out));
-        self.remember(order, shares, locate);
+        self.emit(|out| message.encode(out));
+        self.record_shown(order, shares, locate);
     }
 
-    fn remember(&mut self, order: &LiveOrder, shares: u32, locate: u16) {
+    fn record_shown(&mut self, order: &LiveOrder, shares: u32, locate: u16) {
         let shown = Shown {
             locate,
             reference: order.reference,
@@ -248,7 +250,7 @@ impl<O: Output> Publisher<O> {
                 header: self.header(shown.locate),
                 order_reference: shown.reference,
             };
-            self.tell(|out| message.encode(out));
+            self.emit(|out| message.encode(out));
         }
     }
 
@@ -264,8 +266,8 @@ impl<O: Output> Publisher<O> {
                     shares,
                     price: self.price(order.price.0),
                 };
-                self.tell(|out| message.encode(out));
-                self.remember(order, shares, shown.locate);
+                self.emit(|out| message.encode(out));
+                self.record_shown(order, shares, shown.locate);
             }
             _ => {
                 self.hide(original);
@@ -291,17 +293,17 @@ impl<O: Output> Publisher<O> {
                 price: self.price(executed.price.0),
                 match_number: executed.match_number,
             };
-            self.tell(|out| message.encode(out));
+            self.emit(|out| message.encode(out));
         }
     }
 
-    /// Reports a trade of an order in an auction. Only its displayed shares are removed; the Cross Trade message has
-    /// the volume.
+    /// Reports an auction execution. Only the displayed quantity is removed; the Cross Trade
+    /// message carries the volume.
     pub fn crossed(&mut self, executed: &Executed, order: &LiveOrder) {
         self.take(executed, order, false);
     }
 
-    /// Removes the displayed shares of an execution. Returns their number.
+    /// Removes the displayed part of an execution. Returns that quantity.
     fn take(&mut self, executed: &Executed, order: &LiveOrder, printable: bool) -> u32 {
         let Some(shown) = self.shown.get(&order.key).copied() else {
             return 0;
@@ -317,7 +319,7 @@ impl<O: Output> Publisher<O> {
                 shares,
                 match_number,
             };
-            self.tell(|out| message.encode(out));
+            self.emit(|out| message.encode(out));
         } else {
             // An auction's volume comes with the Cross Trade message.
             let message = OrderExecutedWithPrice {
@@ -328,7 +330,7 @@ impl<O: Output> Publisher<O> {
                 printable: if printable { b'Y' } else { b'N' },
                 price,
             };
-            self.tell(|out| message.encode(out));
+            self.emit(|out| message.encode(out));
         }
         let left = shown.shares - shares;
         if left == 0 {
@@ -350,7 +352,7 @@ impl<O: Output> Publisher<O> {
             match_number: MatchNumber(cross.match_number),
             cross_type: cross.kind,
         };
-        self.tell(|out| message.encode(out));
+        self.emit(|out| message.encode(out));
     }
 
     pub fn imbalance(&mut self, instrument: u32, listed: &Listed, imbalance: &Imbalance) {
@@ -374,7 +376,7 @@ impl<O: Output> Publisher<O> {
             // Not available.
             price_variation: b' ',
         };
-        self.tell(|out| message.encode(out));
+        self.emit(|out| message.encode(out));
     }
 
     pub fn broken(&mut self, match_number: u64) {
@@ -382,7 +384,7 @@ impl<O: Output> Publisher<O> {
             header: self.header(0),
             match_number: MatchNumber(match_number),
         };
-        self.tell(|out| message.encode(out));
+        self.emit(|out| message.encode(out));
     }
 }
 

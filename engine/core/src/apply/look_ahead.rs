@@ -5,8 +5,8 @@
 //! reads.
 
 use crate::book;
-use crate::book::ahead::{Place, RING, STEP};
 use crate::book::pool::lane;
+use crate::book::prefetcher::{Bucket, RING, STEP};
 use crate::state::machine::StateMachine;
 use crate::state::session::owner;
 use crate::table::NONE;
@@ -19,44 +19,45 @@ use lockstep_record::command::{
 use lockstep_record::{FirmId, InstrumentId, Kind, RECORD_HEADER_LENGTH, SessionId, Side};
 
 /// A record takes its first step this many records before it is applied. For [`Far`].
-const FAR_DISTANCE: usize = book::ahead::Ahead::DISTANCE;
+const FAR_DISTANCE: usize = book::prefetcher::Ahead::DISTANCE;
 /// With [`Near`], a record takes its first step this many records before it is applied.
 const NEAR_DISTANCE: usize = 2;
-/// If the bounds allow fewer orders than this, [`Near`] is used. `Far` costs about 120 instructions for each record,
-/// which is more than it saves when the orders are in the second- and third-level caches anyway.
+/// [`Near`] is used if `open_orders_max` is below this. `Far` costs about 120 instructions per
+/// record, more than it saves when the orders fit in the L2 and L3 caches.
 const FAR_ORDERS_MIN: u32 = 1 << 17;
 
-/// Asks for the cache lines that the next records of a batch need. Takes one step for each record that is applied.
+/// Prefetches the cache lines that the next records of a batch need, one step per applied record.
 pub(crate) struct LookAhead<'a> {
     far: Option<Far<'a>>,
     near: Near<'a>,
     /// False for a batch of one record: there is no later record to prefetch for.
-    looks: bool,
+    enabled: bool,
 }
 
 impl<'a> LookAhead<'a> {
-    /// For the records of one batch. Does nothing before [`Self::begin`].
+    /// Creates the prefetcher for the records of one batch. It does nothing until [`Self::begin`].
     #[inline(always)]
     pub fn new(records: &'a [u8]) -> Self {
         Self {
             far: None,
             near: Near::new(records),
-            looks: false,
+            enabled: false,
         }
     }
 
-    /// Prefetches for the first records of the batch. `coming` are the bytes after the batch, if the caller has them.
+    /// Prefetches for the first records of the batch. `next_batch` holds the bytes of the next batch,
+    /// if available.
     ///
-    /// This is not a part of `new`, because a value that is changed before it is returned is copied with its
-    /// ring. An order that is alone in its batch would need a tenth more time.
+    /// This is separate from `new` because a value that is mutated before it is returned gets
+    /// copied, ring included. That would add 10 % to the time of a single-order batch.
     #[inline(always)]
-    pub fn begin(&mut self, machine: &StateMachine, record_count: u32, coming: &'a [u8]) {
+    pub fn begin(&mut self, machine: &StateMachine, record_count: u32, next_batch: &'a [u8]) {
         if record_count <= 1 {
             return;
         }
-        self.looks = true;
+        self.enabled = true;
         if machine.bounds.open_orders_max >= FAR_ORDERS_MIN {
-            let far = self.far.insert(Far::new(self.near.rest, coming));
+            let far = self.far.insert(Far::new(self.near.rest, next_batch));
             (0..FAR_DISTANCE).for_each(|_| far.step(machine));
         } else {
             (0..NEAR_DISTANCE).for_each(|_| self.near.step(machine));
@@ -68,19 +69,19 @@ impl<'a> LookAhead<'a> {
     pub fn step(&mut self, machine: &StateMachine) {
         if let Some(far) = &mut self.far {
             far.step(machine);
-        } else if self.looks {
+        } else if self.enabled {
             self.near.step(machine);
         }
     }
 }
 
-/// What the steps so far have found out about a record.
+/// What the prefetch steps have resolved so far for one record.
 #[derive(Clone, Copy)]
-struct Known {
-    place: Place,
-    /// Slot of the order that the record names, or `NONE` if the record enters a new order.
+struct Resolved {
+    bucket: Bucket,
+    /// Slot of the order that the record refers to, or `NONE` for a new order.
     slot: u32,
-    /// Where the search for the record's symbol begins.
+    /// Home slot of the record's symbol in the symbol table.
     symbol: u32,
     instrument: InstrumentId,
     session: SessionId,
@@ -90,8 +91,8 @@ struct Known {
     level: u32,
 }
 
-const UNKNOWN: Known = Known {
-    place: Place::FIRST,
+const UNRESOLVED: Resolved = Resolved {
+    bucket: Bucket::FIRST,
     slot: NONE,
     symbol: 0,
     instrument: InstrumentId(0),
@@ -102,75 +103,75 @@ const UNKNOWN: Known = Known {
     level: NONE,
 };
 
-/// The records of one batch that have taken their first step and are not yet applied.
+/// A four-stage prefetch pipeline over the records that are not yet applied.
 struct Far<'a> {
     /// Records that have not taken their first step.
     rest: &'a [u8],
-    /// Records of the next batch, which follow after `rest`.
-    coming: &'a [u8],
-    ring: [Known; RING],
-    looked: usize,
+    /// Records of the next batch, which follow `rest`.
+    next_batch: &'a [u8],
+    ring: [Resolved; RING],
+    step_count: usize,
 }
 
 impl<'a> Far<'a> {
-    pub fn new(records: &'a [u8], coming: &'a [u8]) -> Self {
+    pub fn new(records: &'a [u8], next_batch: &'a [u8]) -> Self {
         Self {
             rest: records,
-            coming,
-            ring: [UNKNOWN; RING],
-            looked: 0,
+            next_batch,
+            ring: [UNRESOLVED; RING],
+            step_count: 0,
         }
     }
 
     /// Takes the first step of the next record and the later steps of those before it.
     #[inline(always)]
     pub fn step(&mut self, machine: &StateMachine) {
-        let now = self.looked;
-        self.looked = now.wrapping_add(1);
-        self.ring[now % RING] = match glance(&mut self.rest) {
-            Some(glance) => machine.warm_named(&glance),
+        let now = self.step_count;
+        self.step_count = now.wrapping_add(1);
+        self.ring[now % RING] = match peek(&mut self.rest) {
+            Some(peek) => machine.warm_lookups(&peek),
             None => {
-                self.rest = core::mem::take(&mut self.coming);
-                UNKNOWN
+                self.rest = core::mem::take(&mut self.next_batch);
+                UNRESOLVED
             }
         };
-        machine.warm_found(&mut self.ring[now.wrapping_sub(STEP) % RING]);
-        machine.warm_around(&mut self.ring[now.wrapping_sub(2 * STEP) % RING]);
+        machine.warm_target(&mut self.ring[now.wrapping_sub(STEP) % RING]);
+        machine.warm_neighbours(&mut self.ring[now.wrapping_sub(2 * STEP) % RING]);
         let last = self.ring[now.wrapping_sub(3 * STEP) % RING];
         machine.pool.warm_tail(last.level, last.slot);
     }
 }
 
-/// The same for a smaller venue, with much less work: only the next two records of a batch, in two steps.
+/// A cheaper pipeline for smaller venues: two stages over the next two records of a batch.
 struct Near<'a> {
     rest: &'a [u8],
-    /// Place in the index for the oldest record that has taken its first step.
-    place: Place,
+    /// Index bucket of the oldest record that has taken its first step.
+    bucket: Bucket,
 }
 
 impl<'a> Near<'a> {
     pub fn new(records: &'a [u8]) -> Self {
         Self {
             rest: records,
-            place: Place::FIRST,
+            bucket: Bucket::FIRST,
         }
     }
 
     /// Takes the first step of the next record and the second of the one before it.
     #[inline(always)]
     pub fn step(&mut self, machine: &StateMachine) {
-        let slot = machine.pool.warm_order(self.place);
+        let slot = machine.pool.warm_order(self.bucket);
         prefetch(&machine.details, slot as usize);
-        if let Some(glance) = glance(&mut self.rest) {
-            self.place = machine.warm_owner(glance.session, glance.number);
+        if let Some(peek) = peek(&mut self.rest) {
+            self.bucket = machine.warm_owner(peek.session, peek.number);
         }
     }
 }
 
-/// What a record may contain. Nothing here is checked.
-struct Glance {
+/// Unvalidated fields of a record, used only as prefetch hints.
+struct RawFields {
     session: SessionId,
-    /// Number of the order that the record names.
+    /// Number of the order that the record refers to.
     number: u32,
     symbol: [u8; 8],
     side: u8,
@@ -187,9 +188,9 @@ const SIDE: usize = BODY + offset_of!(ArchivedEnterOrder, side);
 const PRICE: usize = BODY + offset_of!(ArchivedEnterOrder, price);
 
 /// Bytes that are read from the start of a record, whatever its kind.
-const SEEN: usize = 56;
+const PEEK_LENGTH: usize = 56;
 
-const _: () = assert!(SYMBOL + 8 <= SEEN && SIDE < SEEN && PRICE + 4 <= SEEN);
+const _: () = assert!(SYMBOL + 8 <= PEEK_LENGTH && SIDE < PEEK_LENGTH && PRICE + 4 <= PEEK_LENGTH);
 
 /// Offset of the order's number, by the last two bits of the kind.
 const NUMBERS: [usize; 4] = {
@@ -204,12 +205,12 @@ const NUMBERS: [usize; 4] = {
     numbers
 };
 
-/// Reads, without checks, what may be in the record at the start of `rest`, and moves `rest` to the next record. `None`
-/// near the end.
+/// Reads the unvalidated fields of the record at the start of `rest`, and advances `rest` to the
+/// next record. Returns `None` if too few bytes remain.
 #[inline(always)]
-fn glance(rest: &mut &[u8]) -> Option<Glance> {
-    let bytes: &[u8; SEEN] = rest.first_chunk()?;
-    // These offsets are in the record's byte table.
+fn peek(rest: &mut &[u8]) -> Option<RawFields> {
+    let bytes: &[u8; PEEK_LENGTH] = rest.first_chunk()?;
+    // The offsets are those of the record header layout.
     let word = |at: usize| {
         let bytes = bytes.get(at..at + 4).and_then(|b| b.first_chunk());
         bytes.map_or(0, |bytes| u32::from_le_bytes(*bytes))
@@ -218,7 +219,7 @@ fn glance(rest: &mut &[u8]) -> Option<Glance> {
     *rest = rest.get(length..).unwrap_or(&[]);
     let mut symbol = [0; 8];
     symbol.copy_from_slice(&bytes[SYMBOL..SYMBOL + 8]);
-    Some(Glance {
+    Some(RawFields {
         session: SessionId(word(8)),
         number: word(NUMBERS[usize::from(bytes[4]) % 4]),
         symbol,
@@ -228,22 +229,22 @@ fn glance(rest: &mut &[u8]) -> Option<Glance> {
 }
 
 impl StateMachine {
-    /// Prefetches the session, and the places where the searches in the index and in the symbol table begin.
+    /// Prefetches the session, the index bucket and the home slot of the symbol.
     #[inline(always)]
-    fn warm_named(&self, glance: &Glance) -> Known {
-        Known {
-            place: self.warm_owner(glance.session, glance.number),
-            symbol: self.instruments.warm_symbol(glance.symbol),
-            session: glance.session,
-            side: select_unpredictable(glance.side == b'B', Side::Buy, Side::Sell),
-            price: glance.price,
-            ..UNKNOWN
+    fn warm_lookups(&self, peek: &RawFields) -> Resolved {
+        Resolved {
+            bucket: self.warm_owner(peek.session, peek.number),
+            symbol: self.instruments.warm_symbol(peek.symbol),
+            session: peek.session,
+            side: select_unpredictable(peek.side == b'B', Side::Buy, Side::Sell),
+            price: peek.price,
+            ..UNRESOLVED
         }
     }
 
-    /// Prefetches the session, and the place where the index may have this order of the session.
+    /// Prefetches the session and the index bucket of its order with this number.
     #[inline(always)]
-    fn warm_owner(&self, session: SessionId, number: u32) -> Place {
+    fn warm_owner(&self, session: SessionId, number: u32) -> Bucket {
         self.sessions.warm(session);
         if self.risk.tracking {
             self.risk.warm_session(session);
@@ -254,43 +255,44 @@ impl StateMachine {
 
     /// Prefetches the order, or the instrument of a new order.
     #[inline(always)]
-    fn warm_found(&self, known: &mut Known) {
-        known.slot = self.pool.warm_order(known.place);
-        prefetch(&self.details, known.slot as usize);
-        let (firm, last_order) = self.sessions.glance(known.session);
-        known.firm = firm;
+    fn warm_target(&self, resolved: &mut Resolved) {
+        resolved.slot = self.pool.warm_order(resolved.bucket);
+        prefetch(&self.details, resolved.slot as usize);
+        let (firm, last_order) = self.sessions.peek(resolved.session);
+        resolved.firm = firm;
         prefetch(&self.details, last_order as usize);
-        known.instrument = self.instruments.glance(known.symbol);
+        resolved.instrument = self.instruments.peek(resolved.symbol);
         self.instruments
-            .warm(known.instrument, lane(known.side, false));
+            .warm(resolved.instrument, lane(resolved.side, false));
     }
 
-    /// Prefetches what is linked to the order: its neighbours on its level and in its session's list, its level, its
-    /// instrument and its firm. For a new order, the same of the place where it will rest.
+    /// Prefetches what is linked to the order: its neighbours on its level and in its session's
+    /// list, its level, its instrument and its firm. For a new order, prefetches the level at which
+    /// it will rest.
     #[inline(always)]
-    fn warm_around(&self, known: &mut Known) {
-        let enters = known.slot == NONE;
-        let order = self.pool.warm_links(known.slot);
-        let instrument = select_unpredictable(enters, known.instrument, order.instrument());
-        let lane = select_unpredictable(enters, lane(known.side, false), order.lane());
+    fn warm_neighbours(&self, resolved: &mut Resolved) {
+        let enters = resolved.slot == NONE;
+        let order = self.pool.warm_links(resolved.slot);
+        let instrument = select_unpredictable(enters, resolved.instrument, order.instrument());
+        let lane = select_unpredictable(enters, lane(resolved.side, false), order.lane());
         self.instruments.warm(instrument, lane);
         let rests = self
             .instruments
-            .glance_at(known.instrument)
-            .map_or(NONE, |place| {
-                let tick = known.price / place.tick_size.max(1);
-                self.pool.level_at(&place.book, known.side, tick)
+            .get_clamped(resolved.instrument)
+            .map_or(NONE, |listing| {
+                let tick = resolved.price / listing.tick_size.max(1);
+                self.pool.level_at(&listing.book, resolved.side, tick)
             });
-        known.level = select_unpredictable(enters, rests, order.level);
-        self.pool.levels.warm(known.level);
+        resolved.level = select_unpredictable(enters, rests, order.level);
+        self.pool.levels.warm(resolved.level);
         let last = self.details.len().saturating_sub(1);
-        let Some(detail) = self.details.get((known.slot as usize).min(last)) else {
+        let Some(detail) = self.details.get((resolved.slot as usize).min(last)) else {
             return;
         };
         prefetch(&self.details, detail.prev as usize);
         prefetch(&self.details, detail.next as usize);
         if self.risk.tracking {
-            let firm = select_unpredictable(enters, known.firm, detail.firm());
+            let firm = select_unpredictable(enters, resolved.firm, detail.firm());
             self.risk.warm_firm(firm, instrument);
         }
     }

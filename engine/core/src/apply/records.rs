@@ -1,4 +1,4 @@
-//! Checks who may send a record, and calls the rule for it. The rules are in `rules`, each in its own file.
+//! Checks the sender of a record and dispatches it to its rule in `rules`.
 
 use crate::error::ApplyError;
 use crate::rules::options::{Halt, Options};
@@ -33,9 +33,10 @@ impl StateMachine {
                 partition,
             });
         }
-        // The most frequent kinds come first. The first two are compared instead of using the jump table: nobody can
-        // predict which of them comes next, and a mispredicted comparison costs less than a mispredicted jump. In these
-        // branches the compiler knows that there are no options, and leaves out the code for them.
+        // The most frequent kinds come first. The first two use comparisons instead of the jump
+        // table: their order is unpredictable, and a mispredicted conditional branch costs less
+        // than a mispredicted indirect jump. These branches pass constant empty options, so the
+        // compiler removes the option handling.
         let plain = record.parts().is_empty();
         if header.kind == Kind::ENTER_ORDER && plain {
             if let Some((session, body)) = self.request::<EnterOrder, S>(record, out)? {
@@ -48,12 +49,12 @@ impl StateMachine {
             }
             Ok(())
         } else {
-            self.apply_seldom(record, out)
+            self.apply_uncommon(record, out)
         }
     }
 
     #[inline(never)]
-    fn apply_seldom<S: EventSink>(
+    fn apply_uncommon<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
@@ -150,7 +151,7 @@ impl StateMachine {
                 })?;
                 beyond.map_or(Ok(()), Err)
             }
-            // In its only valid place, `apply_start_timeline` takes it.
+            // Valid only as the first record of a term, where `apply_start_timeline` consumes it.
             Kind::START_TIMELINE => {
                 self.operator::<StartTimeline, S>(record, out, |_, _, _, _| Err(Refusal::Value))
             }
@@ -162,10 +163,10 @@ impl StateMachine {
             }
             Kind::SKIP_RECORD => self.operator::<SkipRecord, S>(record, out, Self::skip_record),
             Kind::ACTIVATE_FEATURE => {
-                self.change_of_rules::<ActivateFeature, S>(record, out, Self::activate_or_ask)
+                self.feature_command::<ActivateFeature, S>(record, out, Self::activate_or_defer)
             }
             Kind::CONFIRM_FEATURE => {
-                self.change_of_rules::<ConfirmFeature, S>(record, out, Self::confirm_feature)
+                self.feature_command::<ConfirmFeature, S>(record, out, Self::confirm_feature)
             }
             Kind::SET_FEATURE_OPERATORS => {
                 self.operator::<SetFeatureOperators, S>(record, out, Self::set_feature_operators)
@@ -174,16 +175,17 @@ impl StateMachine {
                 self.operator::<SetProtocolLevel, S>(record, out, Self::set_protocol_level)
             }
             Kind::REVERT_FEATURE => {
-                self.operator::<RevertFeature, S>(record, out, Self::revert_or_ask)
+                self.operator::<RevertFeature, S>(record, out, Self::revert_or_defer)
             }
             Kind::FINALISE_FEATURE => {
-                self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_ask)
+                self.operator::<FinaliseFeature, S>(record, out, Self::finalise_or_defer)
             }
             _ => self.unknown(record, out),
         }
     }
 
-    /// Applies the first record of a term if it starts a timeline. Then returns the records after it.
+    /// If the first record of a term starts a timeline, applies it and returns the remaining
+    /// records.
     #[cold]
     #[inline(never)]
     pub(super) fn apply_start_timeline<'a, S: EventSink>(
@@ -205,8 +207,9 @@ impl StateMachine {
         Ok(Some(after))
     }
 
-    /// Handles a record whose kind or version is not known, as its policy says. Records that only an inactive feature
-    /// knows come here too: so a program with the feature does the same as one without it.
+    /// Handles a record of unknown kind or version according to its policy. Records of an inactive
+    /// feature also count as unknown, so that binaries with and without the feature behave
+    /// identically.
     #[cold]
     fn unknown<S: EventSink>(
         &mut self,
@@ -218,7 +221,7 @@ impl StateMachine {
             Policy::Ignore => Ok(()),
             Policy::Reject if header.source.session == SessionId::NONE => {
                 self.check_parts(record, OPERATOR_PARTS)?;
-                self.answer_operator(record, Some(Refusal::UnknownKind), out);
+                self.report_operator_result(record, Some(Refusal::UnknownKind), out);
                 Ok(())
             }
             Policy::Reject => self.reject_unknown(record, out),
@@ -230,7 +233,7 @@ impl StateMachine {
         }
     }
 
-    /// Rejects a client's request of a kind or version that is not known. Its number is used up.
+    /// Rejects a client request of unknown kind or version, and consumes its user reference number.
     fn reject_unknown<S: EventSink>(
         &mut self,
         record: &Record<'_>,
@@ -244,14 +247,14 @@ impl StateMachine {
         }
         let session = record.header().source.session;
         if let Some(number) = record.user_ref_num()
-            && self.take_number(session, number, &options)
+            && self.consume_number(session, number, &options)
         {
             self.reject_request(session, number, &options, RejectReason::Other, out);
         }
         Ok(())
     }
 
-    /// Handles a record which has kind `B` but not the body of `B`.
+    /// Handles a record of kind `B` whose version or body length does not match `B`.
     #[cold]
     fn no_body<B: Body, S: EventSink>(
         &mut self,
@@ -326,7 +329,7 @@ impl StateMachine {
         true
     }
 
-    /// Handles a record of the gateway about a connection.
+    /// Handles a connection event that the gateway sequenced.
     fn system<B: Body, S: EventSink>(
         &mut self,
         record: &Record<'_>,
@@ -341,7 +344,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Handles a record of the operator. `handle` carries it out or returns why not.
+    /// Handles an operator command. `handle` executes it or returns the refusal.
     fn operator<B: Body, S: EventSink>(
         &mut self,
         record: &Record<'_>,
@@ -365,12 +368,13 @@ impl StateMachine {
         } else {
             handle(self, record, body, out).err()
         };
-        self.answer_operator(record, refusal, out);
+        self.report_operator_result(record, refusal, out);
         Ok(())
     }
 
-    /// Like [`Self::operator`], for a record that may need a feature which this program lacks. That is an error.
-    fn change_of_rules<B: Body, S: EventSink>(
+    /// Like [`Self::operator`], for a record that may need a feature that this binary lacks, which
+    /// is a fatal error.
+    fn feature_command<B: Body, S: EventSink>(
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
@@ -391,8 +395,8 @@ impl StateMachine {
         lacking.map_or(Ok(()), Err)
     }
 
-    /// Counts a refusal. Reports the result of the record if its sender asked for this.
-    fn answer_operator<S: EventSink>(
+    /// Counts a refusal, and reports the result of the record if it carries a request id.
+    fn report_operator_result<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         refusal: Option<Refusal>,
@@ -468,12 +472,12 @@ impl StateMachine {
             }
             self.grow(&bounds);
         }
-        self.answer_operator(record, refusal, out);
+        self.report_operator_result(record, refusal, out);
         Ok(())
     }
 }
 
-/// Parts that records of operators may carry.
+/// Parts that operator records may carry.
 const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::OPERATOR,
     PartTag::OPERATOR_REQUEST,

@@ -27,19 +27,23 @@ pub struct OrderBooks {
     books: Vec<Lines>,
 }
 
-/// A book which shares no cache line with another book.
+/// A book that shares no cache line with another book.
 #[derive(Debug)]
 #[repr(C, align(64))]
 struct Lines(Book);
 
 impl OrderBooks {
-    /// Creates the books and allocates all memory that they will ever use. The bounds are for all books together.
+    /// Creates the books and allocates all memory that they will ever use. The capacity is shared
+    /// by all books.
     ///
-    /// Panics if a bound is above its maximum, or if the number of books is 0 or above 2^30.
+    /// # Panics
+    ///
+    /// If a capacity exceeds [`super::ORDERS_MAX`] or [`super::LEVELS_MAX`], or if `books` is 0 or
+    /// above 2^30.
     pub fn new(bounds: BookBounds, books: u32) -> Self {
         assert!(
             (1..=1 << 30).contains(&books),
-            "a book at least, and an order holds its book in 30 bits"
+            "the number of books must be between 1 and 2^30, got {books}"
         );
         let mut pool = OrderPool::new();
         pool.grow(bounds.orders_max, bounds.levels_max, 0);
@@ -49,7 +53,12 @@ impl OrderBooks {
         }
     }
 
-    /// Adds an order to a book, as [`super::OrderBook::add`] does.
+    /// Adds a limit order to a book, like [`super::OrderBook::add`].
+    ///
+    /// # Errors
+    ///
+    /// [`BookError::NoBook`] if `book` is out of range, and the errors of
+    /// [`super::OrderBook::add`].
     #[inline(always)]
     pub fn add<S: TradeSink>(
         &mut self,
@@ -66,29 +75,30 @@ impl OrderBooks {
         self.pool.add(at, key, side, tick, quantity, sink)
     }
 
-    /// Cancels an order in whichever book it is, as [`super::OrderBook::cancel`] does.
+    /// Cancels an order in any book, like [`super::OrderBook::cancel`].
     #[inline(always)]
     pub fn cancel(&mut self, key: OrderKey) -> Option<LiveOrder> {
-        let (slot, place) = self.pool.find_place(key.owner, key.number);
+        let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         (slot != NONE).then(|| {
             let book = &mut self.books[self.pool.order(slot).book() as usize].0;
             let order = self.pool.live_order(slot);
-            self.pool.remove_at(book, slot, place);
+            self.pool.remove_at(book, slot, bucket);
             order
         })
     }
 
-    /// Reduces an order in whichever book it is, as [`super::OrderBook::reduce`] does.
+    /// Reduces an order in any book, like [`super::OrderBook::reduce`] and with the same errors.
     pub fn reduce(&mut self, key: OrderKey, open: u32) -> Result<u32, BookError> {
-        let (slot, place) = self.pool.find_place(key.owner, key.number);
+        let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {
             return Err(BookError::NotLive);
         }
         let book = &mut self.books[self.pool.order(slot).book() as usize].0;
-        Ok(self.pool.lower(book, slot, place, open))
+        Ok(self.pool.lower(book, slot, bucket, open))
     }
 
-    /// Replaces an order within its book, as [`super::OrderBook::replace`] does.
+    /// Replaces an order within its book, like [`super::OrderBook::replace`] and with the same
+    /// errors.
     #[inline(always)]
     pub fn replace<S: TradeSink>(
         &mut self,
@@ -99,25 +109,25 @@ impl OrderBooks {
         sink: &mut S,
     ) -> Result<u32, BookError> {
         OrderPool::check(new.number, tick, quantity)?;
-        let (slot, place) = self.pool.find_place(key.owner, key.number);
+        let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {
             return Err(BookError::NotLive);
         }
         let book = &mut self.books[self.pool.order(slot).book() as usize].0;
         self.pool
-            .replace_at(book, slot, place, new, tick, quantity, sink)
+            .replace_at(book, slot, bucket, new, tick, quantity, sink)
     }
 
-    /// Announces a future operation, as [`super::OrderBook::announce`] does. `book` is the book of a new order; for
-    /// other operations it may be any number.
+    /// Hints an upcoming operation, like [`super::OrderBook::announce`]. `book` is the book of a
+    /// new order; for other operations it may be any number.
     #[inline(always)]
-    pub fn announce(&self, ahead: &mut Ahead, book: u32, coming: &Coming) {
+    pub fn announce(&self, ahead: &mut Ahead, book: u32, hint: &Coming) {
         let last = self.books.len() - 1;
         let at = |id: u32| &self.books[(id as usize).min(last)].0;
-        ahead.announce::<true>(&self.pool, (book, coming), at);
+        ahead.announce::<true>(&self.pool, (book, hint), at);
     }
 
-    /// Side, price and open shares of a live order, in whichever book it is.
+    /// Side, price and open quantity of a live order in any book.
     #[inline]
     pub fn order(&self, key: OrderKey) -> Option<LiveOrder> {
         let slot = self.pool.find(key.owner, key.number);
@@ -129,7 +139,7 @@ impl OrderBooks {
         self.books.get(book as usize)?.0.best(side)
     }
 
-    /// Levels of a side of a book, best first: (tick, open shares, orders).
+    /// Price levels of one side of a book, best first, as (tick, open quantity, order count).
     pub fn depth(&self, book: u32, side: Side) -> impl Iterator<Item = (u32, u64, u32)> + '_ {
         let book = self.books.get(book as usize).into_iter();
         book.flat_map(move |book| depth(&self.pool, &book.0, lane(side, false)))
@@ -140,11 +150,12 @@ impl OrderBooks {
         self.pool.live()
     }
 
+    /// Returns whether no book has a live order.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Checks every book. The error says what is wrong.
+    /// Checks every book in linear time. The error describes the violated invariant.
     pub fn check_invariants(&self) -> Result<(), &'static str> {
         let (mut orders, mut levels) = (0, 0);
         for Lines(book) in &self.books {

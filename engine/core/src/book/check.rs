@@ -4,7 +4,7 @@ use super::pool::{Book, LANES, OrderPool};
 use crate::table::NONE;
 
 impl OrderPool {
-    /// Checks one book; returns its number of orders and levels, or what is wrong.
+    /// Checks one book. Returns its numbers of orders and levels, or the violated invariant.
     pub fn check_book(&self, book: &Book) -> Result<(u32, u32), &'static str> {
         let mut counts = (0, 0);
         for lane in 0..LANES {
@@ -49,7 +49,7 @@ impl OrderPool {
         for slot in self.level_orders(id) {
             let order = self.order(slot);
             if order.open == 0 {
-                return Err("a resting order has nothing open");
+                return Err("a resting order has no open quantity");
             }
             if order.level != id || order.book() != book.id || order.lane() != lane {
                 return Err("an order is not on the level that holds it");
@@ -65,7 +65,7 @@ impl OrderPool {
             last = slot;
         }
         if level.tail != last || level.quantity != quantity {
-            return Err("a level's tail or quantity is not that of its orders");
+            return Err("a level's tail or quantity does not match its orders");
         }
         Ok(count)
     }

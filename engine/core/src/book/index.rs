@@ -4,20 +4,21 @@
 //! outcome.
 //!
 //! # How it works
-//! The number of buckets in use grows with the number of live orders: one bucket at a time is split in two (linear
-//! hashing). So a small book keeps its index in the processor's cache, and no insertion ever waits until the whole
-//! table is rebuilt. Sixteen successive numbers of one owner use neighbouring buckets, because clients count upwards.
-//! The rest of the hash has a secret key, so that no client can choose numbers that collide.
+//! The table uses linear hashing: as the number of live orders grows, one bucket at a time is
+//! split. A small book therefore keeps its index in the CPU cache, and no insertion waits for a
+//! full rehash. Sixteen consecutive numbers of one owner use adjacent buckets, because clients
+//! number their orders sequentially. The rest of the hash is keyed, so that a client cannot choose
+//! colliding numbers.
 
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
 
-/// Successive numbers which have neighbouring buckets. Their buckets fill one cache line.
+/// How many consecutive numbers have adjacent buckets. These buckets fill one cache line.
 const GROUP: u32 = 16;
 /// Buckets for each live order.
-const ROOM: usize = 2;
+const BUCKETS_PER_ORDER: usize = 2;
 /// Buckets that are always in use.
 const BUCKETS_MIN: usize = 1024;
 
@@ -25,11 +26,11 @@ const BUCKETS_MIN: usize = 1024;
 pub(crate) struct OrderIndex {
     /// First order of each bucket, or `NONE`.
     heads: Vec<u32>,
-    /// By order: the next one of its bucket, or `NONE`.
+    /// The next order in the same bucket, or `NONE`, by slot.
     next: Vec<u32>,
     /// Buckets in use.
     used: usize,
-    /// A power of two less one, at least `used - 1` and below `2 × used`.
+    /// A power of two minus one, at least `used - 1` and below `2 × used`.
     mask: usize,
     live: usize,
     seed: u64,
@@ -37,13 +38,13 @@ pub(crate) struct OrderIndex {
 
 /// The bucket of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Place(u32);
+pub(crate) struct Bucket(u32);
 
-impl Place {
+impl Bucket {
     pub const FIRST: Self = Self(0);
 }
 
-/// Every bit of the key reaches the lowest bits of the result, from which buckets are taken.
+/// Mixes every bit of the key into the low bits of the result, which select the bucket.
 #[inline(always)]
 fn mix(key: u64) -> u64 {
     let product = u128::from(key ^ 0x9E37_79B9_7F4A_7C15) * 0xA076_1D64_78BD_642F;
@@ -64,56 +65,56 @@ impl OrderIndex {
         index
     }
 
-    /// Bytes of table for each order that it has room for.
+    /// Bytes of table per order of capacity.
     pub const fn bytes_per_order() -> usize {
-        (ROOM + 1) * size_of::<u32>()
+        (BUCKETS_PER_ORDER + 1) * size_of::<u32>()
     }
 
-    /// Makes room for `orders_max` keys; `live` are those in the table now, as (owner, number, order).
-    /// `seed` keys the hash.
+    /// Grows the capacity to `orders_max` keys and rehashes with `seed`. `live` yields the current
+    /// entries as (owner, number, slot).
     pub fn grow(
         &mut self,
         orders_max: u32,
         seed: u64,
         live: impl Iterator<Item = (u32, u32, u32)> + Clone,
     ) {
-        let buckets = (orders_max as usize * ROOM).max(BUCKETS_MIN);
+        let buckets = (orders_max as usize * BUCKETS_PER_ORDER).max(BUCKETS_MIN);
         self.heads.clear();
         self.next.clear();
-        grown(&mut self.heads, buckets, NONE);
-        grown(&mut self.next, orders_max as usize, NONE);
+        grow_table(&mut self.heads, buckets, NONE);
+        grow_table(&mut self.next, orders_max as usize, NONE);
         self.seed = seed;
         self.live = live.clone().count();
-        self.used = (self.live * ROOM).clamp(BUCKETS_MIN, buckets);
+        self.used = (self.live * BUCKETS_PER_ORDER).clamp(BUCKETS_MIN, buckets);
         self.mask = self.used.next_power_of_two() - 1;
         for (owner, number, order) in live {
-            self.link(self.place(owner, number), order);
+            self.link(self.bucket(owner, number), order);
         }
     }
 
     #[inline(always)]
-    fn place(&self, owner: u32, number: u32) -> Place {
+    fn bucket(&self, owner: u32, number: u32) -> Bucket {
         let group = u64::from(owner) << 32 | u64::from(number / GROUP);
         // The hash also permutes the buckets within a line: numbers in steps of 16 use all of them.
         let hash = mix(group ^ self.seed) ^ u64::from(number % GROUP);
         let bucket = hash as usize & self.mask;
-        // A bucket that has not been split off yet: its orders are in the lower one.
+        // If the bucket has not been split off yet, its orders are still in the lower bucket.
         let bucket = select_unpredictable(bucket < self.used, bucket, bucket & (self.mask >> 1));
-        Place(bucket as u32)
+        Bucket(bucket as u32)
     }
 
-    /// Reads what a search for this key will read first.
+    /// Loads the bucket of a key, to bring it into the cache.
     #[inline(always)]
-    pub fn look_at_place(&self, owner: u32, number: u32) -> u32 {
-        self.at(self.place(owner, number))
+    pub fn touch_bucket(&self, owner: u32, number: u32) -> u32 {
+        self.at(self.bucket(owner, number))
     }
 
-    /// Prefetches the line of a key's bucket; see [`crate::book::ahead`].
+    /// Prefetches the line of a key's bucket; see [`crate::book::prefetcher`].
     #[inline(always)]
-    pub fn warm(&self, owner: u32, number: u32) -> Place {
-        let place = self.place(owner, number);
-        prefetch(&self.heads, place.0 as usize);
-        place
+    pub fn warm(&self, owner: u32, number: u32) -> Bucket {
+        let bucket = self.bucket(owner, number);
+        prefetch(&self.heads, bucket.0 as usize);
+        bucket
     }
 
     /// Prefetches an order's link, which its removal reads.
@@ -124,24 +125,24 @@ impl OrderIndex {
 
     /// The first order of a bucket, whatever its key is, or `NONE`.
     #[inline(always)]
-    pub fn at(&self, place: Place) -> u32 {
-        self.heads.get(place.0 as usize).copied().unwrap_or(NONE)
+    pub fn at(&self, bucket: Bucket) -> u32 {
+        self.heads.get(bucket.0 as usize).copied().unwrap_or(NONE)
     }
 
-    /// Finds the order with this key, or `NONE`, and its bucket. `is_it` returns whether an order of the table has the
+    /// Finds the order with this key, or `NONE`, and its bucket. `has_key` returns whether an order of the table has the
     /// key.
     #[inline(always)]
-    pub fn find(&self, owner: u32, number: u32, is_it: impl Fn(u32) -> bool) -> (u32, Place) {
-        let place = self.place(owner, number);
-        let mut order = self.heads[place.0 as usize];
-        while order != NONE && !is_it(order) {
+    pub fn find(&self, owner: u32, number: u32, has_key: impl Fn(u32) -> bool) -> (u32, Bucket) {
+        let bucket = self.bucket(owner, number);
+        let mut order = self.heads[bucket.0 as usize];
+        while order != NONE && !has_key(order) {
             order = self.next[order as usize];
         }
-        (order, place)
+        (order, bucket)
     }
 
-    /// Adds a key that is not in the table. `key_of` gives the (owner, number) of any order of the table, this
-    /// one included. The caller keeps the number of keys within the bound.
+    /// Adds a key that is not in the table. `key_of` returns the (owner, number) of any order in
+    /// the table, including this one. The caller keeps the number of keys within the capacity.
     #[inline(always)]
     pub fn insert(
         &mut self,
@@ -150,24 +151,24 @@ impl OrderIndex {
         order: u32,
         key_of: impl Fn(u32) -> (u32, u32),
     ) {
-        self.link(self.place(owner, number), order);
+        self.link(self.bucket(owner, number), order);
         self.live += 1;
-        if self.live * ROOM > self.used {
+        if self.live * BUCKETS_PER_ORDER > self.used {
             self.widen(key_of);
         }
     }
 
     #[inline(always)]
-    fn link(&mut self, place: Place, order: u32) {
-        let head = &mut self.heads[place.0 as usize];
+    fn link(&mut self, bucket: Bucket, order: u32) {
+        let head = &mut self.heads[bucket.0 as usize];
         self.next[order as usize] = *head;
         *head = order;
     }
 
-    /// Takes more buckets into use if one more order needs them.
+    /// Splits buckets until there are enough for the live orders.
     #[inline(never)]
     fn widen(&mut self, key_of: impl Fn(u32) -> (u32, u32)) {
-        let wanted = (self.live * ROOM).min(self.heads.len());
+        let wanted = (self.live * BUCKETS_PER_ORDER).min(self.heads.len());
         while self.used < wanted {
             if self.used > self.mask {
                 self.mask = 2 * self.mask + 1;
@@ -178,7 +179,7 @@ impl OrderIndex {
             while order != NONE {
                 let next = self.next[order as usize];
                 let (owner, number) = key_of(order);
-                self.link(self.place(owner, number), order);
+                self.link(self.bucket(owner, number), order);
                 order = next;
             }
         }
@@ -187,15 +188,15 @@ impl OrderIndex {
     /// Removes a key that is in the table for `order`.
     #[inline(always)]
     pub fn remove(&mut self, owner: u32, number: u32, order: u32) {
-        self.remove_at(self.place(owner, number), order);
+        self.remove_at(self.bucket(owner, number), order);
     }
 
     /// Removes an order from the bucket where `find` has just found it.
     #[inline(always)]
-    pub fn remove_at(&mut self, place: Place, order: u32) {
+    pub fn remove_at(&mut self, bucket: Bucket, order: u32) {
         let next = self.next[order as usize];
         self.live -= 1;
-        let head = &mut self.heads[place.0 as usize];
+        let head = &mut self.heads[bucket.0 as usize];
         if *head == order {
             *head = next;
             return;
@@ -225,8 +226,8 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 60, failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// Compares the table with an ordered map while it becomes full and empty, and gets room for twice as many
-        /// keys. Every key is found, and no key that is not there.
+        /// Compares the table with an ordered map while it fills, empties and doubles its capacity.
+        /// Exactly the inserted keys are found.
         #[test]
         fn agrees_with_a_map(steps in proptest::collection::vec(key(), 1..3_000), grows_at in 0..3_000usize) {
             const KEYS: u32 = 1_000;
@@ -241,15 +242,15 @@ mod tests {
                     index.grow(2 * KEYS, 6, live);
                     free.extend(KEYS..2 * KEYS);
                 }
-                let is_it = |order: u32| keys[order as usize] == (owner, number);
-                let (found, place) = index.find(owner, number, is_it);
+                let has_key = |order: u32| keys[order as usize] == (owner, number);
+                let (found, bucket) = index.find(owner, number, has_key);
                 prop_assert_eq!((found != NONE).then_some(found), map.get(&(owner, number)).copied());
                 if found != NONE {
                     map.remove(&(owner, number));
                     if number.is_multiple_of(2) {
                         index.remove(owner, number, found);
                     } else {
-                        index.remove_at(place, found);
+                        index.remove_at(bucket, found);
                     }
                     free.push(found);
                 } else if let Some(order) = free.pop() {
@@ -259,8 +260,8 @@ mod tests {
                 }
             }
             for (&(owner, number), &order) in &map {
-                let is_it = |order: u32| keys[order as usize] == (owner, number);
-                prop_assert_eq!(index.find(owner, number, is_it).0, order);
+                let has_key = |order: u32| keys[order as usize] == (owner, number);
+                prop_assert_eq!(index.find(owner, number, has_key).0, order);
             }
             for ((owner, number), order) in map {
                 index.remove(owner, number, order);
@@ -269,8 +270,8 @@ mod tests {
         }
     }
 
-    /// A search for an order meets few other orders, however a client spaces its numbers, in a full table and in a
-    /// nearly empty one.
+    /// Chains stay short however a client spaces its numbers, in a full table and in a nearly empty
+    /// one.
     #[test]
     fn dense_and_sparse_numbers_have_short_chains() {
         for step in [
@@ -283,22 +284,25 @@ mod tests {
                 for order in 0..50_000u32 {
                     index.insert(1, number(order), order, |order| (1, number(order)));
                 }
-                let looked_at = core::cell::Cell::new(0);
+                let compared = core::cell::Cell::new(0);
                 for order in 0..50_000u32 {
-                    let is_it = |other: u32| {
-                        looked_at.set(looked_at.get() + 1);
+                    let has_key = |other: u32| {
+                        compared.set(compared.get() + 1);
                         other == order
                     };
-                    assert_eq!(index.find(1, number(order), is_it).0, order);
+                    assert_eq!(index.find(1, number(order), has_key).0, order);
                 }
-                let looks = looked_at.get();
-                assert!(looks < 70_000, "step {step}: {looks} looks for 50,000 keys");
+                let probes = compared.get();
+                assert!(
+                    probes < 70_000,
+                    "step {step}: {probes} probes for 50,000 keys"
+                );
             }
         }
     }
 
-    /// Story: a small book in a venue with high bounds had its index spread over all of the memory that the bounds
-    /// allow, so nearly every order waited for main memory.
+    /// Regression: in a venue with a large capacity, the index of a small book was spread over the
+    /// whole table, so nearly every order missed the cache.
     #[test]
     fn few_orders_use_few_buckets() {
         let mut index = OrderIndex::new();

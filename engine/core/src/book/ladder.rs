@@ -1,16 +1,20 @@
 //! Price levels of many books in one pool, ordered from the best price, and found by tick.
 //!
-//! A *ladder* is one side of one book. This module knows only the first and last order of a level. Nothing here
-//! allocates after [`LevelPool::grow`], and no outcome depends on where a level is stored.
+//! A *ladder* is one side of one book. This module stores only the first and last order of each
+//! level. It does not allocate after [`LevelPool::grow`], and no outcome depends on where a level
+//! is stored.
 //!
 //! # How it works
 //! - Each price has a 31-bit *key* (`Key::of`); the best price has the lowest key.
 //! - 16 neighbouring levels form a *leaf* with an occupancy bitmap.
-//! - A ladder has one cache line with seven *places* for leaves. The price decides the place.
-//! - If several leaves need the same place, the leaf with the best price gets it. The others are in a 64-way trie.
+//! - A ladder is one cache line: a direct-mapped cache with seven *slots* for leaves, indexed by
+//!   price.
+//! - If several leaves map to the same slot, the leaf with the best price gets it. The rest are in
+//!   a 64-way trie.
 //!
-//! So orders near the best price need no trie, nor does a single price far in front of the others. Any other price
-//! costs a short walk, which grows by one step for each factor of 64 in the width of the book.
+//! Orders near the best price therefore bypass the trie, as does an isolated price far better than
+//! the rest. Any other price costs a short descent, one step longer for each factor of 64 in the
+//! width of the book.
 //!
 //! A leaf holds at least one occupied level and an inner node at least two children. Therefore the pool never needs
 //! more leaves or nodes than levels.
@@ -18,7 +22,7 @@
 mod check;
 mod trie;
 
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
@@ -32,7 +36,8 @@ const LEAF_BITS: u32 = 4;
 const LEAF_LEVELS: u32 = 1 << LEAF_BITS;
 /// Marks a child reference as a leaf. `NONE` has this bit too, so that a descent stops there.
 const LEAF: u32 = 1 << 31;
-/// Highest number of levels. A level's id is `leaf × 16 + slot`, and `NONE` must not be an id.
+/// Maximum number of occupied price levels. A level's id is `leaf × 16 + slot`, and must be below
+/// `u32::MAX`.
 pub const LEVELS_MAX: u32 = (1 << 27) - 1;
 
 /// A price in the ladder's own order: the best price of its side is the lowest key.
@@ -67,7 +72,7 @@ impl Key {
 pub(crate) struct Level {
     pub head: u32,
     pub tail: u32,
-    /// Open shares of all its orders.
+    /// Total open quantity of its orders.
     pub quantity: u64,
 }
 const _: () = assert!(size_of::<Level>() == 16);
@@ -96,12 +101,12 @@ const fn level_id(leaf: u32, key: u32) -> u32 {
 }
 
 /// Number of leaves that a ladder finds without the trie: as many as fit into its cache line.
-const PLACES: usize = 7;
+const CACHE_SLOTS: usize = 7;
 
-/// The place of a leaf in its ladder. Neighbouring leaves have different places.
+/// The cache slot of a leaf in its ladder. Adjacent leaves have different slots.
 #[inline(always)]
-fn place(base: u32) -> usize {
-    base as usize % PLACES
+fn cache_slot(base: u32) -> usize {
+    base as usize % CACHE_SLOTS
 }
 
 /// The best level of a ladder. It is stored apart from the ladder, so that the best levels of one book share a cache
@@ -129,33 +134,33 @@ impl Best {
 
 /// One side of one book: finds its levels. Fills one cache line.
 ///
-/// Invariant: a leaf is in its place or in the trie, never in both.
+/// Invariant: a leaf is either in its cache slot or in the trie, never in both.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 pub(crate) struct Ladder {
-    /// Base of the leaf in each place, or `NONE`.
-    bases: [u32; PLACES],
-    /// Index of the leaf in each place that has one.
-    leaves: [u32; PLACES],
+    /// Base of the leaf in each cache slot, or `NONE`.
+    bases: [u32; CACHE_SLOTS],
+    /// Index of the leaf in each occupied cache slot.
+    leaves: [u32; CACHE_SLOTS],
     /// Root of the trie, or `NONE`.
     root: u32,
     /// Lowest base of the leaves in the trie, or `NONE`.
-    hung_base: u32,
+    trie_min_base: u32,
 }
 const _: () = assert!(size_of::<Ladder>() == 64);
 
 impl Ladder {
     pub const EMPTY: Self = Self {
-        bases: [NONE; PLACES],
-        leaves: [NONE; PLACES],
+        bases: [NONE; CACHE_SLOTS],
+        leaves: [NONE; CACHE_SLOTS],
         root: NONE,
-        hung_base: NONE,
+        trie_min_base: NONE,
     };
 
-    /// The level of a key if its leaf is in its place. Otherwise it returns another level or `NONE`.
+    /// The level of a key if its leaf is cached. Otherwise returns an arbitrary level or `NONE`.
     #[inline(always)]
     pub fn near_level(&self, key: Key) -> u32 {
-        level_id(self.leaves[place(key.base())], key.0)
+        level_id(self.leaves[cache_slot(key.base())], key.0)
     }
 }
 
@@ -184,18 +189,18 @@ impl LevelPool {
         }
     }
 
-    /// Makes room for `levels_max` occupied levels. Allocates and writes to all of the memory, so it must not run on
-    /// the hot path.
+    /// Grows the capacity to `levels_max` occupied levels. Allocates and pre-faults the memory, so
+    /// it must not run on the hot path.
     pub fn grow(&mut self, levels_max: u32) {
         assert!(levels_max >= self.levels_max && levels_max <= LEVELS_MAX);
         let from = self.levels_max;
         self.levels_max = levels_max;
-        grown(
+        grow_table(
             &mut self.levels,
             levels_max as usize * LEAF_LEVELS as usize,
             EMPTY_LEVEL,
         );
-        grown(
+        grow_table(
             &mut self.leaves,
             levels_max as usize,
             Leaf {
@@ -203,7 +208,7 @@ impl LevelPool {
                 bits: 0,
             },
         );
-        grown(&mut self.nodes, levels_max as usize, FREE_NODE);
+        grow_table(&mut self.nodes, levels_max as usize, FREE_NODE);
         // Free leaves and nodes with the lowest index are used first.
         for index in (from..levels_max).rev() {
             self.leaves[index as usize].base = self.free_leaf;
@@ -242,15 +247,15 @@ impl LevelPool {
     /// The leaf of `base`, or `NONE`.
     #[inline(always)]
     fn find_leaf(&self, ladder: &Ladder, base: u32) -> u32 {
-        let at = place(base);
+        let at = cache_slot(base);
         if ladder.bases[at] == base {
             ladder.leaves[at]
         } else {
-            self.find_hung(ladder, base)
+            self.find_in_trie(ladder, base)
         }
     }
 
-    /// Prefetches the lines of a level and its leaf; see [`crate::book::ahead`].
+    /// Prefetches the lines of a level and its leaf; see [`crate::book::prefetcher`].
     #[inline(always)]
     pub fn warm(&self, id: u32) {
         prefetch(&self.levels, id as usize);
@@ -291,11 +296,11 @@ impl LevelPool {
     /// The caller has checked that the pool is not full, or that the level is occupied.
     #[inline(always)]
     pub fn occupy(&mut self, best: &mut Best, ladder: &mut Ladder, key: Key) -> u32 {
-        let at = place(key.base());
+        let at = cache_slot(key.base());
         let leaf = if ladder.bases[at] == key.base() {
             ladder.leaves[at]
         } else {
-            self.bring_near(ladder, key.base())
+            self.promote_leaf(ladder, key.base())
         };
         let id = level_id(leaf, key.0);
         if self.level(id).head == NONE {
@@ -309,30 +314,30 @@ impl LevelPool {
         id
     }
 
-    /// Returns the leaf of a base which is not in its place: from the trie, or a new one. Moves it to its place, unless
-    /// the leaf there has a better price.
+    /// Returns the leaf of a base that is not cached, from the trie or newly allocated. Moves it
+    /// into its cache slot unless the leaf there has a better price.
     #[inline(never)]
-    fn bring_near(&mut self, ladder: &mut Ladder, base: u32) -> u32 {
-        let hung = self.find_hung(ladder, base);
-        let leaf = if hung == NONE {
+    fn promote_leaf(&mut self, ladder: &mut Ladder, base: u32) -> u32 {
+        let in_trie = self.find_in_trie(ladder, base);
+        let leaf = if in_trie == NONE {
             self.take_leaf(base)
         } else {
-            hung
+            in_trie
         };
-        let at = place(base);
+        let at = cache_slot(base);
         let (other_base, other) = (ladder.bases[at], ladder.leaves[at]);
         if other_base < base {
-            if hung == NONE {
-                self.hang(ladder, base, leaf);
+            if in_trie == NONE {
+                self.trie_insert(ladder, base, leaf);
             }
             return leaf;
         }
-        if hung != NONE {
-            self.unhang(ladder, base);
+        if in_trie != NONE {
+            self.trie_remove(ladder, base);
         }
         (ladder.bases[at], ladder.leaves[at]) = (base, leaf);
         if other_base != NONE {
-            self.hang(ladder, other_base, other);
+            self.trie_insert(ladder, other_base, other);
         }
         leaf
     }
@@ -368,11 +373,11 @@ impl LevelPool {
     #[inline(always)]
     fn remove_leaf(&mut self, ladder: &mut Ladder, leaf: u32) {
         let base = self.leaves[leaf as usize].base;
-        let at = place(base);
+        let at = cache_slot(base);
         if ladder.bases[at] == base {
             ladder.bases[at] = NONE;
         } else {
-            self.unhang(ladder, base);
+            self.trie_remove(ladder, base);
         }
         self.leaves[leaf as usize].base = self.free_leaf;
         self.free_leaf = leaf;
@@ -382,10 +387,10 @@ impl LevelPool {
     #[inline(always)]
     fn first(&self, ladder: &Ladder) -> Best {
         let near = ladder.bases.iter().fold(NONE, |low, &base| low.min(base));
-        let leaf = if ladder.hung_base < near {
-            self.first_hung_from(ladder, 0)
+        let leaf = if ladder.trie_min_base < near {
+            self.first_in_trie_from(ladder, 0)
         } else if near != NONE {
-            ladder.leaves[place(near)]
+            ladder.leaves[cache_slot(near)]
         } else {
             return Best::NONE;
         };
@@ -406,11 +411,11 @@ impl LevelPool {
     fn first_from(&self, ladder: &Ladder, base: u32) -> u32 {
         let near = ladder.bases.iter().filter(|&&near| near >= base).min();
         let near = near.copied().unwrap_or(NONE);
-        let hung = self.first_hung_from(ladder, base);
-        if hung != NONE && self.leaves[hung as usize].base < near {
-            self.first_of(hung)
+        let in_trie = self.first_in_trie_from(ladder, base);
+        if in_trie != NONE && self.leaves[in_trie as usize].base < near {
+            self.first_of(in_trie)
         } else if near != NONE {
-            self.first_of(ladder.leaves[place(near)])
+            self.first_of(ladder.leaves[cache_slot(near)])
         } else {
             NONE
         }

@@ -1,8 +1,12 @@
-//! The order book, which can be used without sessions, days and records.
+//! The order book as a library, usable without sessions, trading days or records.
 //!
 //! [`OrderBook`] is the book of one instrument, [`OrderBooks`] holds many. Both use the same pool, price levels and
-//! index as the state machine. Call `add`, `cancel`, `reduce` and `replace`; a [`TradeSink`] receives the trades.
-//! Prices are in ticks.
+//! index as the state machine. Call `add`, `cancel`, `reduce` and `replace`; a [`TradeSink`]
+//! receives the trades.
+//!
+//! Prices are in ticks, from 0 to [`TICK_MAX`], and quantities are in whole units. Matching follows
+//! price-time priority, and each trade is at the resting order's price (`docs/matching.md`). All
+//! memory is allocated on construction.
 //!
 //! ```
 //! use lockstep_core::book::{BookBounds, OrderBook, OrderKey, Side, Trade};
@@ -21,31 +25,33 @@
 //! assert_eq!((trades[0].tick, trades[0].quantity, trades[1].quantity), (100, 30, 10));
 //! ```
 
-pub(crate) mod ahead;
+#![warn(missing_docs)]
+
+pub(crate) mod allocation;
 mod books;
 mod check;
 mod index;
 pub(crate) mod ladder;
+mod operations;
 pub(crate) mod pool;
+pub(crate) mod prefetcher;
 pub(crate) mod ranking;
-pub(crate) mod share;
 mod sizes;
 pub(crate) mod take;
 pub(crate) mod uncross;
-mod verbs;
 
-pub use ahead::{Ahead, Coming};
 pub use books::OrderBooks;
 pub use ladder::{LEVELS_MAX, TICK_MAX};
 pub use lockstep_record::Side;
 pub use pool::ORDERS_MAX;
+pub use prefetcher::{Ahead, Coming};
 pub use take::Limit;
 
 use crate::table::NONE;
 use pool::{Book, OrderPool, lane};
 use thiserror::Error;
 
-/// What a book can hold. A command that would exceed a bound gets an error; the book stays as it was.
+/// The capacity of a book. An operation that would exceed it fails and leaves the book unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct BookBounds {
     /// Live orders, at most [`ORDERS_MAX`].
@@ -54,35 +60,44 @@ pub struct BookBounds {
     pub levels_max: u32,
 }
 
-/// Names a live order. `number` is never 0.
+/// Identifies a live order. The caller chooses it, like OUCH's UserRefNum.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct OrderKey {
+    /// Opaque id of the order's owner, such as a session.
     pub owner: u32,
+    /// The owner's number for the order; never 0.
     pub number: u32,
 }
 
 /// A live order, or one that has just been cancelled.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LiveOrder {
+    /// Buy or sell.
     pub side: Side,
+    /// Limit price, in ticks.
     pub tick: u32,
-    /// Open shares.
+    /// Open quantity.
     pub quantity: u32,
 }
 
 /// One trade, at the resting order's price.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Trade {
+    /// The order that was in the book (maker).
     pub resting: OrderKey,
+    /// The incoming order (taker).
     pub aggressor: OrderKey,
+    /// Price, in ticks.
     pub tick: u32,
+    /// Traded quantity.
     pub quantity: u32,
-    /// What is left of the resting order.
+    /// Open quantity of the resting order after the trade; 0 if it is filled.
     pub resting_open: u32,
 }
 
 /// Receives the trades in the order in which they happen.
 pub trait TradeSink {
+    /// Called once per trade, before the operation that caused it returns.
     fn traded(&mut self, trade: &Trade);
 }
 
@@ -93,19 +108,25 @@ impl<F: FnMut(&Trade)> TradeSink for F {
     }
 }
 
-/// Why a command was not executed. The book stays as it was.
+/// Why an operation failed. The book is unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum BookError {
-    #[error("order number 0 and quantity 0 are not orders")]
+    /// The order number or the quantity is 0.
+    #[error("order number and quantity must not be 0")]
     Zero,
-    #[error("tick {0} is above the highest, 2,147,483,647")]
+    /// The price is above [`TICK_MAX`].
+    #[error("tick {0} is above the maximum, 2,147,483,647")]
     Tick(u32),
-    #[error("the book holds as many orders as its bound allows")]
+    /// The book holds [`BookBounds::orders_max`] orders.
+    #[error("the book is full: orders_max is reached")]
     OrdersFull,
-    #[error("the book holds as many price levels as its bound allows")]
+    /// The order needs a new price level, and [`BookBounds::levels_max`] levels are occupied.
+    #[error("the book is full: levels_max is reached")]
     LevelsFull,
+    /// The order was filled, cancelled or never added.
     #[error("no live order has this key")]
     NotLive,
+    /// The book id is out of range for these [`OrderBooks`].
     #[error("there is no book {0}")]
     NoBook(u32),
 }
@@ -120,7 +141,9 @@ pub struct OrderBook {
 impl OrderBook {
     /// Creates the book and allocates all memory that it will ever use.
     ///
-    /// Panics if a bound is above its maximum.
+    /// # Panics
+    ///
+    /// If a capacity exceeds [`ORDERS_MAX`] or [`LEVELS_MAX`].
     pub fn new(bounds: BookBounds) -> Self {
         let mut pool = OrderPool::new();
         pool.grow(bounds.orders_max, bounds.levels_max, 0);
@@ -130,10 +153,16 @@ impl OrderBook {
         }
     }
 
-    /// Adds a limit order. It trades as much as it can up to `tick`, and the rest stays in the book. Returns how many
-    /// shares rest.
+    /// Adds a limit order. It matches at prices up to `tick`, and the remainder rests. Returns the
+    /// resting quantity.
     ///
-    /// The key must not be live. The order is refused as a whole if there might be no room for its rest.
+    /// `key` must not be live; only debug builds check this.
+    ///
+    /// # Errors
+    ///
+    /// [`BookError::Zero`] or [`BookError::Tick`] for an invalid order. [`BookError::OrdersFull`]
+    /// or [`BookError::LevelsFull`] if a remainder could not rest, even if the order would have
+    /// filled completely.
     #[inline(always)]
     pub fn add<S: TradeSink>(
         &mut self,
@@ -147,7 +176,8 @@ impl OrderBook {
             .add(&mut self.book, key, side, tick, quantity, sink)
     }
 
-    /// Executes an order up to `limit` and returns the shares that are left over. Nothing rests.
+    /// Executes an immediate-or-cancel (IOC) order up to `limit`. Returns the unfilled quantity,
+    /// which does not rest.
     #[inline]
     pub fn take<S: TradeSink>(
         &mut self,
@@ -164,26 +194,37 @@ impl OrderBook {
     /// Cancels an order. Returns the cancelled order, or `None` if it is not live.
     #[inline(always)]
     pub fn cancel(&mut self, key: OrderKey) -> Option<LiveOrder> {
-        let (slot, place) = self.pool.find_place(key.owner, key.number);
+        let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         (slot != NONE).then(|| {
             let order = self.pool.live_order(slot);
-            self.pool.remove_at(&mut self.book, slot, place);
+            self.pool.remove_at(&mut self.book, slot, bucket);
             order
         })
     }
 
-    /// Lowers the open quantity of an order to `open`, which keeps its priority. Returns the removed shares. 0 cancels
-    /// the order. If `open` is not lower than the present quantity, nothing happens.
+    /// Reduces the open quantity of an order to `open`, keeping its time priority, and returns the
+    /// removed quantity. 0 cancels the order. Does nothing unless `open` is below the current
+    /// quantity.
+    ///
+    /// # Errors
+    ///
+    /// [`BookError::NotLive`] if no live order has this key.
     pub fn reduce(&mut self, key: OrderKey, open: u32) -> Result<u32, BookError> {
-        let (slot, place) = self.pool.find_place(key.owner, key.number);
+        let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {
             return Err(BookError::NotLive);
         }
-        Ok(self.pool.lower(&mut self.book, slot, place, open))
+        Ok(self.pool.lower(&mut self.book, slot, bucket, open))
     }
 
-    /// Cancels an order and enters a new one on the same side, with new priority. The new order may trade. Returns how
-    /// many shares rest. `new` may be the old key; any other key must not be live.
+    /// Cancels an order and enters a new one on the same side, which loses time priority and may
+    /// trade, as with OUCH's Replace Order. Returns the resting quantity. `new` is either the old
+    /// key or a key that is not live.
+    ///
+    /// # Errors
+    ///
+    /// [`BookError::Zero`], [`BookError::Tick`], [`BookError::NotLive`] or
+    /// [`BookError::LevelsFull`]. The original order stays in the book.
     #[inline(always)]
     pub fn replace<S: TradeSink>(
         &mut self,
@@ -194,22 +235,22 @@ impl OrderBook {
         sink: &mut S,
     ) -> Result<u32, BookError> {
         OrderPool::check(new.number, tick, quantity)?;
-        let (slot, place) = self.pool.find_place(key.owner, key.number);
+        let (slot, bucket) = self.pool.find_with_bucket(key.owner, key.number);
         if slot == NONE {
             return Err(BookError::NotLive);
         }
         self.pool
-            .replace_at(&mut self.book, slot, place, new, tick, quantity, sink)
+            .replace_at(&mut self.book, slot, bucket, new, tick, quantity, sink)
     }
 
-    /// Announces the operation which will come [`Ahead::DISTANCE`] operations after the next one, so that its memory is
-    /// prefetched. A wrong announcement costs time but changes no result.
+    /// Prefetches for the operation that comes [`Ahead::DISTANCE`] operations after the next one. A
+    /// wrong hint costs time but changes no result.
     #[inline(always)]
-    pub fn announce(&self, ahead: &mut Ahead, coming: &Coming) {
-        ahead.announce::<false>(&self.pool, (0, coming), |_| &self.book);
+    pub fn announce(&self, ahead: &mut Ahead, hint: &Coming) {
+        ahead.announce::<false>(&self.pool, (0, hint), |_| &self.book);
     }
 
-    /// Price of the best level, in ticks.
+    /// Price of the best level, in ticks. `None` if the side is empty.
     #[inline]
     pub fn best(&self, side: Side) -> Option<u32> {
         self.book.best(side)
@@ -220,28 +261,30 @@ impl OrderBook {
         self.pool.live()
     }
 
+    /// Returns whether the book has no live order.
     pub fn is_empty(&self) -> bool {
         self.len() == 0
     }
 
-    /// Side, price and open shares of a live order.
+    /// Side, price and open quantity of a live order.
     #[inline]
     pub fn order(&self, key: OrderKey) -> Option<LiveOrder> {
         let slot = self.pool.find(key.owner, key.number);
         (slot != NONE).then(|| self.pool.live_order(slot))
     }
 
-    /// Levels of a side, best first: (tick, open shares, orders).
+    /// Price levels of one side, best first, as (tick, open quantity, order count). Counting visits
+    /// every order.
     pub fn depth(&self, side: Side) -> impl Iterator<Item = (u32, u64, u32)> + '_ {
         depth(&self.pool, &self.book, lane(side, false))
     }
 
-    /// Bytes of memory for each order that the book has room for, including its index entry but not its price level.
+    /// Bytes of memory per order of capacity, including its index entry but not its price level.
     pub const fn bytes_per_order() -> usize {
         OrderPool::bytes_per_order()
     }
 
-    /// Checks the whole book. The error says what is wrong.
+    /// Checks the whole book in linear time. The error describes the violated invariant.
     pub fn check_invariants(&self) -> Result<(), &'static str> {
         let (orders, levels) = self.pool.check_book(&self.book)?;
         if orders != self.pool.live() {
@@ -254,7 +297,8 @@ impl OrderBook {
     }
 }
 
-/// Levels of a ladder, best first: (tick, open shares, orders). Counts orders by walking them.
+/// Levels of a ladder, best first, as (tick, open quantity, order count). Counting visits every
+/// order.
 pub(crate) fn depth<'a>(
     pool: &'a OrderPool,
     book: &'a Book,

@@ -1,20 +1,21 @@
 //! The live orders of many books in one array, linked in price-time order.
 //!
-//! An order takes 32 bytes and is identified by its *slot* in the array. A freed slot is reused first, because it is
-//! still in the cache. Adding, reducing and removing an order cost the same in a small and in a large book. This module
-//! knows prices as ticks and clients as an opaque (owner, number); it knows nothing of sessions, days or protocols.
+//! An order takes 32 bytes and is identified by its *slot* in the array. The most recently freed
+//! slot is reused first, because it is still cached. Adding, reducing and removing an order take
+//! constant time. Prices are ticks and clients are an opaque (owner, number); this module is
+//! independent of sessions, days and protocols.
 
 use super::LiveOrder;
-use super::index::{OrderIndex, Place};
+use super::index::{Bucket, OrderIndex};
 use super::ladder::{Best, Key, Ladder, Level, LevelPool, TICK_MAX};
 use super::sizes::Sizes;
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::work;
 use lockstep_record::Side;
 
-/// Highest number of live orders. Slots are u32, and `NONE` must not be a slot.
+/// Maximum number of live orders. Slots are `u32`, and `u32::MAX` is reserved for "no slot".
 pub const ORDERS_MAX: u32 = (1 << 27) - 1;
 
 /// A live order. In a free slot `next` is the next free one and `open` is 0.
@@ -26,14 +27,14 @@ pub(crate) struct Order {
     /// The previous order on its level.
     pub prev: u32,
     pub level: u32,
-    /// Shares that can still trade; never 0 in a live order.
+    /// Open quantity; never 0 in a live order.
     pub open: u32,
-    /// Shares that have traded, over the whole chain of replacements.
+    /// Executed quantity, cumulative over the replace chain.
     pub executed: u32,
     pub number: u32,
     pub owner: u32,
     /// `book << 2 | hidden << 1 | side`.
-    pub place: u32,
+    pub location: u32,
 }
 const _: () = assert!(size_of::<Order>() == 32);
 
@@ -45,13 +46,13 @@ pub(crate) const FREE_ORDER: Order = Order {
     executed: 0,
     number: 0,
     owner: 0,
-    place: 0,
+    location: 0,
 };
 
 impl Order {
     #[inline(always)]
     pub fn side(&self) -> Side {
-        if self.place & 1 == 0 {
+        if self.location & 1 == 0 {
             Side::Buy
         } else {
             Side::Sell
@@ -60,16 +61,16 @@ impl Order {
 
     #[inline(always)]
     pub fn book(&self) -> u32 {
-        self.place >> 2
+        self.location >> 2
     }
 
     /// Index of its ladder in its book.
     #[inline(always)]
     pub fn lane(&self) -> usize {
-        self.place as usize & 3
+        self.location as usize & 3
     }
 
-    /// Returns whether the order is live but in no book, for example a stop which waits for its trigger.
+    /// Returns whether the order is live but held outside the book, like an untriggered stop.
     #[inline(always)]
     pub fn is_held(&self) -> bool {
         self.level == NONE
@@ -77,11 +78,11 @@ impl Order {
 
     #[inline(always)]
     pub fn is_hidden(&self) -> bool {
-        self.place & 2 != 0
+        self.location & 2 != 0
     }
 }
 
-/// An order which is about to rest.
+/// An order that is about to rest.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct NewOrder {
     pub owner: u32,
@@ -92,8 +93,8 @@ pub(crate) struct NewOrder {
     pub hidden: bool,
 }
 
-/// Both sides of one instrument. Each ladder fills a cache line; one more line holds the best levels and has room for
-/// the owner's data.
+/// Both sides of one instrument. Each ladder fills a cache line; one more line holds the best
+/// levels and leaves space for fields of the enclosing struct.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 pub(crate) struct Book {
@@ -161,8 +162,8 @@ impl Book {
 /// All live orders, their levels and their index.
 #[derive(Debug)]
 pub(crate) struct OrderPool {
-    /// The orders, by slot. One dummy order follows after the last slot. It stands in for `NONE`, so that links can be
-    /// written without a branch.
+    /// The orders, by slot, followed by one dummy order. The dummy stands in for `NONE`, so that
+    /// links can be written without a branch.
     pub(super) orders: Vec<Order>,
     free: u32,
     live: u32,
@@ -185,18 +186,18 @@ impl OrderPool {
         }
     }
 
-    /// Bytes for each order that the pool has room for, including its index entry.
+    /// Bytes per order of capacity, including its index entry.
     pub const fn bytes_per_order() -> usize {
         size_of::<Order>() + OrderIndex::bytes_per_order()
     }
 
-    /// Makes room for more orders and levels, and sets the key of the index's hash. Allocates and writes to all of the
-    /// memory, so it must not run on the hot path.
+    /// Grows the capacity for orders and levels, and sets the hash seed of the index. Allocates and
+    /// pre-faults the memory, so it must not run on the hot path.
     pub fn grow(&mut self, orders_max: u32, levels_max: u32, seed: u64) {
         assert!(orders_max >= self.orders_max && orders_max <= ORDERS_MAX);
         let from = self.orders_max;
         self.orders_max = orders_max;
-        grown(&mut self.orders, orders_max as usize + 1, FREE_ORDER);
+        grow_table(&mut self.orders, orders_max as usize + 1, FREE_ORDER);
         for slot in (from..orders_max).rev() {
             self.orders[slot as usize].next = self.free;
             self.free = slot;
@@ -242,7 +243,7 @@ impl OrderPool {
         self.levels.key(order.level).tick(order.side())
     }
 
-    /// A resting order as users of the public order book see it.
+    /// The public view of a resting order.
     #[inline(always)]
     pub fn live_order(&self, slot: u32) -> LiveOrder {
         let order = self.order(slot);
@@ -256,23 +257,24 @@ impl OrderPool {
     /// Slot of the live order of this key, or `NONE`.
     #[inline(always)]
     pub fn find(&self, owner: u32, number: u32) -> u32 {
-        self.find_place(owner, number).0
+        self.find_with_bucket(owner, number).0
     }
 
-    /// Finds the order with this key, and its place in the index. The place is valid for the next `remove_at`.
+    /// Finds the order with this key, and its index bucket. The bucket is valid for the next
+    /// `remove_at`.
     #[inline(always)]
-    pub fn find_place(&self, owner: u32, number: u32) -> (u32, Place) {
-        let is_it = |slot: u32| {
+    pub fn find_with_bucket(&self, owner: u32, number: u32) -> (u32, Bucket) {
+        let has_key = |slot: u32| {
             let order = &self.orders[slot as usize];
             (order.number ^ number) | (order.owner ^ owner) == 0
         };
-        self.index.find(owner, number, is_it)
+        self.index.find(owner, number, has_key)
     }
 
-    /// Reads what a search for this key will read first. Several such calls wait for memory at the same time.
+    /// Loads the index bucket of a key. The cache misses of consecutive calls overlap.
     #[inline(always)]
-    pub fn look_at_place(&self, owner: u32, number: u32) -> u32 {
-        self.index.look_at_place(owner, number)
+    pub fn touch_bucket(&self, owner: u32, number: u32) -> u32 {
+        self.index.touch_bucket(owner, number)
     }
 
     /// Returns whether an order at this price needs a new level while all levels are in use.
@@ -284,7 +286,7 @@ impl OrderPool {
         }
     }
 
-    /// Puts an order after all others of its price. Returns its slot.
+    /// Appends an order to the queue at its price. Returns its slot.
     ///
     /// The caller has checked that neither orders nor levels are full, and that the key is not live.
     #[inline(always)]
@@ -313,7 +315,7 @@ impl OrderPool {
             executed: new.executed,
             number: new.number,
             owner: new.owner,
-            place: (book.id << 2) | lane as u32,
+            location: (book.id << 2) | lane as u32,
         };
         self.neighbour(last).next = slot;
         self.live += 1;
@@ -323,8 +325,8 @@ impl OrderPool {
         slot
     }
 
-    /// Stores a live order which is in no book. Returns its slot. The caller has checked that the orders are not full
-    /// and that the key is not live.
+    /// Stores a live order outside the book. Returns its slot. The caller has checked that the pool
+    /// is not full and that the key is not live.
     pub fn hold(&mut self, book: &Book, side: Side, new: &NewOrder) -> u32 {
         debug_assert!(new.open != 0);
         let slot = self.free;
@@ -335,7 +337,7 @@ impl OrderPool {
             executed: new.executed,
             number: new.number,
             owner: new.owner,
-            place: (book.id << 2) | lane(side, new.hidden) as u32,
+            location: (book.id << 2) | lane(side, new.hidden) as u32,
             ..FREE_ORDER
         };
         self.live += 1;
@@ -353,7 +355,7 @@ impl OrderPool {
         });
     }
 
-    /// Removes an order which is in no book.
+    /// Removes a held order.
     pub fn remove_held(&mut self, slot: u32) -> Order {
         let order = self.orders[slot as usize];
         debug_assert!(order.open != 0 && order.is_held());
@@ -362,14 +364,14 @@ impl OrderPool {
         order
     }
 
-    /// Lowers the open quantity of an order which is in no book.
+    /// Reduces the open quantity of a held order.
     pub fn reduce_held(&mut self, slot: u32, open: u32) {
         let order = &mut self.orders[slot as usize];
         debug_assert!(open != 0 && open < order.open && order.is_held());
         order.open = open;
     }
 
-    /// Records a trade of an order which is in no book. `open` shares of it are left.
+    /// Records a partial fill of a held order, which leaves `open`.
     pub fn fill_held(&mut self, slot: u32, open: u32, traded: u32) {
         let order = &mut self.orders[slot as usize];
         debug_assert!(open != 0 && open < order.open && order.is_held());
@@ -377,12 +379,12 @@ impl OrderPool {
         order.executed += traded;
     }
 
-    /// The order in a slot, or the dummy order for `NONE`. So a link can be written without a branch on whether there
-    /// is a neighbour, which would be unpredictable.
+    /// The order in a slot, or the dummy order for `NONE`, so that a link can be written without an
+    /// unpredictable branch on whether there is a neighbour.
     #[inline(always)]
     fn neighbour(&mut self, slot: u32) -> &mut Order {
-        let unread = self.orders.len() - 1;
-        &mut self.orders[(slot as usize).min(unread)]
+        let dummy = self.orders.len() - 1;
+        &mut self.orders[(slot as usize).min(dummy)]
     }
 
     /// Removes an order from the book, its level and the index.
@@ -393,11 +395,11 @@ impl OrderPool {
         self.unlink(book, slot, order)
     }
 
-    /// Removes an order whose place in the index is known, which saves a search.
+    /// Removes an order whose index bucket is known, which saves a lookup.
     #[inline(always)]
-    pub fn remove_at(&mut self, book: &mut Book, slot: u32, place: Place) -> Order {
+    pub fn remove_at(&mut self, book: &mut Book, slot: u32, bucket: Bucket) -> Order {
         let order = self.orders[slot as usize];
-        self.index.remove_at(place, slot);
+        self.index.remove_at(bucket, slot);
         self.unlink(book, slot, order)
     }
 
@@ -436,8 +438,8 @@ impl OrderPool {
         self.live -= 1;
     }
 
-    /// Lowers an order's open quantity, which keeps its priority. `open` must be above 0 and below the present
-    /// quantity.
+    /// Reduces an order's open quantity and keeps its priority. `open` must be above 0 and below
+    /// the current quantity.
     #[inline(always)]
     pub fn reduce(&mut self, slot: u32, open: u32) {
         let order = &mut self.orders[slot as usize];
@@ -456,7 +458,7 @@ impl OrderPool {
         (next != NONE).then(|| (next, self.levels.key(next).tick(side_of(lane))))
     }
 
-    /// The best level of a ladder which is worse than a price. There need not be a level at that price.
+    /// The best level of a ladder that is worse than `tick`. There need not be a level at `tick`.
     pub fn level_behind(&self, book: &Book, lane: usize, tick: u32) -> Option<(u32, u32)> {
         let side = side_of(lane);
         let behind = Key(Key::of(side, tick).0 + 1);

@@ -1,28 +1,28 @@
 //! Finds the first order, by priority, whose value is at least a given value.
 //!
-//! For a pro-rata share the value is the order's open shares (`sizes.rs`). For a pegged order it says how far the order
-//! can follow the quote (`state/peg.rs`).
+//! For pro-rata allocation the value is the order's open quantity (`sizes.rs`). For a pegged order
+//! it is how far the order can follow the quote (`state/peg.rs`).
 //!
-//! A ranking is a search tree in which each node also stores the highest value below it. Every operation takes a number
-//! of steps that grows with the logarithm of the ranking's length. All rankings of one [`Rankings`] share its nodes,
-//! and the owner of a ranking keeps the index of its root. Nothing here allocates after `grow`, and the shape of a tree
-//! never influences an outcome.
+//! A ranking is a treap in which each node also stores the maximum value of its subtree. Every
+//! operation takes expected logarithmic time. All rankings of one [`Rankings`] share its node pool,
+//! and the owner of a ranking stores the index of its root. This module does not allocate after
+//! `grow`, and the shape of a tree never influences an outcome.
 
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_prefetch::work;
 
 #[derive(Clone, Copy, Debug)]
 struct Node {
-    /// The lowest rank comes first. Of equal ranks, the one that entered first.
+    /// The lowest rank comes first; equal ranks are in insertion order.
     rank: i32,
     value: i32,
-    /// The highest value of this node and all below it.
+    /// The maximum value in this node's subtree.
     highest: i32,
-    /// `NONE` for the root, and for a node which is in no ranking.
+    /// `NONE` for the root, and for a node that is in no ranking.
     parent: u32,
-    /// Children: those ranked before this node, and those ranked after it.
-    below: [u32; 2],
+    /// The left and the right child.
+    children: [u32; 2],
 }
 const _: () = assert!(size_of::<Node>() == 24);
 
@@ -31,14 +31,14 @@ const FREE: Node = Node {
     value: 0,
     highest: 0,
     parent: NONE,
-    below: [NONE; 2],
+    children: [NONE; 2],
 };
 
 /// The nodes of many rankings, by an index that the caller chooses.
 #[derive(Debug)]
 pub(crate) struct Rankings {
     nodes: Vec<Node>,
-    /// Influences the shape of the trees, so that no client can make one deep.
+    /// Randomizes the shape of the trees, so that a client cannot make one degenerate.
     seed: u32,
 }
 
@@ -53,12 +53,12 @@ impl Rankings {
         }
     }
 
-    /// Makes room for more nodes. Later calls keep the first seed.
+    /// Grows the capacity to `length` nodes. Later calls keep the first seed.
     pub fn grow(&mut self, length: u32, seed: u64) {
         if self.nodes.is_empty() {
             self.seed = (seed ^ (seed >> 32)) as u32;
         }
-        grown(&mut self.nodes, length as usize, FREE);
+        grow_table(&mut self.nodes, length as usize, FREE);
     }
 
     pub fn rank(&self, index: u32) -> i32 {
@@ -69,15 +69,16 @@ impl Rankings {
         self.nodes[index as usize].value
     }
 
-    /// Decides which node is above which. It works like a random draw, so that trees stay flat in any order of entry.
-    fn height(&self, index: u32) -> u32 {
+    /// The treap priority of a node. It is pseudo-random, so that trees stay balanced for any
+    /// insertion order.
+    fn priority(&self, index: u32) -> u32 {
         let mut bits = (index ^ self.seed).wrapping_mul(0x9E37_79B9);
         bits = (bits ^ (bits >> 16)).wrapping_mul(0x85EB_CA6B);
         bits = (bits ^ (bits >> 13)).wrapping_mul(0xC2B2_AE35);
         bits ^ (bits >> 16)
     }
 
-    /// Adds a node after all others of its rank.
+    /// Inserts a node after all nodes of the same rank.
     pub fn enter(&mut self, root: &mut u32, index: u32, rank: i32, value: i32) {
         let (mut parent, mut side, mut at) = (NONE, AFTER, *root);
         while at != NONE {
@@ -85,39 +86,39 @@ impl Rankings {
             let node = &mut self.nodes[at as usize];
             node.highest = node.highest.max(value);
             side = if rank < node.rank { BEFORE } else { AFTER };
-            (parent, at) = (at, node.below[side]);
+            (parent, at) = (at, node.children[side]);
         }
         self.nodes[index as usize] = Node {
             rank,
             value,
             highest: value,
             parent,
-            below: [NONE; 2],
+            children: [NONE; 2],
         };
         if parent == NONE {
             *root = index;
             return;
         }
-        self.nodes[parent as usize].below[side] = index;
+        self.nodes[parent as usize].children[side] = index;
         while let parent = self.nodes[index as usize].parent
             && parent != NONE
-            && self.height(parent) < self.height(index)
+            && self.priority(parent) < self.priority(index)
         {
-            self.lift(root, index);
+            self.rotate_up(root, index);
         }
     }
 
-    /// Takes a node out of its ranking.
+    /// Removes a node from its ranking.
     pub fn leave(&mut self, root: &mut u32, index: u32) {
         loop {
-            let [before, after] = self.nodes[index as usize].below;
+            let [before, after] = self.nodes[index as usize].children;
             let lifted = match (before, after) {
                 (NONE, NONE) => break,
                 (NONE, only) | (only, NONE) => only,
-                _ if self.height(before) > self.height(after) => before,
+                _ if self.priority(before) > self.priority(after) => before,
                 _ => after,
             };
-            self.lift(root, lifted);
+            self.rotate_up(root, lifted);
         }
         let parent = self.nodes[index as usize].parent;
         self.nodes[index as usize].parent = NONE;
@@ -125,15 +126,15 @@ impl Rankings {
             *root = NONE;
             return;
         }
-        let below = &mut self.nodes[parent as usize].below;
-        below[usize::from(below[AFTER] == index)] = NONE;
-        self.renew(parent);
+        let children = &mut self.nodes[parent as usize].children;
+        children[usize::from(children[AFTER] == index)] = NONE;
+        self.update_highest(parent);
     }
 
-    /// Changes a node's value; its place stays.
+    /// Changes a node's value, but not its position.
     pub fn set_value(&mut self, index: u32, value: i32) {
         self.nodes[index as usize].value = value;
-        self.renew(index);
+        self.update_highest(index);
     }
 
     /// The first node of a ranking whose value is at least `least`, or `NONE`.
@@ -145,7 +146,7 @@ impl Rankings {
         loop {
             work::step();
             let node = &self.nodes[at as usize];
-            let [before, after] = node.below;
+            let [before, after] = node.children;
             at = if before != NONE && self.nodes[before as usize].highest >= least {
                 before
             } else if node.value >= least {
@@ -160,18 +161,18 @@ impl Rankings {
     pub fn next(&self, index: u32, least: i32) -> u32 {
         let mut at = index;
         loop {
-            let after = self.first(self.nodes[at as usize].below[AFTER], least);
+            let after = self.first(self.nodes[at as usize].children[AFTER], least);
             if after != NONE {
                 return after;
             }
-            // Go up to the first node which is ranked after everything that has been searched.
+            // Climb to the first ancestor that is ranked after the searched subtree.
             loop {
                 work::step();
                 let parent = self.nodes[at as usize].parent;
                 if parent == NONE {
                     return NONE;
                 }
-                let was_before = self.nodes[parent as usize].below[BEFORE] == at;
+                let was_before = self.nodes[parent as usize].children[BEFORE] == at;
                 at = parent;
                 if was_before {
                     break;
@@ -183,24 +184,24 @@ impl Rankings {
         }
     }
 
-    /// Moves a node to its parent's place, and the parent below it.
-    fn lift(&mut self, root: &mut u32, index: u32) {
+    /// Rotates a node above its parent.
+    fn rotate_up(&mut self, root: &mut u32, index: u32) {
         let parent = self.nodes[index as usize].parent;
-        let above = self.nodes[parent as usize].parent;
-        let side = usize::from(self.nodes[parent as usize].below[AFTER] == index);
-        let moved = self.nodes[index as usize].below[1 - side];
-        self.nodes[parent as usize].below[side] = moved;
+        let grandparent = self.nodes[parent as usize].parent;
+        let side = usize::from(self.nodes[parent as usize].children[AFTER] == index);
+        let moved = self.nodes[index as usize].children[1 - side];
+        self.nodes[parent as usize].children[side] = moved;
         self.nodes[parent as usize].parent = index;
         if moved != NONE {
             self.nodes[moved as usize].parent = parent;
         }
-        self.nodes[index as usize].below[1 - side] = parent;
-        self.nodes[index as usize].parent = above;
-        if above == NONE {
+        self.nodes[index as usize].children[1 - side] = parent;
+        self.nodes[index as usize].parent = grandparent;
+        if grandparent == NONE {
             *root = index;
         } else {
-            let below = &mut self.nodes[above as usize].below;
-            below[usize::from(below[AFTER] == parent)] = index;
+            let children = &mut self.nodes[grandparent as usize].children;
+            children[usize::from(children[AFTER] == parent)] = index;
         }
         self.nodes[parent as usize].highest = self.highest_of(parent);
         self.nodes[index as usize].highest = self.highest_of(index);
@@ -208,14 +209,14 @@ impl Rankings {
 
     fn highest_of(&self, index: u32) -> i32 {
         let node = &self.nodes[index as usize];
-        let below = node.below.iter().filter(|&&below| below != NONE);
-        below.fold(node.value, |highest, &below| {
-            highest.max(self.nodes[below as usize].highest)
+        let children = node.children.iter().filter(|&&child| child != NONE);
+        children.fold(node.value, |highest, &child| {
+            highest.max(self.nodes[child as usize].highest)
         })
     }
 
-    /// Corrects the stored highest values from a node upwards.
-    fn renew(&mut self, mut at: u32) {
+    /// Updates the subtree maxima from a node up to the root.
+    fn update_highest(&mut self, mut at: u32) {
         while at != NONE {
             work::step();
             let highest = self.highest_of(at);
@@ -229,7 +230,7 @@ impl Rankings {
         }
     }
 
-    /// Checks one ranking. Returns its number of nodes, or what is wrong.
+    /// Checks one ranking. Returns its number of nodes, or the violated invariant.
     pub fn check(&self, root: u32) -> Result<u32, &'static str> {
         if root == NONE {
             return Ok(0);
@@ -238,14 +239,14 @@ impl Rankings {
         if self.nodes[root as usize].parent != NONE {
             return Err("the root of a ranking has a parent");
         }
-        while self.nodes[at as usize].below[BEFORE] != NONE {
-            at = self.nodes[at as usize].below[BEFORE];
+        while self.nodes[at as usize].children[BEFORE] != NONE {
+            at = self.nodes[at as usize].children[BEFORE];
         }
         while at != NONE {
             let node = &self.nodes[at as usize];
             count += 1;
             if last.is_some_and(|last| node.rank < last) || node.highest != self.highest_of(at) {
-                return Err("a ranking is out of order, or misses its highest value");
+                return Err("a ranking is out of order, or has a wrong subtree maximum");
             }
             last = Some(node.rank);
             at = self.successor(at);
@@ -254,16 +255,16 @@ impl Rankings {
     }
 
     fn successor(&self, mut at: u32) -> u32 {
-        let mut after = self.nodes[at as usize].below[AFTER];
+        let mut after = self.nodes[at as usize].children[AFTER];
         if after != NONE {
-            while self.nodes[after as usize].below[BEFORE] != NONE {
-                after = self.nodes[after as usize].below[BEFORE];
+            while self.nodes[after as usize].children[BEFORE] != NONE {
+                after = self.nodes[after as usize].children[BEFORE];
             }
             return after;
         }
         loop {
             let parent = self.nodes[at as usize].parent;
-            if parent == NONE || self.nodes[parent as usize].below[BEFORE] == at {
+            if parent == NONE || self.nodes[parent as usize].children[BEFORE] == at {
                 return parent;
             }
             at = parent;
@@ -279,9 +280,9 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// Compares a ranking with a sorted list: each search finds the same node as a walk from the front.
+        /// Compares a ranking with a sorted list: each search finds the same node as a linear scan.
         #[test]
-        fn a_search_finds_what_a_walk_finds(steps in proptest::collection::vec((0..6i32, 0..20i32, any::<u16>()), 1..300)) {
+        fn search_matches_linear_scan(steps in proptest::collection::vec((0..6i32, 0..20i32, any::<u16>()), 1..300)) {
             let mut rankings = Rankings::new();
             rankings.grow(300, 7);
             let mut root = NONE;

@@ -1,12 +1,13 @@
-//! Finds displayed orders that are large enough for a pro-rata share, without a visit to the smaller ones.
+//! Finds displayed orders that are large enough for a pro-rata share, without visiting the smaller
+//! ones.
 //!
-//! Only instruments with a pro-rata allocation are ranked here. The first such instrument allocates the memory: 24
-//! bytes for each order that the bounds allow. This module does not calculate the shares.
+//! Only instruments with pro-rata allocation are ranked. The first such instrument allocates the
+//! memory: 24 bytes per order of capacity. `allocation.rs` calculates the shares.
 
 use super::ladder::Key;
 use super::pool::{LANES, Order};
 use crate::book::ranking::Rankings;
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 
 /// The rankings of one book: displayed bids, displayed asks.
@@ -50,7 +51,8 @@ impl Sizes {
         }
     }
 
-    /// Sets whether the orders of a book are ranked. The book must be empty, or the caller must enter each order again.
+    /// Sets whether the orders of a book are ranked. The book must be empty, or the caller must
+    /// reinsert each order.
     pub fn set_ranked(&mut self, book: u32, books_max: u32, ranked: bool) {
         if ranked && !self.any {
             self.any = true;
@@ -58,7 +60,7 @@ impl Sizes {
         }
         if self.any {
             let length = self.books.len().max(books_max as usize + 1);
-            grown(&mut self.books, length, UNRANKED);
+            grow_table(&mut self.books, length, UNRANKED);
             self.books[book as usize] = Sides { ranked, ..UNRANKED };
         }
     }
@@ -74,16 +76,16 @@ impl Sizes {
         sides.ranked.then_some((&mut self.rankings, root))
     }
 
-    /// Adds an order which came to rest at a price after all others there.
+    /// Adds an order that was appended to the queue at its price.
     #[inline(always)]
     pub fn enter(&mut self, slot: u32, order: &Order, key: Key) {
         if let Some((rankings, root)) = self.root(order) {
-            // Keys and open shares are below 2^31.
+            // Keys and open quantities are below 2^31.
             rankings.enter(root, slot, key.0 as i32, order.open as i32);
         }
     }
 
-    /// Removes an order which leaves its price.
+    /// Removes an order that leaves its level.
     #[inline(always)]
     pub fn leave(&mut self, slot: u32, order: &Order) {
         if let Some((rankings, root)) = self.root(order) {
@@ -91,7 +93,7 @@ impl Sizes {
         }
     }
 
-    /// Updates the open shares of an order.
+    /// Updates the open quantity of an order.
     #[inline(always)]
     pub fn change(&mut self, slot: u32, order: &Order) {
         if let Some((rankings, _)) = self.root(order) {
@@ -99,8 +101,8 @@ impl Sizes {
         }
     }
 
-    /// The first order at the best price with at least `open_min` open shares, or `NONE`. `order` must be at that
-    /// price.
+    /// The first order at the best price with an open quantity of at least `open_min`, or `NONE`.
+    /// `order` must be at that price.
     pub fn first(&self, order: &Order, open_min: i32) -> u32 {
         let roots = &self.books[order.book() as usize].roots;
         let best = self.rankings.first(roots[order.lane()], i32::MIN);
@@ -112,7 +114,8 @@ impl Sizes {
         }
     }
 
-    /// The next order after `slot` at the same price that has at least `open_min` open shares, or `NONE`.
+    /// The next order after `slot` at the same price with an open quantity of at least `open_min`,
+    /// or `NONE`.
     pub fn next(&self, slot: u32, open_min: i32) -> u32 {
         let next = self.rankings.next(slot, open_min);
         if next != NONE && self.rankings.rank(next) == self.rankings.rank(slot) {
@@ -122,7 +125,7 @@ impl Sizes {
         }
     }
 
-    /// Checks one side of a book. `orders` are its displayed orders in order of priority. The error says what is wrong.
+    /// Checks one side of a book against `orders`, its displayed orders in priority order.
     pub fn check(
         &self,
         (book, lane): (u32, usize),
@@ -143,7 +146,7 @@ impl Sizes {
         if ranked == NONE {
             Ok(())
         } else {
-            Err("an order is ranked that does not rest")
+            Err("a ranked order is not in the book")
         }
     }
 }

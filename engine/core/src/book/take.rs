@@ -1,8 +1,8 @@
 //! Matching: an aggressor trades with the opposite side of the book.
 //!
-//! The best price trades first, displayed orders before hidden ones, then older orders before newer ones. The caller's
-//! sink decides what happens when two orders meet and how much a reserve order displays next. This module only keeps
-//! the price levels correct.
+//! Priority is price, then displayed before hidden, then time. The caller's sink decides the
+//! outcome of each match (self-trade prevention) and how much a reserve order displays next. This
+//! module only maintains the price levels.
 
 use super::ladder::{Best, Key, TICK_MAX};
 use super::pool::{Book, OrderPool, side_of};
@@ -15,7 +15,7 @@ use lockstep_record::Side;
 pub enum Limit {
     /// No worse than this price, in ticks.
     Tick(u32),
-    /// Any price.
+    /// Any price: a market order.
     Market,
 }
 
@@ -38,74 +38,76 @@ impl Limit {
     }
 }
 
-/// What happens when an aggressor meets a resting order.
+/// The outcome when an aggressor matches a resting order: a trade, or a self-trade prevention
+/// action.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Meeting {
+pub(crate) enum MatchAction {
     Trade,
-    /// The aggressor's remaining shares are cancelled.
+    /// The aggressor's remaining quantity is cancelled.
     CancelAggressor,
     /// The whole resting order is cancelled.
     CancelResting,
     CancelBoth,
-    /// Both lose the shares that they would have traded.
+    /// Both orders are reduced by the quantity that would have traded.
     Decrement,
 }
 
-/// One meeting of two orders. It is reported before a finished resting order leaves the book.
+/// One match of two orders. It is reported before an exhausted resting order leaves the book.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Fill {
-    pub meeting: Meeting,
+    pub action: MatchAction,
     pub slot: u32,
     pub owner: u32,
     pub number: u32,
-    /// Shares that trade, or would have traded without self-trade prevention.
+    /// Quantity that trades, or would have traded without self-trade prevention.
     pub quantity: u32,
-    /// Shares that the resting order loses.
+    /// Quantity removed from the resting order.
     pub resting_loss: u32,
-    /// Shares that the aggressor loses.
+    /// Quantity removed from the aggressor.
     pub aggressor_loss: u32,
     /// The resting order's price.
     pub tick: u32,
-    /// Open shares of the resting order afterwards.
+    /// Open quantity of the resting order after the match.
     pub resting_open: u32,
     pub hidden: bool,
 }
 
-/// Decides what happens when two orders meet, and receives the result.
+/// Decides the outcome of each match, and receives the result.
 pub(crate) trait FillSink {
     #[inline(always)]
-    fn meets(&mut self, _owner: u32) -> Meeting {
-        Meeting::Trade
+    fn action_for(&mut self, _owner: u32) -> MatchAction {
+        MatchAction::Trade
     }
 
-    /// How many more orders the aggressor may meet. At 0 matching stops, even if the aggressor could trade on.
+    /// How many more orders the aggressor may match. At 0 matching stops, even if the aggressor is
+    /// still marketable.
     #[inline(always)]
     fn executions_left(&self) -> u32 {
         u32::MAX
     }
 
-    /// Announces the order which may be met next; it may be `NONE`. The sink can prefetch its data. This changes no
-    /// result.
+    /// Hints the slot that may match next, or `NONE`, so that the sink can prefetch its data. It
+    /// changes no result.
     #[inline(always)]
-    fn comes(&mut self, _slot: u32) {}
+    fn prefetch_next(&mut self, _slot: u32) {}
 
-    /// Reports a fill. If the resting order has nothing open left, returns how many shares it displays next; 0 removes
-    /// the order.
+    /// Reports a fill. If the resting order has no open quantity left, returns its next display
+    /// quantity; 0 removes the order.
     fn filled(&mut self, fill: &Fill) -> u32;
 }
 
 impl Book {
-    /// Returns whether an order would trade with any other within its limit.
+    /// Returns whether an order with this limit would match any resting order.
     #[inline(always)]
-    pub fn would_meet(&self, side: Side, limit: Limit) -> bool {
+    pub fn would_match(&self, side: Side, limit: Limit) -> bool {
         let against = side.opposite();
         self.best[self.next_lane(against)].key <= limit.key(against)
     }
 }
 
 impl OrderPool {
-    /// Lets an order take from the opposite side up to `limit`: best price first, displayed before hidden orders, then
-    /// first come first served. Returns the shares that are left.
+    /// Matches an order against the opposite side up to `limit`, by price, then displayed before
+    /// hidden, then time. Returns the unfilled quantity.
     #[inline]
     pub fn take<S: FillSink>(
         &mut self,
@@ -142,18 +144,18 @@ impl OrderPool {
         while slot != NONE && open != 0 && sink.executions_left() != 0 {
             let next = self.orders[slot as usize].next;
             prefetch(&self.orders, next as usize);
-            sink.comes(next);
-            let fill = self.meet(slot, lane, tick, (open, open), sink);
+            sink.prefetch_next(next);
+            let fill = self.match_order(slot, lane, tick, (open, open), sink);
             open -= fill.aggressor_loss;
             lost += u64::from(fill.resting_loss);
-            let displays_next = sink.filled(&fill);
+            let refresh_quantity = sink.filled(&fill);
             if fill.resting_open != 0 {
                 break;
             }
-            slot = if displays_next == 0 {
+            slot = if refresh_quantity == 0 {
                 self.leave(&fill)
             } else {
-                self.move_back(level, slot, displays_next)
+                self.move_back(level, slot, refresh_quantity)
             };
         }
         let entry = self.levels.level_mut(level);
@@ -169,22 +171,22 @@ impl OrderPool {
         open
     }
 
-    /// Lets an aggressor take, at this price, from an order which is in no book. That order displays nothing
-    /// afterwards. Returns what is left of the aggressor.
+    /// Matches an aggressor against a held order at `tick`. A held order never refreshes. Returns
+    /// the aggressor's remaining quantity.
     pub fn take_held<S: FillSink>(&mut self, slot: u32, tick: u32, open: u32, sink: &mut S) -> u32 {
         let lane = self.orders[slot as usize].lane();
-        let fill = self.meet(slot, lane, tick, (open, open), sink);
-        let displays_next = sink.filled(&fill);
-        debug_assert!(displays_next == 0);
+        let fill = self.match_order(slot, lane, tick, (open, open), sink);
+        let refresh_quantity = sink.filled(&fill);
+        debug_assert!(refresh_quantity == 0);
         if fill.resting_open == 0 {
             self.leave(&fill);
         }
         open - fill.aggressor_loss
     }
 
-    /// Lets an order and an aggressor with `open` shares meet for `wanted` of them. Returns what each of the two loses.
+    /// Matches up to `wanted` of an aggressor's `open` quantity against one order.
     #[inline(always)]
-    pub(super) fn meet<S: FillSink>(
+    pub(super) fn match_order<S: FillSink>(
         &mut self,
         slot: u32,
         lane: usize,
@@ -194,20 +196,20 @@ impl OrderPool {
     ) -> Fill {
         work::step();
         let order = &mut self.orders[slot as usize];
-        let meeting = sink.meets(order.owner);
+        let action = sink.action_for(order.owner);
         let quantity = wanted.min(order.open);
-        let (resting_loss, aggressor_loss) = match meeting {
-            Meeting::Trade | Meeting::Decrement => (quantity, quantity),
-            Meeting::CancelAggressor => (0, open),
-            Meeting::CancelResting => (order.open, 0),
-            Meeting::CancelBoth => (order.open, open),
+        let (resting_loss, aggressor_loss) = match action {
+            MatchAction::Trade | MatchAction::Decrement => (quantity, quantity),
+            MatchAction::CancelAggressor => (0, open),
+            MatchAction::CancelResting => (order.open, 0),
+            MatchAction::CancelBoth => (order.open, open),
         };
         order.open -= resting_loss;
-        if meeting == Meeting::Trade {
+        if action == MatchAction::Trade {
             order.executed += quantity;
         }
         Fill {
-            meeting,
+            action,
             slot,
             owner: order.owner,
             number: order.number,
@@ -220,7 +222,7 @@ impl OrderPool {
         }
     }
 
-    /// Removes the first order of a level, which is finished. Returns the next order.
+    /// Removes the exhausted first order of a level. Returns the next order.
     #[inline(always)]
     fn leave(&mut self, fill: &Fill) -> u32 {
         let next = self.orders[fill.slot as usize].next;
@@ -229,7 +231,8 @@ impl OrderPool {
         next
     }
 
-    /// Moves the first order of a level to the end, with new open shares. Returns the order which is then the first.
+    /// Moves the first order of a level to the back with a new open quantity. Returns the new first
+    /// order.
     #[cold]
     fn move_back(&mut self, level: u32, slot: u32, open: u32) -> u32 {
         let entry = self.levels.level_mut(level);

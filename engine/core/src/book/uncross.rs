@@ -1,7 +1,8 @@
-//! Auctions: finds the price at which most shares of a crossed book trade, and which orders trade first.
+//! Auction uncrossing: finds the price that maximizes the executed volume of a crossed book, and
+//! the execution priority.
 //!
-//! An auction may combine several books of one instrument. This module works with ticks and shares; it knows nothing of
-//! trading states, days or protocols.
+//! An auction may combine several books of one instrument. This module works with ticks and
+//! quantities, and is independent of trading states, days and protocols.
 
 use super::ladder::{Key, TICK_MAX};
 use super::pool::{Book, LANES, Order, OrderPool, side_of};
@@ -9,7 +10,8 @@ use crate::table::NONE;
 use core::cmp::Ordering;
 use lockstep_record::Side;
 
-/// The books that take part: the instrument's own book, then the book of orders for auctions only.
+/// The participating books: the instrument's continuous book, then the books of auction-only
+/// orders.
 pub(crate) type Books<'a> = [&'a Book; BOOKS];
 pub(crate) const BOOKS: usize = 3;
 /// Number of ladders on one side.
@@ -27,11 +29,11 @@ pub(crate) const fn market_tick(side: Side) -> u32 {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Equilibrium {
     pub tick: u32,
-    /// Shares that trade; never 0.
+    /// Executable volume; never 0.
     pub quantity: u64,
-    /// Shares at this price or better which find no counterpart.
+    /// Unmatched quantity at this price or better.
     pub imbalance: u64,
-    /// The side which has these shares.
+    /// The side of the imbalance.
     pub surplus: Option<Side>,
 }
 
@@ -45,7 +47,7 @@ struct Walk<'a> {
 }
 
 /// The ladder of a side at position `at`: displayed orders of each book, then hidden ones.
-fn place(side: Side, at: usize) -> (usize, usize) {
+fn ladder_at(side: Side, at: usize) -> (usize, usize) {
     (at % BOOKS, side as usize | (at / BOOKS) << 1)
 }
 
@@ -53,7 +55,7 @@ impl<'a> Walk<'a> {
     fn new(pool: &'a OrderPool, books: Books<'a>, side: Side) -> Self {
         let mut at = [NONE; WALKS];
         for (index, level) in at.iter_mut().enumerate() {
-            let (book, lane) = place(side, index);
+            let (book, lane) = ladder_at(side, index);
             *level = books[book].best[lane].level;
         }
         Self {
@@ -72,7 +74,7 @@ impl<'a> Walk<'a> {
         keys.min().unwrap_or(Key(NONE))
     }
 
-    /// The next price in ticks and the shares of all orders at it.
+    /// The next price in ticks, and the total quantity at it.
     fn next(&mut self) -> Option<(u32, u64)> {
         let best = self.best();
         if best == Key(NONE) {
@@ -85,7 +87,7 @@ impl<'a> Walk<'a> {
                 continue;
             }
             quantity += self.pool.level(level).quantity;
-            let (book, lane) = place(self.side, at);
+            let (book, lane) = ladder_at(self.side, at);
             self.at[at] = self
                 .pool
                 .levels
@@ -94,7 +96,7 @@ impl<'a> Walk<'a> {
         Some((best.tick(self.side), quantity))
     }
 
-    /// Shares at a price or better, and the first level after that price.
+    /// The total quantity at a price or better, and the first level after that price.
     fn up_to(&mut self, tick: u32) -> (u64, Option<(u32, u64)>) {
         let mut sum = 0;
         while let Some((next, quantity)) = self.next() {
@@ -131,15 +133,16 @@ struct Range {
 }
 
 impl OrderPool {
-    /// Finds the auction price by these rules, in this order: most shares trade; the smallest imbalance; the price
-    /// towards which the imbalance presses; the price nearest to the reference. Without a reference it is the middle.
+    /// Finds the auction price by these criteria, in order: maximum volume, minimum imbalance,
+    /// market pressure, proximity to the reference price. Without a reference price the last
+    /// criterion picks the midpoint.
     ///
     /// Visits only price levels, each of them a few times.
     pub fn equilibrium(&self, books: Books<'_>, reference: Option<u32>) -> Option<Equilibrium> {
-        let range = self.most(books)?;
+        let range = self.max_volume(books)?;
         let quantity = range.quantity;
         let Some(Range { low, high, .. }) = self.within_limits(books, &range) else {
-            // Only market orders meet each other, so only the reference can give the price.
+            // Only market orders match, so the reference price applies.
             return self.at_reference(books, quantity, reference?);
         };
         let mut bids = Walk::new(self, books, Side::Buy);
@@ -187,7 +190,7 @@ impl OrderPool {
     }
 
     /// Matches the best bid with the best ask while they cross.
-    fn most(&self, books: Books<'_>) -> Option<Range> {
+    fn max_volume(&self, books: Books<'_>) -> Option<Range> {
         let mut bids = Walk::new(self, books, Side::Buy);
         let mut asks = Walk::new(self, books, Side::Sell);
         let (mut bid, mut ask) = (bids.next(), asks.next());
@@ -259,8 +262,8 @@ impl OrderPool {
         bid != Key(NONE) && ask != Key(NONE) && bid.tick(Side::Buy) >= ask.tick(Side::Sell)
     }
 
-    /// The order of a side that trades first: best price, displayed before hidden, the instrument's own book before
-    /// orders for auctions only, then the oldest.
+    /// The order of a side that executes first: by price, then displayed before hidden, then the
+    /// continuous book before auction-only orders, then time.
     pub fn first_in_auction(&self, books: Books<'_>, side: Side) -> u32 {
         let walk = Walk::new(self, books, side);
         let best = walk.best();
@@ -271,7 +274,7 @@ impl OrderPool {
         at.map_or(NONE, |&level| self.levels.level(level).head)
     }
 
-    /// Reduces a live order by traded shares. Some must be left, and the order keeps its place.
+    /// Records a partial fill of a live order, which keeps its priority. Some quantity must remain.
     pub fn fill(&mut self, slot: u32, quantity: u32) {
         let order = &mut self.orders[slot as usize];
         debug_assert!(quantity != 0 && quantity < order.open);
@@ -281,7 +284,7 @@ impl OrderPool {
         self.sizes.change(slot, order);
     }
 
-    /// Adds shares to a live order, which keeps its place.
+    /// Increases the open quantity of a live order, which keeps its priority.
     pub fn raise(&mut self, slot: u32, quantity: u32) {
         let order = &mut self.orders[slot as usize];
         debug_assert!(order.open != 0);
@@ -290,7 +293,7 @@ impl OrderPool {
         self.sizes.change(slot, order);
     }
 
-    /// Returns whether a live order is a market order in the book for auctions only.
+    /// Returns whether a live order in an auction-only book is a market order.
     pub fn is_at_market(&self, order: &Order) -> bool {
         self.tick(order) == market_tick(side_of(order.lane()))
     }

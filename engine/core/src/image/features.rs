@@ -1,11 +1,13 @@
-//! Active and planned features in the image. If there are none, the image is that of a binary which has no features.
+//! Active and scheduled features in the image. Without any, the image equals that of a binary that
+//! has no features.
 //!
-//! Each is written with its name and first release, so that a binary without it can say what is missing.
+//! Each feature is stored with its name and first release, so that a binary that lacks it can name
+//! it in the error.
 
 use super::walk::{Reader, Walk, Writer, walk_flags};
 use super::{LoadError, StateMachine};
 use crate::error::ShortText;
-use crate::state::active::{Active, Earlier, FeatureState, OwnValue, Planned, Since};
+use crate::state::active::{Active, Earlier, FeatureState, Override, Planned, Since};
 use crate::state::features::Features;
 use crate::state::guard::{FirmCount, GUARDS_MAX, Guard, Guarded, Guards};
 use crate::state::registry::{
@@ -13,7 +15,7 @@ use crate::state::registry::{
 };
 use lockstep_record::{InstrumentId, Sequence, Timestamp};
 
-/// What identifies a feature, also for a binary that does not have it.
+/// Identifies a feature, even to a binary that lacks it.
 #[derive(PartialEq, Eq)]
 struct Named {
     number: u32,
@@ -55,8 +57,8 @@ fn without_padding(text: &[u8]) -> &[u8] {
     &text[..length.unwrap_or(text.len())]
 }
 
-/// A bit of the number of features: values of instruments follow after them.
-const OWN_VALUES_FOLLOW: u32 = 1 << 31;
+/// Flag in the feature count: per-instrument overrides follow the features.
+const OVERRIDES_FOLLOW: u32 = 1 << 31;
 
 const NO_SINCE: Since = Since {
     sequence: Sequence(0),
@@ -69,7 +71,7 @@ impl StateMachine {
             return;
         }
         let own = self.active.own_values();
-        let more = if own.is_empty() { 0 } else { OWN_VALUES_FOLLOW };
+        let more = if own.is_empty() { 0 } else { OVERRIDES_FOLLOW };
         writer.put(self.active.iter().count() as u32 | more);
         for (feature, state) in self.active.iter() {
             let (mut since, mut state) = (last_since(state), *state);
@@ -82,7 +84,7 @@ impl StateMachine {
         for own in own {
             let mut own = *own;
             walk_named(writer, &mut Named::of(own.feature), &mut own.since.sequence);
-            walk_own(writer, &mut own);
+            walk_override(writer, &mut own);
         }
         #[cfg(feature = "future")]
         if self.features.orders_max != u32::MAX {
@@ -90,8 +92,9 @@ impl StateMachine {
         }
     }
 
-    /// Reads the values of instruments. The instruments follow later (`check_own_values`).
-    fn read_own(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
+    /// Reads the per-instrument overrides. `check_overrides` validates their instruments once
+    /// those are loaded.
+    fn read_overrides(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
         let mut last = None;
         let count = reader.get()?;
         for _ in 0..count {
@@ -101,7 +104,7 @@ impl StateMachine {
             let Some(feature) = self.capacity.feature(named.number, named.name()) else {
                 return Err(named.lacking(sequence));
             };
-            let mut own = OwnValue {
+            let mut own = Override {
                 feature,
                 instrument: InstrumentId(0),
                 value: 0,
@@ -109,40 +112,43 @@ impl StateMachine {
                 earlier: Earlier::Inactive,
                 is_latest: false,
             };
-            walk_own(reader, &mut own);
+            walk_override(reader, &mut own);
             reader.check()?;
-            let place = Some((feature.number, own.instrument));
+            let key = Some((feature.number, own.instrument));
             let mut values = [own.value].into_iter().chain(own.earlier.value(feature));
             let legal = feature.per_instrument && values.all(|value| feature.allows(value));
             let in_time = sequence == own.since.sequence && sequence <= self.position.sequence;
-            if place <= last || !legal || !in_time || !self.active.set_own(own) {
-                return Err(reader.wrong("an instrument's value is out of order, range or time"));
+            if key <= last || !legal || !in_time || !self.active.set_override(own) {
+                return Err(reader.invalid(
+                    "an override is out of order, out of range or has an invalid sequence",
+                ));
             }
-            last = place;
+            last = key;
         }
         match count {
-            0 => Err(reader.wrong("there are no values of instruments")),
+            0 => Err(reader.invalid("the list of overrides is empty")),
             _ => Ok(()),
         }
     }
 
-    /// Checks that the instruments with values of their own are defined.
-    pub(super) fn check_own_values(&self, reader: &Reader<'_>) -> Result<(), LoadError> {
+    /// Checks that every instrument with an override is defined.
+    pub(super) fn check_overrides(&self, reader: &Reader<'_>) -> Result<(), LoadError> {
         let mut own = self.active.own_values().iter();
         if own.all(|own| self.instruments.is_defined(own.instrument)) {
             Ok(())
         } else {
-            Err(reader.wrong("an instrument with a value of its own is not defined"))
+            Err(reader.invalid("an override refers to an undefined instrument"))
         }
     }
 
-    /// Reads the features. The rules in force must be the defaults with the values of the active ones.
+    /// Reads the features. The rules in force must equal the defaults with the active features
+    /// applied.
     pub(super) fn read_active(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
         let mut rules = Features::default();
         if self.features.set_version != 0 {
             let mut last = 0;
             let count = reader.get()?;
-            for _ in 0..count & !OWN_VALUES_FOLLOW {
+            for _ in 0..count & !OVERRIDES_FOLLOW {
                 let (mut named, mut since) = (Named::BLANK, Sequence(0));
                 walk_named(reader, &mut named, &mut since);
                 reader.check()?;
@@ -162,14 +168,16 @@ impl StateMachine {
                 let in_range = values.all(|value| feature.allows(value));
                 let in_time = since <= self.position.sequence && since == last_since(&state);
                 if feature.number <= last || !changed || !in_range || !in_time {
-                    return Err(reader.wrong("a feature is out of order, range or time"));
+                    return Err(reader.invalid(
+                        "a feature is out of order, out of range or has an invalid sequence",
+                    ));
                 }
                 last = feature.number;
                 rules.set(feature, value);
                 self.active.set(feature, state);
             }
-            if count & OWN_VALUES_FOLLOW != 0 {
-                self.read_own(reader)?;
+            if count & OVERRIDES_FOLLOW != 0 {
+                self.read_overrides(reader)?;
             }
             #[cfg(feature = "future")]
             if rules.orders_max != u32::MAX {
@@ -181,10 +189,10 @@ impl StateMachine {
         for feature in REGISTRY.iter().filter(|f| f.number > LAST_IN_RULES) {
             self.features.set(feature, rules.value(feature));
         }
-        self.active.pass(&mut rules);
-        self.active.pass(&mut self.features);
+        self.active.set_fast_limits(&mut rules);
+        self.active.set_fast_limits(&mut self.features);
         if rules != self.features {
-            return Err(reader.wrong("the rules are not those of the active features"));
+            return Err(reader.invalid("the rules do not match the active features"));
         }
         Ok(())
     }
@@ -234,7 +242,7 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
         || had_value && is_restored
         || now_latest && (!is_active || now_final || is_restored)
     {
-        walk.refuse("a feature has flags that contradict each other");
+        walk.refuse("a feature has contradictory flags");
     }
     if !is_active && !is_planned {
         walk.refuse("a feature is neither active nor planned");
@@ -284,7 +292,7 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
     }
 }
 
-/// The two flags were walked before.
+/// Walks the previous value. The caller has already walked the two flags.
 fn walk_earlier(walk: &mut impl Walk, earlier: &mut Earlier, had_value: bool, is_restored: bool) {
     if is_restored {
         *earlier = Earlier::Restored;
@@ -298,8 +306,8 @@ fn walk_earlier(walk: &mut impl Walk, earlier: &mut Earlier, had_value: bool, is
     }
 }
 
-fn walk_own(walk: &mut impl Walk, own: &mut OwnValue) {
-    let OwnValue {
+fn walk_override(walk: &mut impl Walk, own: &mut Override) {
+    let Override {
         feature: _,
         instrument,
         value,
@@ -314,7 +322,7 @@ fn walk_own(walk: &mut impl Walk, own: &mut OwnValue) {
     let mut is_restored = *earlier == Earlier::Restored;
     walk_flags(walk, [&mut had_value, &mut is_restored, &mut *is_latest]);
     if is_restored && (had_value || *is_latest) {
-        walk.refuse("an instrument's value has flags that contradict each other");
+        walk.refuse("an override has contradictory flags");
     }
     walk_earlier(walk, earlier, had_value, is_restored);
 }
@@ -363,7 +371,7 @@ fn walk_guard(walk: &mut impl Walk, guard: &mut Guard) {
     walk.u8(&mut letter);
     match Guarded::from_u8(letter) {
         Some(known) => *counts = known,
-        None => walk.refuse("a guard counts what is not known"),
+        None => walk.refuse("a guard has an unknown event type"),
     }
     walk.u16(reason);
     walk.u32(most);

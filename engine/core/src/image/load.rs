@@ -1,7 +1,7 @@
 //! Loads the state from its image. Each `read_*` function reads what the `write_*` function of the same name wrote.
 //!
-//! The image may come from a damaged or forged file, so nothing here panics because of its content. Ids, counts, prices
-//! and keys are checked before they are used; `check_invariants` checks the rest at the end.
+//! The image may come from a corrupt or forged file, so no content may cause a panic. Ids, counts,
+//! prices and keys are validated before use; `check_invariants` checks the rest at the end.
 
 use super::walk::{Reader, Walk};
 use super::*;
@@ -21,14 +21,16 @@ pub(super) type Loaded = Result<(), LoadError>;
 
 /// Bytes of an order without its extension.
 const ORDER_LENGTH: usize = 53;
-/// Number of orders whose index entries are prefetched together. A large index is in no cache.
+/// Number of orders whose index entries are prefetched together. A large index does not fit in the
+/// cache.
 const ORDERS_AHEAD: usize = 32;
 
 /// (order reference, slot) of all live orders.
 type References = Vec<(u64, u32)>;
 
 impl StateMachine {
-    /// Loads the state from an image, within this process's capacity. Allocates the memory for the image's bounds.
+    /// Loads the state from an image, within this process's capacity. Allocates memory for the
+    /// image's [`Bounds`].
     pub fn load_image(
         capacity: Capacity,
         sections: &[(Section, &[u8])],
@@ -56,7 +58,7 @@ impl StateMachine {
         Ok(machine)
     }
 
-    /// Reads everything but the place in the log. Returns all live orders by reference.
+    /// Reads everything but the log position. Returns all live orders, sorted by reference.
     fn read_content(&mut self, reader: &mut Reader<'_>) -> Result<References, LoadError> {
         reader.section(Section::Venue)?;
         let mut bounds = Bounds::default();
@@ -65,7 +67,7 @@ impl StateMachine {
         self.read_active(reader)?;
         let mut more = [false; 3];
         walk_day(reader, &mut self.day, &mut self.handover, &mut more);
-        let [has_members, has_confirmation, has_featured] = more;
+        let [has_members, has_confirmation, has_feature_only_orders] = more;
         if has_members {
             self.read_members(reader)?;
         }
@@ -77,17 +79,17 @@ impl StateMachine {
         walk_counters(reader, &mut self.counters);
         reader.u64(&mut self.random.0);
         reader.check()?;
-        self.take_bounds(reader, &bounds)?;
+        self.apply_bounds(reader, &bounds)?;
         self.follow_migration();
         self.extensions.first.complete();
-        self.extensions.has_featured = has_featured;
+        self.extensions.has_feature_only_orders = has_feature_only_orders;
         self.read_firms(reader)?;
         reader.section(Section::Sessions)?;
         self.read_sessions(reader)?;
         reader.section(Section::Books)?;
         let mut references = References::new();
         self.read_books(reader, &mut references)?;
-        self.check_own_values(reader)?;
+        self.check_overrides(reader)?;
         reader.section(Section::Risk)?;
         self.read_risk(reader)?;
         reader.section(Section::Waiting)?;
@@ -99,13 +101,14 @@ impl StateMachine {
         Ok(references)
     }
 
-    /// Allocates the memory for the bounds. A state before its first `SetBounds` has no bounds and is empty.
-    fn take_bounds(&mut self, reader: &Reader<'_>, bounds: &Bounds) -> Loaded {
+    /// Allocates memory for the capacity limits. A state before its first `SetBounds` has none and
+    /// is empty.
+    fn apply_bounds(&mut self, reader: &Reader<'_>, bounds: &Bounds) -> Loaded {
         if *bounds == Bounds::default() {
             return Ok(());
         }
         if !bounds.may_follow(&Bounds::default()) {
-            return Err(reader.wrong("a bound is 0 or above its maximum"));
+            return Err(reader.invalid("a capacity limit is 0 or above its maximum"));
         }
         if let Some((bound, wanted, held)) = bounds.beyond(&self.capacity) {
             return Err(LoadError::Capacity {
@@ -126,7 +129,7 @@ impl StateMachine {
             reader.bytes(&mut code);
             reader.check()?;
             if id <= last || !self.firms.in_bounds(id) || code == BLANK_FIRM {
-                return Err(reader.wrong("firms are not by id, within the bounds, with codes"));
+                return Err(reader.invalid("a firm is out of order, out of range or has no code"));
             }
             *self.firms.code_mut(id) = code;
             last = id;
@@ -142,13 +145,13 @@ impl StateMachine {
             walk_session(reader, &mut session);
             reader.check()?;
             if id <= last || !self.sessions.in_bounds(id) {
-                return Err(reader.wrong("sessions are not by id within the bounds"));
+                return Err(reader.invalid("a session id is out of order or out of range"));
             }
             if !session.firms().all(|firm| self.firms.is_defined(firm)) {
-                return Err(reader.wrong("a session has a firm that is not defined"));
+                return Err(reader.invalid("a session has a firm that is not defined"));
             }
             if session.level != 0 && !self.features.attribution {
-                return Err(reader.wrong("a session has a protocol level without the feature"));
+                return Err(reader.invalid("a session has a protocol level without the feature"));
             }
             session.defined = true;
             let level = core::mem::take(&mut session.level);
@@ -168,7 +171,7 @@ impl StateMachine {
             reader.u32(&mut last);
             reader.check()?;
             if u32::from(channel) < above || last == 0 {
-                return Err(reader.wrong("numbers are not by channel, above 0"));
+                return Err(reader.invalid("a channel is out of order or its last number is 0"));
             }
             above = u32::from(channel) + 1;
             self.sessions.consume(owner(id, channel), last);
@@ -181,7 +184,7 @@ impl StateMachine {
         for _ in 0..reader.get()? {
             let id = InstrumentId(reader.get()?);
             if id <= last {
-                return Err(reader.wrong("instruments are not by id"));
+                return Err(reader.invalid("instruments are not sorted by id"));
             }
             self.read_book(id, reader, references)?;
             last = id;
@@ -196,7 +199,7 @@ impl StateMachine {
         references: &mut References,
     ) -> Loaded {
         if !self.instruments.in_bounds(id) {
-            return Err(reader.wrong("an instrument is beyond the bounds"));
+            return Err(reader.invalid("an instrument id is out of range"));
         }
         let mut instrument = *self.instruments.get(id);
         walk_instrument(reader, &mut instrument);
@@ -205,31 +208,34 @@ impl StateMachine {
         let (tick_size, lot_size) = (instrument.tick_size, instrument.lot_size);
         let legal = (1..=TICK_MAX).contains(&tick_size) && lot_size != 0;
         if !legal || self.instruments.find(instrument.symbol).is_some() {
-            return Err(reader.wrong("an instrument has no tick, no lot, or another's symbol"));
+            return Err(reader
+                .invalid("an instrument has an invalid tick or lot size, or a duplicate symbol"));
         }
         self.instruments
             .define(id, instrument.symbol, tick_size, lot_size);
         if instrument.last_price > TICK_MAX {
-            return Err(reader.wrong("a last price is above every price"));
+            return Err(reader.invalid("a last price is out of range"));
         }
         let ticks = self.ticks.get(id);
         if !ticks.is_legal(tick_size, PRICE_CEILING) {
-            return Err(reader.wrong("a tick table is not by price, in multiples of the tick"));
+            return Err(reader.invalid(
+                "a tick table is not sorted by price or not in multiples of the tick size",
+            ));
         }
         let banded = ticks.count != 0;
         let mut phase = *self.instruments.phase(id);
         walk_phase(reader, &mut phase);
         reader.check()?;
         *self.instruments.phase_mut(id) = phase;
-        let place = self.instruments.get_mut(id);
-        (place.banded, place.retired) = (banded, instrument.retired);
-        (place.state, place.last_price) = (instrument.state, instrument.last_price);
-        place.statistics = instrument.statistics;
-        place.collared = phase.rules.collars();
+        let listing = self.instruments.get_mut(id);
+        (listing.banded, listing.retired) = (banded, instrument.retired);
+        (listing.state, listing.last_price) = (instrument.state, instrument.last_price);
+        listing.statistics = instrument.statistics;
+        listing.collared = phase.rules.collars();
         self.set_allocation(id, instrument.allocation);
         self.arm(id);
-        for mark in BookMark::ALL {
-            self.read_ladders(id, mark, reader, references)?;
+        for book_kind in BookKind::ALL {
+            self.read_ladders(id, book_kind, reader, references)?;
         }
         Ok(())
     }
@@ -237,7 +243,7 @@ impl StateMachine {
     fn read_ladders(
         &mut self,
         id: InstrumentId,
-        mark: BookMark,
+        book_kind: BookKind,
         reader: &mut Reader<'_>,
         references: &mut References,
     ) -> Loaded {
@@ -250,10 +256,10 @@ impl StateMachine {
                 }
                 let key = (tick <= TICK_MAX).then(|| Key::of(side_of(lane), tick));
                 if key.is_none() || key <= last {
-                    return Err(reader.wrong("levels are not best first, at prices there are"));
+                    return Err(reader.invalid("a price level is out of order or out of range"));
                 }
                 last = key;
-                self.read_level((id, mark), lane, tick, reader, references)?;
+                self.read_level((id, book_kind), lane, tick, reader, references)?;
             }
         }
         Ok(())
@@ -261,7 +267,7 @@ impl StateMachine {
 
     fn read_level(
         &mut self,
-        place: (InstrumentId, BookMark),
+        target: (InstrumentId, BookKind),
         lane: usize,
         tick: u32,
         reader: &mut Reader<'_>,
@@ -269,34 +275,34 @@ impl StateMachine {
     ) -> Loaded {
         let count = reader.get()?;
         if count == 0 {
-            return Err(reader.wrong("a level has no order"));
+            return Err(reader.invalid("a level has no order"));
         }
         for _ in 0..count {
             if references.len().is_multiple_of(ORDERS_AHEAD) {
                 self.read_ahead(reader);
             }
-            let slot = self.read_order(place, lane, Some(tick), reader)?;
+            let slot = self.read_order(target, lane, Some(tick), reader)?;
             references.push((self.details[slot as usize].reference, slot));
         }
         Ok(())
     }
 
-    /// Prefetches the index entries of the next orders together, so that their waits for memory overlap.
+    /// Loads the index buckets of the next orders together, so that their cache misses overlap.
     #[inline(never)]
     fn read_ahead(&self, reader: &Reader<'_>) {
         let mut seen = 0;
         for order in 0..ORDERS_AHEAD {
-            let (owner, number) = reader.coming(order * ORDER_LENGTH);
-            seen ^= self.pool.look_at_place(owner, number);
+            let (owner, number) = reader.peek_words(order * ORDER_LENGTH);
+            seen ^= self.pool.touch_bucket(owner, number);
         }
         black_box(seen);
     }
 
-    /// Reads an order at a price in ticks, or an order which waits in no book.
+    /// Reads an order that rests at `tick`, or a held order if `tick` is `None`.
     #[inline(always)]
     fn read_order(
         &mut self,
-        (id, mark): (InstrumentId, BookMark),
+        (id, book_kind): (InstrumentId, BookKind),
         lane: usize,
         tick: Option<u32>,
         reader: &mut Reader<'_>,
@@ -305,9 +311,9 @@ impl StateMachine {
         walk_order(reader, &mut order, &mut detail);
         let mut extended = false;
         reader.flag(&mut extended);
-        let mut first_quantity = 0;
+        let mut initial_quantity = 0;
         if self.extensions.first.is_kept {
-            reader.u32(&mut first_quantity);
+            reader.u32(&mut initial_quantity);
         }
         let mut extension = Extension::NONE;
         let mut peg = None;
@@ -330,21 +336,23 @@ impl StateMachine {
         if self.sessions.find(owner_session(owner)).is_none()
             || !self.firms.is_defined(detail.firm())
         {
-            return Err(reader.wrong("an order's session or firm is not defined"));
+            return Err(reader.invalid("an order's session or firm is not defined"));
         }
         if order.open == 0 || self.pool.find(owner, number) != NONE {
-            return Err(reader.wrong("an order is not open, or its key is another's"));
+            return Err(reader.invalid("an order has no open quantity or a duplicate key"));
         }
-        let book = self.instruments.book_mut(id, mark);
+        let book = self.instruments.book_mut(id, book_kind);
         let no_level = |tick| self.pool.lacks_level(book, lane, tick);
         if self.pool.is_full() || tick.is_some_and(no_level) {
-            return Err(reader.wrong("there are more orders or levels than the bounds allow"));
+            return Err(
+                reader.invalid("orders exceed open_orders_max or levels exceed price_levels_max")
+            );
         }
         if peg.is_some() && tick.is_some() {
-            return Err(reader.wrong("a pegged order rests at a price"));
+            return Err(reader.invalid("a pegged order rests at a price"));
         }
         if extended && self.extensions.is_full() {
-            return Err(reader.wrong("there are more extended orders than the bounds allow"));
+            return Err(reader.invalid("order extensions exceed their capacity"));
         }
         let new = NewOrder {
             owner,
@@ -369,10 +377,10 @@ impl StateMachine {
         self.details[slot as usize] = detail;
         if self.extensions.first.is_kept {
             let legal = self.total_of(slot)..=QUANTITY_CEILING;
-            if !legal.contains(&first_quantity) {
-                return Err(reader.wrong("an order's first quantity is below its present one"));
+            if !legal.contains(&initial_quantity) {
+                return Err(reader.invalid("an order's initial quantity is out of range"));
             }
-            self.extensions.first.set(slot, first_quantity);
+            self.extensions.first.set(slot, initial_quantity);
         }
         Ok(slot)
     }
@@ -383,19 +391,19 @@ impl StateMachine {
             let (id, lane) = (InstrumentId(reader.get()?), reader.get()? as usize);
             let known = self.instruments.in_bounds(id) && self.instruments.get(id).is_defined();
             if !known || lane >= LANES {
-                return Err(reader.wrong("an order waits for an instrument or side there is not"));
+                return Err(reader.invalid("a held order has an invalid instrument or side"));
             }
-            let slot = self.read_order((id, BookMark::Own), lane, None, reader)?;
+            let slot = self.read_order((id, BookKind::Continuous), lane, None, reader)?;
             let Detail {
                 reference,
                 extension,
                 ..
             } = self.details[slot as usize];
-            let place = Some((owner_session(self.pool.order(slot).owner), reference));
-            if place <= last {
-                return Err(reader.wrong("waiting orders are not by session and reference"));
+            let target = Some((owner_session(self.pool.order(slot).owner), reference));
+            if target <= last {
+                return Err(reader.invalid("held orders are not sorted by session and reference"));
             }
-            last = place;
+            last = target;
             references.push((reference, slot));
             if extension != NONE && self.pegs.holds(extension) {
                 continue;
@@ -411,7 +419,7 @@ impl StateMachine {
             walk_waiting(reader, &mut waiting, &mut trigger);
             reader.check()?;
             if extension == NONE || !trigger.is_legal() {
-                return Err(reader.wrong("a waiting order has no trigger that there can be"));
+                return Err(reader.invalid("a stop order has an invalid trigger"));
             }
             self.stops.add(extension, id.0, trigger, waiting);
         }
@@ -425,11 +433,13 @@ impl StateMachine {
                 NONE
             };
             if index == NONE || !self.stops.holds(index) || self.stops.is_triggered(index) {
-                return Err(reader.wrong("a triggered order does not wait, or is there twice"));
+                return Err(
+                    reader.invalid("a triggered order is not a held stop, or is listed twice")
+                );
             }
             let instrument = self.pool.order(slot).book();
             if instrument < last {
-                return Err(reader.wrong("triggered orders are not by instrument"));
+                return Err(reader.invalid("triggered orders are not sorted by instrument"));
             }
             last = instrument;
             self.stops.pull_trigger(index, instrument);
@@ -441,7 +451,7 @@ impl StateMachine {
         for _ in 0..reader.get()? {
             let mut sweep = Sweep {
                 session: SessionId::NONE,
-                which: Which::ALL,
+                filter: OrderFilter::ALL,
                 reason: CancelReason::User,
                 last_reference: 0,
                 slot: NONE,
@@ -454,21 +464,24 @@ impl StateMachine {
             }
             let known =
                 next == (0, 0) || (sweep.slot != NONE && owner_session(next.0) == sweep.session);
-            let (has_session, has_room) = if sweep.is_withdrawal() {
+            let (has_session, has_capacity) = if sweep.is_withdrawal() {
                 let in_bounds = (1..self.sessions.id_end()).contains(&sweep.session.0);
                 (
                     in_bounds,
                     !self.sessions.sweeps.iter().any(Sweep::is_withdrawal),
                 )
             } else {
-                let has_room = self.sessions.sweeps.has_room(sweep.session, &self.features);
-                (self.sessions.find(sweep.session).is_some(), has_room)
+                let has_capacity = self
+                    .sessions
+                    .sweeps
+                    .has_capacity(sweep.session, &self.features);
+                (self.sessions.find(sweep.session).is_some(), has_capacity)
             };
             if !has_session || !known {
-                return Err(reader.wrong("a cancel goes on with an order that is not live"));
+                return Err(reader.invalid("a sweep refers to an unknown session or order"));
             }
-            if !has_room {
-                return Err(reader.wrong("there are more cancels under way than there can be"));
+            if !has_capacity {
+                return Err(reader.invalid("too many sweeps are in progress"));
             }
             self.sessions.sweeps.add(sweep);
         }

@@ -1,4 +1,5 @@
-//! In the image, if there are any: the members of the group, and a change that a second operator must confirm.
+//! Optional parts of the image: the cluster membership, and a change that awaits a second
+//! operator's confirmation.
 
 use super::features::walk_since;
 use super::walk::{Reader, Walk, Writer, walk_flags};
@@ -23,7 +24,7 @@ impl StateMachine {
     pub(super) fn read_members(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
         let count = reader.get()? as usize;
         if count == 0 || count > MEMBERS_MAX {
-            return Err(reader.wrong("the group has no members, or too many"));
+            return Err(reader.invalid("the cluster has no nodes, or too many"));
         }
         let mut last = 0;
         for _ in 0..count {
@@ -32,7 +33,7 @@ impl StateMachine {
             reader.check()?;
             let is_in_time = member.since.sequence <= self.position.sequence;
             if member.report.node <= last || !is_in_time {
-                return Err(reader.wrong("a member of the group is out of order or time"));
+                return Err(reader.invalid("a node is out of order or has an invalid sequence"));
             }
             last = member.report.node;
             self.members.push(member);
@@ -46,39 +47,39 @@ impl StateMachine {
         }
         let Confirmation {
             mut is_needed,
-            asked,
+            pending,
         } = self.confirmation;
-        walk_flags(writer, [&mut is_needed, &mut asked.is_some()]);
-        if let Some(mut asked) = asked {
-            let (mut bytes, length) = ([0; RECORD_MAX], asked.record().bytes().len());
-            bytes[..length].copy_from_slice(asked.record().bytes());
+        walk_flags(writer, [&mut is_needed, &mut pending.is_some()]);
+        if let Some(mut pending) = pending {
+            let (mut bytes, length) = ([0; RECORD_MAX], pending.record().bytes().len());
+            bytes[..length].copy_from_slice(pending.record().bytes());
             writer.put(length as u32);
             writer.bytes(&mut bytes[..length]);
-            walk_since(writer, &mut asked.since);
+            walk_since(writer, &mut pending.since);
         }
     }
 
     pub(super) fn read_confirmation(&mut self, reader: &mut Reader<'_>) -> Result<(), LoadError> {
-        let (mut is_needed, mut has_asked) = (false, false);
-        walk_flags(reader, [&mut is_needed, &mut has_asked]);
-        if !is_needed && !has_asked {
-            return Err(reader.wrong("nothing to confirm"));
+        let (mut is_needed, mut has_pending) = (false, false);
+        walk_flags(reader, [&mut is_needed, &mut has_pending]);
+        if !is_needed && !has_pending {
+            return Err(reader.invalid("the confirmation state is empty"));
         }
         self.confirmation.is_needed = is_needed;
-        if has_asked {
+        if has_pending {
             let length = reader.get()? as usize;
             let mut bytes = [0; RECORD_MAX];
             let Some(record) = bytes.get_mut(..length) else {
-                return Err(reader.wrong("a record that waits is too long"));
+                return Err(reader.invalid("the pending record is too long"));
             };
             reader.bytes(record);
             let mut since = Since::default();
             walk_since(reader, &mut since);
             reader.check()?;
-            let asked = Asked::new(record, since);
-            let asked = asked.filter(|_| since.sequence <= self.position.sequence);
-            let asked = asked.ok_or_else(|| reader.wrong("what waits is no record of the log"))?;
-            self.confirmation.asked = Some(asked);
+            let pending = Asked::new(record, since);
+            let pending = pending.filter(|_| since.sequence <= self.position.sequence);
+            let pending = pending.ok_or_else(|| reader.invalid("the pending record is invalid"))?;
+            self.confirmation.pending = Some(pending);
         }
         Ok(())
     }

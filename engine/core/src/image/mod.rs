@@ -1,15 +1,16 @@
-//! The image of the state: every field that can influence an outcome, as bytes in one fixed order.
+//! The state image: the canonical serialization of every field that can influence an outcome.
 //!
-//! A snapshot contains these bytes, and their SHA-256 is the state hash. The image does not depend on slots, tables or
-//! hashes in memory. What `load` accepts passes `check_invariants` and gives the same bytes when it is written again.
+//! A snapshot contains these bytes, and their SHA-256 is the state hash. The image does not depend
+//! on memory layout (slots, tables, hash seeds). Every image that loads passes `check_invariants`
+//! and serializes to the same bytes again.
 //!
 //! # To add a field
 //! One `walk_*` function, here or in `risk.rs`, both writes and reads each structure. It names all fields (no `..`), so
 //! a new field does not compile until it is in its `walk_*` function. A new list needs a `write_*` function here and a
 //! `read_*` function in `load.rs`.
 //!
-//! If most states do not have the new field, `walk_flags` writes it only where it is needed. Then older images
-//! stay readable, and older journals keep their state hashes.
+//! If most states lack the new field, use `walk_flags` to write it only when present. Older images
+//! then stay readable, and older journals keep their state hashes.
 
 mod features;
 mod load;
@@ -18,8 +19,8 @@ mod page;
 mod risk;
 mod walk;
 
+use crate::book::allocation::Allocation;
 use crate::book::pool::{Book, LANES, Order};
-use crate::book::share::Allocation;
 use crate::error::{InvariantError, ShortText};
 use crate::state::bounds::Bounds;
 use crate::state::confirmation::Confirmation;
@@ -28,7 +29,7 @@ use crate::state::digest::Digest;
 use crate::state::extension::Extension;
 use crate::state::features::Features;
 use crate::state::handover::Handover;
-use crate::state::instrument::{BookMark, Instrument};
+use crate::state::instrument::{BookKind, Instrument};
 use crate::state::machine::{Counters, Position, StateMachine};
 use crate::state::order::Detail;
 use crate::state::peg::{Peg, PegKind};
@@ -36,7 +37,7 @@ use crate::state::schedule::{AuctionRules, Phase, Schedule};
 use crate::state::session::{LEVEL_MAX, PERMITTED_FIRMS_MAX, Session};
 use crate::state::statistics::Statistics;
 use crate::state::stop::{Trigger, Waiting};
-use crate::state::sweep::{Sweep, Which};
+use crate::state::sweep::{OrderFilter, Sweep};
 use crate::state::tick::{TICK_BANDS_MAX, TickBand, TickTable};
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
@@ -48,24 +49,25 @@ use thiserror::Error;
 pub(crate) use walk::Walk;
 use walk::{Writer, walk_flags};
 
-/// Version of the image's layout, its first field. From the first release on it stays the same, because logs of releases must
-/// keep their state hashes: a new field is then written only while its feature is active.
+/// Version of the image layout, and its first field. It is frozen from the first release on,
+/// because released logs must keep their state hashes: a new field is then written only while its
+/// feature is active.
 pub const IMAGE_VERSION: u32 = 9;
 
 /// A part of the image, and a section of a snapshot. An image has each section once, in this order.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 #[repr(u32)]
 pub enum Section {
-    /// Place in the log, and digest.
+    /// Log position and digest.
     Position = 1,
-    /// Bounds, features, day, last numbers used, counters, firms.
+    /// Capacity limits, features, day, last assigned numbers, counters and firms.
     Venue = 2,
     Sessions = 3,
     /// Instruments with their live orders.
     Books = 4,
-    /// What the operator permits to sessions, firms and the venue; positions and trades.
+    /// Entry states and risk limits of sessions, firms and the venue; positions and trades.
     Risk = 5,
-    /// Live orders that are in no book.
+    /// Live orders that are held outside the book: stops and pegged orders.
     Waiting = 6,
 }
 
@@ -85,13 +87,14 @@ impl Section {
     }
 }
 
-/// Receives the image from front to back.
+/// Receives the image sequentially.
 pub trait ImageSink {
     fn section(&mut self, section: Section);
     fn bytes(&mut self, bytes: &[u8]);
 }
 
-/// Calculates the state hash of an image that arrives in pieces: SHA-256 over each section's tag (u32) and bytes.
+/// Calculates the state hash of an image incrementally: SHA-256 over each section's tag (u32) and
+/// bytes.
 #[derive(Clone, Default, Debug)]
 pub struct ImageHash(Sha256);
 
@@ -114,10 +117,10 @@ impl ImageSink for ImageHash {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum LoadError {
     #[error(
-        "the image has version {found}, this binary reads {IMAGE_VERSION}: replay the log instead, or run the binary that made it"
+        "the image has version {found}, this binary reads {IMAGE_VERSION}: replay the log instead, or run the binary that wrote it"
     )]
     Version { found: u32 },
-    #[error("section {wanted:?} is missing, {found:?} is in its place")]
+    #[error("expected section {wanted:?}, found {found:?}")]
     Section {
         wanted: Section,
         found: Option<Section>,
@@ -133,7 +136,9 @@ pub enum LoadError {
         section: Section,
         what: &'static str,
     },
-    #[error("the state has {bound} {wanted}, this node holds {held}: raise its capacity")]
+    #[error(
+        "the state has {bound} {wanted}, above this node's capacity of {held}: raise its capacity"
+    )]
     Capacity {
         bound: &'static str,
         wanted: u32,
@@ -149,7 +154,7 @@ pub enum LoadError {
         release: ShortText,
         since: Sequence,
     },
-    #[error("the loaded state contradicts itself: {0}")]
+    #[error("the loaded state violates an invariant: {0}")]
     Invariant(#[from] InvariantError),
 }
 
@@ -172,7 +177,8 @@ impl StateMachine {
         self.write_content(&mut writer);
     }
 
-    /// Writes everything but the place in the log and the digest. Those depend on how the state was reached.
+    /// Writes everything but the log position and the digest, which depend on how the state was
+    /// reached.
     fn write_content(&self, writer: &mut Writer<'_>) {
         let Self {
             capacity: _, // belongs to the process, not to the log
@@ -212,7 +218,7 @@ impl StateMachine {
         let mut more = [
             !self.members().is_empty(),
             self.confirmation != Confirmation::default(),
-            self.extensions.has_featured,
+            self.extensions.has_feature_only_orders,
         ];
         walk_day(writer, &mut day.clone(), &mut handover.clone(), &mut more);
         self.write_members(writer);
@@ -273,8 +279,8 @@ impl StateMachine {
         walk_instrument(writer, &mut instrument);
         walk_ticks(writer, &mut self.ticks.get(id).clone());
         walk_phase(writer, &mut self.instruments.phase(id).clone());
-        for mark in BookMark::ALL {
-            self.write_ladders(self.instruments.book(id, mark), writer);
+        for book_kind in BookKind::ALL {
+            self.write_ladders(self.instruments.book(id, book_kind), writer);
         }
     }
 
@@ -301,7 +307,7 @@ impl StateMachine {
         let mut extended = detail.extension != NONE;
         writer.flag(&mut extended);
         if self.extensions.first.is_kept {
-            writer.put(self.first_quantity(slot));
+            writer.put(self.initial_quantity(slot));
         }
         if extended {
             walk_extension(writer, &mut self.extensions.get(detail.extension).clone());
@@ -315,8 +321,8 @@ impl StateMachine {
 }
 
 impl StateMachine {
-    /// Writes the orders that wait in no book, by session, oldest order reference first. Then writes the triggered
-    /// ones, by instrument, in the order in which they will act.
+    /// Writes the held orders by session and order reference, then the triggered stops by
+    /// instrument in activation order.
     fn write_waiting(&self, writer: &mut Writer<'_>) {
         writer.put(self.stops.count() + self.pegs.live());
         for id in self.sessions.defined() {
@@ -376,21 +382,21 @@ fn walk_peg(walk: &mut impl Walk, peg: &mut Peg) {
     walk.u64(price);
 }
 
-/// Walks a sweep. `next` is the key of the order which it visits next, or (0, 0) if there is none.
+/// Walks a sweep. `next` is the key of the order that it visits next, or (0, 0) if there is none.
 fn walk_sweep(walk: &mut impl Walk, sweep: &mut Sweep, next: &mut (u32, u32)) {
     let Sweep {
         session,
-        which,
+        filter,
         reason,
         last_reference,
         slot: _, // found by its key
     } = sweep;
-    let Which {
+    let OrderFilter {
         firm,
         instrument,
         side,
         group_id,
-    } = which;
+    } = filter;
     walk.u32(&mut session.0);
     let mut ids = [firm.map_or(0, |id| id.0), instrument.map_or(0, |id| id.0)];
     ids.iter_mut().for_each(|id| walk.u32(id));
@@ -408,7 +414,7 @@ fn walk_sweep(walk: &mut impl Walk, sweep: &mut Sweep, next: &mut (u32, u32)) {
         b'U' => *reason = CancelReason::User,
         b'Z' => *reason = CancelReason::System,
         b'W' => *reason = CancelReason::Withdrawn,
-        _ => walk.refuse("a cancel has an unknown reason"),
+        _ => walk.refuse("a sweep has an unknown cancel reason"),
     }
     walk.u64(last_reference);
     walk.u32(&mut next.0);
@@ -483,8 +489,8 @@ fn walk_features(walk: &mut impl Walk, features: &mut Features) {
         work_max: _,
         #[cfg(feature = "future")]
             orders_max: _,
-        quantity_passes: _, // calculated
-        price_passes: _,
+        fast_quantity_max: _, // calculated
+        fast_price_max: _,
     } = features;
     walk.u64(set_version);
     walk.u64(price_max);
@@ -498,8 +504,8 @@ fn walk_features(walk: &mut impl Walk, features: &mut Features) {
     walk.u32(sweeps_max);
 }
 
-/// `more`: whether the members of a group follow, and what a second operator must confirm; and whether orders that only a
-/// feature knows have come.
+/// `more` holds three flags: the cluster membership follows, the confirmation state follows, and
+/// feature-only orders have been entered.
 fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: &mut [bool; 3]) {
     let Day {
         open,
@@ -512,7 +518,7 @@ fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: 
     } = day;
     let mut has_timeline = *timeline != 0;
     let mut is_operated = *handover != Handover::default();
-    let [has_members, has_confirmation, has_featured] = more;
+    let [has_members, has_confirmation, has_feature_only_orders] = more;
     walk_flags(
         walk,
         [
@@ -520,7 +526,7 @@ fn walk_day(walk: &mut impl Walk, day: &mut Day, handover: &mut Handover, more: 
             &mut is_operated,
             has_members,
             has_confirmation,
-            has_featured,
+            has_feature_only_orders,
             &mut has_timeline,
         ],
     );
@@ -572,7 +578,7 @@ fn walk_day_times(walk: &mut impl Walk, times: &mut DayTimes) {
     walk.u32(evening_ms);
     walk.u32(early_ms);
     if !times.is_legal() {
-        walk.refuse("a time of day is none");
+        walk.refuse("a time of day is invalid");
     }
 }
 
@@ -599,7 +605,7 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         cancel_on_disconnect,
         order_entry,
         entry,
-        away,
+        awaits_reconnect,
         throttled: _,        // follows from its throttle
         first_protection: _, // the list is written after the session
         gateway,
@@ -615,7 +621,7 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         other_user_until,
         has_new_user,
         timeline,
-        back_by,
+        reconnect_by,
         permitted,
         permitted_count,
         disabled,
@@ -627,13 +633,13 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
     walk.flag(cancel_on_disconnect);
     walk.flag(order_entry);
     entry.walk(walk);
-    let mut has_own_deadline = *back_by != Timestamp(0);
+    let mut has_own_deadline = *reconnect_by != Timestamp(0);
     let mut has_level = *level != 0;
     let mut has_timeline = *timeline != 0;
     walk_flags(
         walk,
         [
-            away,
+            awaits_reconnect,
             &mut has_own_deadline,
             &mut has_level,
             &mut has_timeline,
@@ -644,9 +650,9 @@ fn walk_session(walk: &mut impl Walk, session: &mut Session) {
         walk_timeline(walk, timeline);
     }
     if has_own_deadline {
-        walk.u64(&mut back_by.0);
-        if !*away || *back_by == Timestamp(0) {
-            walk.refuse("a session has a deadline, but is not away");
+        walk.u64(&mut reconnect_by.0);
+        if !*awaits_reconnect || *reconnect_by == Timestamp(0) {
+            walk.refuse("a session has a deadline, but is not awaiting reconnection");
         }
     }
     if has_level {
@@ -702,7 +708,7 @@ fn walk_instrument(walk: &mut impl Walk, instrument: &mut Instrument) {
         state,
         last_price,
         allocation,
-        collared: _, // follows from its rules 602: written level by level after the instrument's own book
+        collared: _, // follows from its rules
         book: _,     // written level by level
         statistics,
     } = instrument;
@@ -760,7 +766,7 @@ fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
         call_ends,
         next_state,
         call_ms,
-        cut_short,
+        interrupted,
         indicates,
         rules,
         reference_price,
@@ -777,20 +783,20 @@ fn walk_phase(walk: &mut impl Walk, phase: &mut Phase) {
     walk.u8(&mut letter);
     match TradingState::from_u8(letter) {
         Some(known @ (TradingState::Trading | TradingState::Closed)) => *next_state = known,
-        _ => walk.refuse("a call ends in no state that may follow"),
+        _ => walk.refuse("an auction has an invalid next state"),
     }
     walk.u32(call_ms);
-    let mut letter = *cut_short as u8;
+    let mut letter = *interrupted as u8;
     walk.u8(&mut letter);
     match TradingState::from_u8(letter) {
-        Some(known) => *cut_short = known,
-        None => walk.refuse("a call that was cut short is none"),
+        Some(known) => *interrupted = known,
+        None => walk.refuse("an interrupted auction has an unknown state"),
     }
     walk.u64(&mut indicates.0);
     walk_rules(walk, rules);
     walk.u32(reference_price);
     if !phase.is_legal() {
-        walk.refuse("a schedule or a rule of auctions is not legal");
+        walk.refuse("a schedule or an auction rule is invalid");
     }
 }
 
@@ -822,7 +828,7 @@ fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail) {
         executed,
         number,
         owner,
-        place: _, // the book and the side are written before
+        location: _, // the book and the side are written before
     } = order;
     let Detail {
         reference,
@@ -863,7 +869,7 @@ fn walk_order(walk: &mut impl Walk, order: &mut Order, detail: &mut Detail) {
     walk.u8(self_trade);
 }
 
-/// Walks an order's extension. A flag of the order says whether it has one.
+/// Walks an order's extension, whose presence a flag of the order indicates.
 fn walk_extension(walk: &mut impl Walk, extension: &mut Extension) {
     let Extension {
         deadline,

@@ -1,8 +1,8 @@
-//! Sums of the state, page by page, so that two copies can be compared while they change.
+//! Page-by-page checksums of the state, so that two copies can be compared while they change.
 //!
-//! A page takes a few microseconds. Both copies must have applied the same batches; then a page has the same sum in both,
-//! whatever the layout of their memory is. A pass covers instruments, sessions with their limits, and live orders with their
-//! prices and links; not positions and past trades.
+//! A page takes a few microseconds. If both copies have applied the same batches, a page has the
+//! same checksum in both, regardless of memory layout. A pass covers instruments, sessions with
+//! their limits, and live orders with their prices and links, but not positions or past trades.
 
 use super::{
     ImageSink, Section, Writer, walk_bounds, walk_counters, walk_instrument, walk_last_numbers,
@@ -14,23 +14,23 @@ use crate::table::NONE;
 use core::fmt;
 use lockstep_record::{InstrumentId, SessionId};
 
-/// Highest number of orders in a page.
+/// Maximum number of orders in a page.
 const ORDERS_MAX: u32 = 16;
-/// Highest number of orders or ids that a page steps over without a look at them.
+/// Maximum number of orders or ids that a page skips without checksumming them.
 const SKIPPED_MAX: u32 = 64;
 
 /// Where the next page begins. The default is the beginning of a pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct PagePlace {
-    /// Up to here, instruments are done; after the last one come the sessions.
+    /// The next instrument id. The sessions follow the last instrument.
     instrument: u32,
     session: u32,
-    /// The last order of the session that is done, by reference and by owner and number; 0 = none.
+    /// The session's last checksummed order, by reference and by (owner, number); 0 = none.
     reference: u64,
     key: (u32, u32),
 }
 
-/// What a page is about, for people.
+/// Describes the contents of the page for log messages.
 impl fmt::Display for PagePlace {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.session, self.reference) {
@@ -63,14 +63,14 @@ impl ImageSink for Sum {
 }
 
 impl StateMachine {
-    /// Sums up the page that begins at `place`.
-    pub fn page(&self, place: PagePlace) -> StatePage {
+    /// Checksums the page that begins at `cursor`.
+    pub fn page(&self, cursor: PagePlace) -> StatePage {
         let mut sum = Sum::default();
         let mut writer = Writer::new(&mut sum);
-        let next = if place.instrument < self.instruments.id_end() {
-            self.sum_instrument(place.instrument, &mut writer)
-        } else if place.session < self.sessions.id_end() {
-            self.sum_session(place, &mut writer)
+        let next = if cursor.instrument < self.instruments.id_end() {
+            self.sum_instrument(cursor.instrument, &mut writer)
+        } else if cursor.session < self.sessions.id_end() {
+            self.sum_session(cursor, &mut writer)
         } else {
             PagePlace::default()
         };
@@ -78,7 +78,7 @@ impl StateMachine {
         StatePage { sum: sum.0, next }
     }
 
-    /// In the place of instrument 0, which does not exist, are values of the whole venue.
+    /// Instrument id 0 does not exist; its page covers the venue-wide values.
     fn sum_instrument(&self, from: u32, writer: &mut Writer<'_>) -> PagePlace {
         if from == 0 {
             walk_bounds(writer, &mut self.bounds.clone());
@@ -106,37 +106,37 @@ impl StateMachine {
         }
     }
 
-    fn sum_session(&self, place: PagePlace, writer: &mut Writer<'_>) -> PagePlace {
-        let end = self.sessions.id_end().min(place.session + SKIPPED_MAX);
+    fn sum_session(&self, cursor: PagePlace, writer: &mut Writer<'_>) -> PagePlace {
+        let end = self.sessions.id_end().min(cursor.session + SKIPPED_MAX);
         let is_defined = |id: &u32| self.sessions.find(SessionId(*id)).is_some();
         let after = |session| PagePlace {
-            instrument: place.instrument,
+            instrument: cursor.instrument,
             session,
             ..PagePlace::default()
         };
-        let Some(id) = (place.session..end).find(is_defined) else {
+        let Some(id) = (cursor.session..end).find(is_defined) else {
             return after(end);
         };
         let id = SessionId(id);
         let session = self.sessions.get(id);
-        if place.reference == 0 {
+        if cursor.reference == 0 {
             writer.put(id.0);
             walk_session(writer, &mut session.clone());
             self.write_numbers(id, writer);
             self.write_session_risk(id, writer);
         }
-        // The last order of the page before, if it is still live.
-        let mut slot = match self.pool.find(place.key.0, place.key.1) {
+        // Resume at the last order of the previous page, if it is still live.
+        let mut slot = match self.pool.find(cursor.key.0, cursor.key.1) {
             NONE => session.first_order,
             found => found,
         };
-        let (mut last, mut orders, mut skipped) = (place, 0, 0);
-        // A link may be what has flipped, so it can lead anywhere.
+        let (mut last, mut orders, mut skipped) = (cursor, 0, 0);
+        // A link may itself be corrupt, so it can point anywhere.
         while orders < ORDERS_MAX
             && skipped < SKIPPED_MAX
             && let Some(detail) = self.details.get(slot as usize)
         {
-            if detail.reference <= place.reference {
+            if detail.reference <= cursor.reference {
                 skipped += 1;
             } else {
                 self.sum_order(slot, writer);
@@ -147,7 +147,8 @@ impl StateMachine {
             }
             slot = detail.next;
         }
-        // If orders were only skipped, the place is lost, and the next pass comes to them.
+        // If every order was skipped, the cursor is lost; the next pass covers the rest of the
+        // session.
         match self.details.get(slot as usize).is_none() || orders == 0 {
             true => after(id.0 + 1),
             false => PagePlace {
@@ -157,11 +158,11 @@ impl StateMachine {
         }
     }
 
-    /// An order with its price, and whether its links agree with those of its neighbours.
+    /// Checksums an order, its price, and whether its links agree with those of its neighbours.
     fn sum_order(&self, slot: u32, writer: &mut Writer<'_>) {
         let order = self.pool.order(slot);
         self.write_order(slot, writer);
-        writer.put(order.place);
+        writer.put(order.location);
         if order.is_held() {
             return;
         }

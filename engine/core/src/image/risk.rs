@@ -16,7 +16,8 @@ use crate::table::NONE;
 use alloc::vec::Vec;
 use lockstep_record::{FirmId, InstrumentId, SessionId, Side, Timestamp};
 
-/// Highest carried sum that an image may have. Trading cannot reach it, and it is far from an overflow.
+/// Largest carried position that an image may contain. Trading cannot reach it, and it is far from
+/// overflowing.
 const CARRIED_MAX: i128 = 1 << 100;
 const TRADED_MAX: u64 = 1 << 62;
 
@@ -77,13 +78,13 @@ impl StateMachine {
         reader.check()?;
         let earliest = self.risk.grace.deadline;
         let is_too_early = |id| {
-            let back_by = self.sessions.get(id).back_by;
-            back_by != Timestamp(0) && (earliest == Timestamp(0) || back_by <= earliest)
+            let reconnect_by = self.sessions.get(id).reconnect_by;
+            reconnect_by != Timestamp(0) && (earliest == Timestamp(0) || reconnect_by <= earliest)
         };
         if self.sessions.defined().any(is_too_early) {
-            return Err(reader.wrong("a session's deadline is before the earliest one"));
+            return Err(reader.invalid("a session's deadline is before the earliest one"));
         }
-        self.take_risk_bounds(reader, &bounds)?;
+        self.apply_risk_bounds(reader, &bounds)?;
         let firms: Vec<FirmId> = self.firms.defined().map(|(id, _)| id).collect();
         for id in firms {
             walk_firm(reader, self.risk.firm_mut(id));
@@ -96,9 +97,9 @@ impl StateMachine {
         self.read_trades(reader)
     }
 
-    fn take_risk_bounds(&mut self, reader: &Reader<'_>, bounds: &RiskBounds) -> Loaded {
+    fn apply_risk_bounds(&mut self, reader: &Reader<'_>, bounds: &RiskBounds) -> Loaded {
         if !bounds.may_follow(&RiskBounds::default()) {
-            return Err(reader.wrong("a bound of protection is above its maximum"));
+            return Err(reader.invalid("a risk table capacity is above its maximum"));
         }
         if let Some((bound, wanted, held)) = bounds.beyond(&self.capacity) {
             return Err(LoadError::Capacity {
@@ -124,7 +125,7 @@ impl StateMachine {
             ..
         } = *throttle;
         if (window == 0) != (messages_max == 0) {
-            return Err(reader.wrong("a throttle has no window"));
+            return Err(reader.invalid("a throttle has no window"));
         }
         self.sessions.get_mut(id).throttled = messages_max != 0;
         let mut above = 0;
@@ -134,20 +135,20 @@ impl StateMachine {
             reader.check()?;
             let Protection {
                 window,
-                whom,
+                group_key,
                 executions_max,
                 quantity_max,
                 ..
             } = protection;
             let limits = executions_max != 0 || quantity_max != 0;
-            if whom < above || whom > 1 << 16 || window == 0 || !limits {
-                return Err(reader.wrong("protections are not by group, with limits"));
+            if group_key < above || group_key > 1 << 16 || window == 0 || !limits {
+                return Err(reader.invalid("a protection is out of order or has no limit"));
             }
-            above = whom + 1;
+            above = group_key + 1;
             protection.session = id;
             let first = &mut self.sessions.get_mut(id).first_protection;
             if self.risk.protections.set(first, &protection).is_none() {
-                return Err(reader.wrong("there are more protections than their bound"));
+                return Err(reader.invalid("protections exceed protections_max"));
             }
         }
         Ok(())
@@ -166,12 +167,12 @@ impl StateMachine {
                 && read.bought <= TRADED_MAX
                 && read.sold <= TRADED_MAX;
             if pair <= last || !known || !sane {
-                return Err(reader.wrong("positions are not by firm and instrument, in range"));
+                return Err(reader.invalid("a position is out of order or out of range"));
             }
             last = pair;
             match self.risk.positions.claim(firm, instrument) {
                 Some(position) => *position = read,
-                None => return Err(reader.wrong("there are more positions than their bound")),
+                None => return Err(reader.invalid("positions exceed positions_max")),
             }
         }
         Ok(())
@@ -181,7 +182,7 @@ impl StateMachine {
         reader.u64(&mut self.risk.trades.today);
         let yesterday = self.risk.trades.today.saturating_sub(1);
         if yesterday > self.last_match {
-            return Err(reader.wrong("the day's first match number is in the future"));
+            return Err(reader.invalid("the day's first match number is in the future"));
         }
         let mut last = yesterday;
         for _ in 0..reader.get()? {
@@ -189,9 +190,9 @@ impl StateMachine {
             walk_trade(reader, &mut trade);
             reader.check()?;
             let trades = &self.risk.trades;
-            let has_place = trades.are_kept() && trades.in_place_of(trade.match_number) == 0;
-            if !has_place || trade.match_number <= last || trade.match_number > self.last_match {
-                return Err(reader.wrong("trades are not by match number, among the latest"));
+            let has_slot = trades.are_kept() && trades.overwritten_by(trade.match_number) == 0;
+            if !has_slot || trade.match_number <= last || trade.match_number > self.last_match {
+                return Err(reader.invalid("a trade is out of order or does not fit the ring"));
             }
             last = trade.match_number;
             let defined = |side: &TradeSide| {
@@ -200,7 +201,7 @@ impl StateMachine {
             };
             let sides = defined(&trade.resting) && defined(&trade.aggressor);
             if !sides || !self.instruments.is_defined(trade.instrument) {
-                return Err(reader.wrong("a trade is of what is not defined"));
+                return Err(reader.invalid("a trade has an undefined session, firm or instrument"));
             }
             self.risk.trades.keep(&trade);
         }
@@ -220,7 +221,7 @@ impl StateMachine {
             .defined()
             .any(|(id, _)| limited(&self.risk.firm(id).account));
         if kept && !self.orders_have_positions() {
-            return Err(reader.wrong("a live order's firm has no position"));
+            return Err(reader.invalid("a live order's firm has no position"));
         }
         if kept || any_session || any_firm {
             self.track();
@@ -244,7 +245,7 @@ impl StateMachine {
 }
 
 impl EntryState {
-    /// Walks the letter of an entry state. An unknown letter is refused.
+    /// Walks the one-byte code of an entry state. An unknown code is an error.
     pub(super) fn walk(&mut self, walk: &mut impl Walk) {
         let mut letter = *self as u8;
         walk.u8(&mut letter);
@@ -325,7 +326,7 @@ fn walk_protection(walk: &mut impl Walk, protection: &mut Protection) {
         window,
         quantity_max,
         executions_max,
-        whom,
+        group_key,
         executions,
         quantity,
         start,
@@ -333,7 +334,7 @@ fn walk_protection(walk: &mut impl Walk, protection: &mut Protection) {
         session: _, // written under its session
         next: _,    // follows from the order of the list
     } = protection;
-    walk.u32(whom);
+    walk.u32(group_key);
     walk.u64(window);
     walk.u64(quantity_max);
     walk.u32(executions_max);

@@ -1,14 +1,15 @@
 //! A [`Writer`] and a [`Reader`] of the image, which the same functions drive through all fields.
 //!
-//! Integers are little-endian, without padding. After its first error the reader remembers it and returns zeros; it
-//! never panics. Code that reads a list must check for an error before each element.
+//! Integers are little-endian, without padding. The reader's first error is sticky, and reads past
+//! the end return zeros; it never panics. Code that reads a list must check for an error before
+//! each element.
 
 use super::{ImageSink, LoadError, Section};
 
-/// Visits fields from front to back. It takes each field by reference: a writer reads it, a reader sets it.
+/// Visits fields in order, each by mutable reference: a writer reads it, a reader sets it.
 pub(crate) trait Walk {
     fn bytes(&mut self, bytes: &mut [u8]);
-    /// Marks the value just visited as illegal. A writer ignores this.
+    /// Marks the value just visited as invalid. A writer ignores this.
     fn refuse(&mut self, what: &'static str);
 
     #[inline(always)]
@@ -35,7 +36,6 @@ pub(crate) trait Walk {
     }
     /// Signed 128 bits, for notional sums.
     #[inline(always)]
-    #[allow(dead_code)] // for the risk state that is being built
     fn i128(&mut self, value: &mut i128) {
         let mut bytes = value.to_le_bytes();
         self.bytes(&mut bytes);
@@ -53,8 +53,8 @@ pub(crate) trait Walk {
     }
 }
 
-/// Walks flags as the bits of one byte, the first as the lowest. A later flag can say that a field follows which
-/// earlier builds did not know. Without it, the image is the same as theirs.
+/// Walks flags as the bits of one byte, least significant first. A flag added later can announce a
+/// field that earlier builds lack; while it is clear, the image is identical to theirs.
 pub(crate) fn walk_flags<const N: usize>(walk: &mut impl Walk, flags: [&mut bool; N]) {
     let bits = flags.iter().enumerate();
     let mut byte = bits.fold(0, |byte, (at, flag)| byte | u8::from(**flag) << at);
@@ -69,7 +69,7 @@ pub(crate) fn walk_flags<const N: usize>(walk: &mut impl Walk, flags: [&mut bool
 
 const BUFFER_BYTES: usize = 4096;
 
-/// Passes on the image in pieces of at most 4 KiB.
+/// Passes the image to the sink in chunks of at most 4 KiB.
 pub(crate) struct Writer<'a> {
     sink: &'a mut dyn ImageSink,
     buffer: [u8; BUFFER_BYTES],
@@ -98,7 +98,7 @@ impl<'a> Writer<'a> {
         }
     }
 
-    /// Writes a count or an id that is no field of a structure.
+    /// Writes a count or an id that is not a struct field.
     #[inline(always)]
     pub fn put(&mut self, mut value: u32) {
         self.u32(&mut value);
@@ -138,7 +138,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Begins a section. The section before must have been read to its end, and `wanted` must be the next one.
+    /// Begins a section. The previous section must be fully read, and `wanted` must be the next
+    /// one.
     pub fn section(&mut self, wanted: Section) -> Result<(), LoadError> {
         self.check()?;
         let found = self.next_section()?;
@@ -182,23 +183,24 @@ impl<'a> Reader<'a> {
 
     /// An error for a value of this section that contradicts other values.
     #[cold]
-    pub fn wrong(&self, what: &'static str) -> LoadError {
+    pub fn invalid(&self, what: &'static str) -> LoadError {
         LoadError::Value {
             section: self.section,
             what,
         }
     }
 
-    /// Two words at `distance` bytes from here, to guess which memory will be needed. Zeros after the section's end.
+    /// Peeks at two words `distance` bytes ahead, as a prefetch hint. Returns zeros past the end of
+    /// the section.
     #[inline(always)]
-    pub fn coming(&self, distance: usize) -> (u32, u32) {
+    pub fn peek_words(&self, distance: usize) -> (u32, u32) {
         let here = self.rest.get(distance..distance + 8);
         let bytes: [u8; 8] = here.and_then(|b| b.try_into().ok()).unwrap_or_default();
         let words = u64::from_le_bytes(bytes);
         (words as u32, (words >> 32) as u32)
     }
 
-    /// Reads a count or an id that is no field of a structure.
+    /// Reads a count or an id that is not a struct field.
     #[inline(always)]
     pub fn get(&mut self) -> Result<u32, LoadError> {
         let mut value = 0;
@@ -227,7 +229,7 @@ impl Walk for Reader<'_> {
 
     #[cold]
     fn refuse(&mut self, what: &'static str) {
-        let fault = self.wrong(what);
+        let fault = self.invalid(what);
         self.fault.get_or_insert(fault);
     }
 }

@@ -1,4 +1,4 @@
-//! Account Query: tells a client the next order number that it may use.
+//! Account Query: returns the next user reference number that a client may use.
 
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;

@@ -1,7 +1,7 @@
 //! The checks that new orders and replacements share.
 //!
-//! The first check that fails decides the answer. Their order is in `docs/matching.md`, "Order entry", with one row for
-//! each check.
+//! The first check that fails determines the reject reason. `docs/matching.md`, "Order entry",
+//! lists them in order.
 
 use crate::book::Limit;
 use crate::book::pool::lane;
@@ -9,7 +9,7 @@ use crate::book::uncross::market_tick;
 use crate::rules::options::{Options, StopKind};
 use crate::rules::withdrawal::PROFESSIONAL;
 use crate::state::features::Features;
-use crate::state::instrument::{BookMark, Instrument};
+use crate::state::instrument::{BookKind, Instrument};
 use crate::state::machine::StateMachine;
 use crate::state::registry::{DISPLAYS_MAX, PRICE_MAX, QUANTITY_MAX};
 use crate::state::trading_state::TradingState;
@@ -17,14 +17,14 @@ use core::hint::select_unpredictable;
 use lockstep_record::event::RejectReason;
 use lockstep_record::{InstrumentId, PartTag, Price, Side, Timestamp};
 
-/// Seconds of a day. ExpireTime must be lower.
+/// Seconds in a day. ExpireTime must be lower.
 const SECONDS_PER_DAY: u32 = 86_400;
 
 /// The values that a new order and a replacement have in common.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Wanted {
+pub(crate) struct OrderRequest {
     pub price: u64,
-    /// Shares of the whole chain of replacements.
+    /// Total quantity of the replace chain.
     pub quantity: u32,
     pub side: u8,
     pub time_in_force: u8,
@@ -34,33 +34,34 @@ pub(crate) struct Wanted {
     pub cross_type: u8,
     /// True for a replacement. It keeps its cross type in every trading state.
     pub replaces: bool,
-    /// The original order's deadline, for a replacement with time in force `6` which gives no new one.
+    /// The original order's deadline, for a replacement with time in force `6` that specifies no
+    /// new one.
     pub inherited_deadline: Option<Timestamp>,
 }
 
-/// The result of the checks.
+/// An order that has passed the checks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Admitted {
     pub side: Side,
     pub limit: Limit,
-    /// The tick at which the order rests if shares are left over. `None` if it may not rest.
+    /// The tick at which a remainder rests. `None` if the order may not rest.
     pub rests_at: Option<u32>,
     pub hidden: bool,
     /// The book in which it rests.
-    pub book: BookMark,
+    pub book: BookKind,
     /// True if the order trades with the book before it rests. Otherwise it can first trade in the next auction.
     pub takes: bool,
     /// True if the order is cancelled whole instead of taking from the book.
     pub post_only: bool,
-    /// When the order expires; 0 = never by itself.
+    /// When the order expires; 0 = no expiry time.
     pub deadline: Timestamp,
-    /// Most shares displayed at a time; 0 = all.
+    /// Maximum displayed quantity; 0 = fully displayed.
     pub max_floor: u32,
-    /// Highest difference between `max_floor` and what is displayed, in either direction.
+    /// Maximum random deviation of the displayed quantity from `max_floor`, in either direction.
     pub random_reserves: u32,
-    /// Waits for its trigger before it acts.
+    /// True for a stop order, which is held until it triggers.
     pub stop: bool,
-    /// Follows the displayed quote.
+    /// True for a pegged order, which follows the displayed quote.
     pub peg: bool,
 }
 
@@ -81,64 +82,64 @@ impl Admitted {
 impl StateMachine {
     /// Checks the values that orders and replacements share.
     #[inline(always)]
-    pub(crate) fn check_wanted(
+    pub(crate) fn check_request(
         &self,
         id: InstrumentId,
-        wanted: &Wanted,
+        request: &OrderRequest,
         options: &Options,
     ) -> Result<Admitted, RejectReason> {
         let instrument = self.instruments.get(id);
-        let buys = wanted.side == b'B';
-        if !(buys | matches!(wanted.side, b'S' | b'T' | b'E')) {
+        let buys = request.side == b'B';
+        if !(buys | matches!(request.side, b'S' | b'T' | b'E')) {
             return Err(RejectReason::InvalidSide);
         }
         // There is no branch on the side, because it would be unpredictable.
         let side = select_unpredictable(buys, Side::Buy, Side::Sell);
         let lot = instrument.lot_size;
-        let in_range = (1..=self.features.quantity_passes).contains(&wanted.quantity)
-            || self.takes_quantity(id, wanted.quantity);
-        if !in_range || (lot != 1 && !wanted.quantity.is_multiple_of(lot)) {
+        let in_range = (1..=self.features.fast_quantity_max).contains(&request.quantity)
+            || self.takes_quantity(id, request.quantity);
+        if !in_range || (lot != 1 && !request.quantity.is_multiple_of(lot)) {
             return Err(RejectReason::InvalidQuantity);
         }
-        let immediate = wanted.time_in_force == b'3';
+        let immediate = request.time_in_force == b'3';
         if immediate && instrument.state.accumulates() {
             return Err(RejectReason::Other);
         }
         let deadline = self
-            .deadline_of(wanted, options)
+            .deadline_of(request, options)
             .ok_or(RejectReason::Other)?;
-        if !matches!(wanted.capacity, b'A' | b'P' | b'R' | b'O') {
+        if !matches!(request.capacity, b'A' | b'P' | b'R' | b'O') {
             return Err(RejectReason::Other);
         }
-        if wanted.cross_type != b'N' && !may_cross(instrument.state, wanted, options) {
+        if request.cross_type != b'N' && !may_cross(instrument.state, request, options) {
             return Err(RejectReason::InvalidCrossOrder);
         }
-        if !matches!(wanted.display, b'Y' | b'A' | b'N') {
+        if !matches!(request.display, b'Y' | b'A' | b'N') {
             return Err(RejectReason::InvalidDisplay);
         }
-        if wanted.intermarket_sweep != b'N' || options.any() {
-            self.check_options(instrument, wanted, options)?;
+        if request.intermarket_sweep != b'N' || options.any() {
+            self.check_options(instrument, request, options)?;
         }
-        let (limit, tick) = self.check_price(instrument, wanted, options)?;
-        let stop = options.any() && self.check_stop(instrument, wanted, options)?;
-        let continuous = instrument.state == TradingState::Trading && wanted.cross_type == b'N';
+        let (limit, tick) = self.check_price(instrument, request, options)?;
+        let stop = options.any() && self.check_stop(instrument, request, options)?;
+        let continuous = instrument.state == TradingState::Trading && request.cross_type == b'N';
         let (rests_at, book) = if continuous {
             let plain = !stop && options.price_type == b'L';
             let breaks = |tick| plain && self.breaks_collar(id, side, tick);
             if instrument.collared && tick.is_some_and(breaks) {
                 return Err(RejectReason::InvalidPrice);
             }
-            (tick.filter(|_| !immediate), BookMark::Own)
+            (tick.filter(|_| !immediate), BookKind::Continuous)
         } else {
             // A market order without a tick waits for the auction.
             let tick = tick.unwrap_or(market_tick(side));
-            (Some(tick), auction_book(instrument.state, wanted, limit))
+            (Some(tick), auction_book(instrument.state, request, limit))
         };
         Ok(Admitted {
             side,
             limit,
             rests_at,
-            hidden: wanted.display == b'N',
+            hidden: request.display == b'N',
             book,
             takes: continuous,
             post_only: options.post_only == b'P',
@@ -150,25 +151,26 @@ impl StateMachine {
         })
     }
 
-    /// When the order expires. 0 unless its time in force is `6`, which needs exactly one of ExpireTime and the venue's
-    /// ExpireDateTime. `None` if time in force and options do not fit together.
+    /// When the order expires. 0 unless its time in force is `6`, which needs exactly one of
+    /// ExpireTime and the venue's ExpireDateTime. `None` if the options contradict the time in
+    /// force.
     #[inline(always)]
-    fn deadline_of(&self, wanted: &Wanted, options: &Options) -> Option<Timestamp> {
-        match wanted.time_in_force {
+    fn deadline_of(&self, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
+        match request.time_in_force {
             b'0' | b'3' if !options.any() => Some(Timestamp(0)),
             b'0' | b'3' => {
                 let none = options.expire_time == 0 && options.expire_date_time == 0;
                 none.then_some(Timestamp(0))
             }
-            b'6' => self.good_till(wanted, options),
+            b'6' => self.good_till(request, options),
             _ => None,
         }
     }
 
     #[cold]
-    fn good_till(&self, wanted: &Wanted, options: &Options) -> Option<Timestamp> {
+    fn good_till(&self, request: &OrderRequest, options: &Options) -> Option<Timestamp> {
         let now = self.position.timestamp.0;
-        if let Some(inherited) = wanted.inherited_deadline {
+        if let Some(inherited) = request.inherited_deadline {
             return Some(inherited);
         }
         let deadline = match (options.expire_time, options.expire_date_time) {
@@ -185,37 +187,37 @@ impl StateMachine {
     fn check_options(
         &self,
         instrument: &Instrument,
-        wanted: &Wanted,
+        request: &OrderRequest,
         options: &Options,
     ) -> Result<(), RejectReason> {
         let lot = instrument.lot_size;
         let id = InstrumentId(instrument.book.id);
         let floor = options.max_floor;
-        let market = Price(wanted.price).is_market();
-        let auction = wanted.cross_type != b'N';
-        let plain = wanted.time_in_force == b'3' || wanted.display == b'N' || market || auction;
+        let market = Price(request.price).is_market();
+        let auction = request.cross_type != b'N';
+        let plain = request.time_in_force == b'3' || request.display == b'N' || market || auction;
         let random = options.random_reserves;
-        // The smallest quantity that the order may display at a time.
+        // The largest total quantity that `displays_max` refreshes of the smallest size can cover.
         let shown = u64::from(floor.saturating_sub(random)) * self.value_for(DISPLAYS_MAX, id);
-        let bad = plain || !floor.is_multiple_of(lot) || shown < u64::from(wanted.quantity);
+        let bad = plain || !floor.is_multiple_of(lot) || shown < u64::from(request.quantity);
         let odd = random != 0 && (random >= floor || !random.is_multiple_of(lot));
         if (floor != 0 && bad) || odd {
             return Err(RejectReason::InvalidMaxFloor);
         }
         let continuous = instrument.state == TradingState::Trading && !auction;
-        self.check_peg(wanted, options, instrument.tick_size, continuous)?;
+        self.check_peg(request, options, instrument.tick_size, continuous)?;
         if options.has(PartTag::ROUTE) {
             return Err(RejectReason::RoutingNotAllowed);
         }
-        if wanted.intermarket_sweep != b'N' {
+        if request.intermarket_sweep != b'N' {
             return Err(RejectReason::IsoNotAllowed);
         }
-        if options.post_only == b'P' && (wanted.time_in_force == b'3' || auction) {
+        if options.post_only == b'P' && (request.time_in_force == b'3' || auction) {
             return Err(RejectReason::Other);
         }
         let min = options.min_quantity;
-        let immediate = wanted.time_in_force == b'3';
-        if min != 0 && (!immediate || min > wanted.quantity || !min.is_multiple_of(lot)) {
+        let immediate = request.time_in_force == b'3';
+        if min != 0 && (!immediate || min > request.quantity || !min.is_multiple_of(lot)) {
             return Err(RejectReason::InvalidMinQuantity);
         }
         Ok(())
@@ -232,13 +234,13 @@ impl StateMachine {
                     .allows(price))
     }
 
-    /// Returns whether an instrument takes a quantity above what all instruments take.
+    /// Returns whether an instrument's own limit allows a quantity that failed the fast-path check.
     #[cold]
     fn takes_quantity(&self, id: InstrumentId, quantity: u32) -> bool {
         quantity != 0 && u64::from(quantity) <= self.value_for(QUANTITY_MAX, id)
     }
 
-    /// Returns whether a limit or stop price is above the highest one of an instrument.
+    /// Returns whether a limit or stop price exceeds the instrument's `price_max`.
     #[cold]
     pub(crate) fn is_too_high(&self, instrument: &Instrument, price: u64) -> bool {
         price > self.value_for(PRICE_MAX, InstrumentId(instrument.book.id))
@@ -249,48 +251,48 @@ impl StateMachine {
     fn check_price(
         &self,
         instrument: &Instrument,
-        wanted: &Wanted,
+        request: &OrderRequest,
         options: &Options,
     ) -> Result<(Limit, Option<u32>), RejectReason> {
-        if wanted.price > self.features.price_passes {
-            if Price(wanted.price).is_market() && options.post_only != b'P' {
+        if request.price > self.features.fast_price_max {
+            if Price(request.price).is_market() && options.post_only != b'P' {
                 return Ok((Limit::Market, None));
             }
-            if self.is_too_high(instrument, wanted.price) {
+            if self.is_too_high(instrument, request.price) {
                 return Err(RejectReason::InvalidPrice);
             }
         }
-        if wanted.price == 0 || !self.on_tick(instrument, wanted.price) {
+        if request.price == 0 || !self.on_tick(instrument, request.price) {
             return Err(RejectReason::InvalidPrice);
         }
         // PRICE_CEILING is within a tick's range.
-        let tick = (wanted.price / u64::from(instrument.tick_size)) as u32;
+        let tick = (request.price / u64::from(instrument.tick_size)) as u32;
         Ok((Limit::Tick(tick), Some(tick)))
     }
 }
 
 /// Returns whether the trading state accepts this cross type.
 #[cold]
-fn may_cross(state: TradingState, wanted: &Wanted, options: &Options) -> bool {
+fn may_cross(state: TradingState, request: &OrderRequest, options: &Options) -> bool {
     let waits = options.stop_kind() != Some(StopKind::None);
-    let plain = wanted.time_in_force == b'0' && !waits;
-    plain && (wanted.replaces || state.takes_cross_type(wanted.cross_type))
+    let plain = request.time_in_force == b'0' && !waits;
+    plain && (request.replaces || state.takes_cross_type(request.cross_type))
 }
 
-/// The book of an order which cannot trade at once.
+/// The book for an order that cannot trade immediately.
 #[cold]
-fn auction_book(state: TradingState, wanted: &Wanted, limit: Limit) -> BookMark {
-    match wanted.cross_type {
-        b'C' => BookMark::Close,
-        b'O' | b'H' => BookMark::Call,
-        _ if limit != Limit::Market => BookMark::Own,
-        _ if state == TradingState::ClosingAuction => BookMark::Close,
-        _ => BookMark::Call,
+fn auction_book(state: TradingState, request: &OrderRequest, limit: Limit) -> BookKind {
+    match request.cross_type {
+        b'C' => BookKind::Close,
+        b'O' | b'H' => BookKind::Call,
+        _ if limit != Limit::Market => BookKind::Continuous,
+        _ if state == TradingState::ClosingAuction => BookKind::Close,
+        _ => BookKind::Call,
     }
 }
 
 impl Options {
-    /// Returns whether an option asks for something that does not exist, or only with a feature that is not active.
+    /// Returns whether an option is unsupported, or needs a feature that is not active.
     pub(crate) fn unsupported(&self, features: &Features) -> bool {
         self.any()
             && (self.discretion_price != 0

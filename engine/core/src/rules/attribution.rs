@@ -1,7 +1,8 @@
-//! The feature `attribution`: an execution can name the firm of the other order.
+//! The feature `attribution`: an execution can name the counterparty's firm.
 //!
-//! An order allows this with the option `Attributed`. Only sessions of protocol level 1 are sent the field. All other streams are the same to the byte as without the feature. When the feature is taken back,
-//! every session is at level 0 again.
+//! An order opts in with the option `Attributed`. Only sessions at protocol level 1 receive the
+//! field; all other streams are byte-identical to those without the feature. Reverting the feature
+//! resets every session to level 0.
 
 use crate::rules::outbox::Outbox;
 use crate::state::firm::{BLANK_FIRM, Firms};

@@ -1,13 +1,13 @@
 //! Auctions: the indicative price, the trades, and reserve orders in an auction.
 //!
-//! `book/uncross.rs` decides who trades, and at which price; this module reports each trade, first to the buyer. All
-//! trades of an auction have the same price.
+//! `book/uncross.rs` determines the price and the executing orders. This module reports each trade,
+//! to the buyer first. All trades of an auction have the same price.
 
 use crate::book::pool::Book;
 use crate::book::uncross::{Books, Equilibrium};
 use crate::rules::attribution::deliver_execution;
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::session::{owner_ref, owner_session};
@@ -19,17 +19,17 @@ use lockstep_record::{InstrumentId, MatchNumber, Price, Side};
 static NO_BOOK: Book = Book::new(0);
 
 impl StateMachine {
-    /// The books that take part in an uncrossing at the end of a state. Orders for the closing auction take part only
-    /// in that one.
+    /// The books that take part in the uncrossing that ends `state`. On-close orders take part only
+    /// in the closing auction.
     pub(crate) fn auction_books(&self, id: InstrumentId, state: TradingState) -> Books<'_> {
         let close = if state == TradingState::ClosingAuction {
-            self.instruments.book(id, BookMark::Close)
+            self.instruments.book(id, BookKind::Close)
         } else {
             &NO_BOOK
         };
         [
-            self.instruments.book(id, BookMark::Own),
-            self.instruments.book(id, BookMark::Call),
+            self.instruments.book(id, BookKind::Continuous),
+            self.instruments.book(id, BookKind::Call),
             close,
         ]
     }
@@ -72,7 +72,7 @@ impl StateMachine {
         });
     }
 
-    /// Trades everything that can trade at one price, at the end of a state. Reserve orders must be unfolded.
+    /// Executes the auction that ends `state`, at a single price. Reserves must already be exposed.
     pub(crate) fn uncross<S: EventSink>(
         &mut self,
         id: InstrumentId,
@@ -103,7 +103,7 @@ impl StateMachine {
         });
     }
 
-    /// Lets the first bid and the first ask trade. Returns the traded shares.
+    /// Matches the first bid with the first ask. Returns the traded quantity.
     fn cross_one<S: EventSink>(
         &mut self,
         id: InstrumentId,
@@ -120,7 +120,7 @@ impl StateMachine {
         let quantity = u32::try_from(left).map_or(smaller, |left| left.min(smaller));
         self.last_match += 1;
         self.account_crossing(id, slots, quantity, out);
-        // Read before the first of them may be removed.
+        // Copy the details now, because the loop may remove the bid before it reports the ask.
         let [bid, ask] = slots.map(|slot| self.details[slot as usize]);
         for (slot, other) in [(slots[0], ask), (slots[1], bid)] {
             let order = *self.pool.order(slot);
@@ -206,8 +206,8 @@ impl StateMachine {
         self.instruments.phase_mut(id).reference_price = price;
     }
 
-    /// Opens the whole quantity of reserve orders for an auction. Each order keeps its place.
-    pub(crate) fn unfold_reserves(&mut self, id: InstrumentId) {
+    /// Exposes the full quantity of reserve orders to an auction. Each order keeps its priority.
+    pub(crate) fn expose_reserves(&mut self, id: InstrumentId) {
         let mut index = self.extensions.first_reserve(id);
         while index != NONE {
             let extension = *self.extensions.get(index);
@@ -219,9 +219,9 @@ impl StateMachine {
         }
     }
 
-    /// Makes reserve orders display only their display size again, when the auction is over, and reports each, oldest
-    /// order reference first. Between days nothing is reported.
-    pub(crate) fn fold_reserves<S: EventSink>(
+    /// Reduces reserve orders to their display quantity after an auction, and restates each, in
+    /// order reference order. Between days nothing is reported.
+    pub(crate) fn hide_reserves<S: EventSink>(
         &mut self,
         id: InstrumentId,
         out: &mut Outbox<'_, S>,

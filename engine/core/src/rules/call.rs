@@ -1,5 +1,5 @@
-//! The times of an auction's call phase, in which orders are collected but do not trade: when it ends, and when the next
-//! indicative price is due. `auction.rs` calculates that price.
+//! Timing of an auction's call phase, in which orders accumulate without trading: when it ends, and
+//! when the next indicative price is due. `auction.rs` calculates that price.
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
@@ -11,7 +11,8 @@ use lockstep_record::Timestamp;
 use lockstep_record::event::EventSink;
 
 impl StateMachine {
-    /// Starts the time of a new trading state. An auction begins with an indication; its end is not set yet.
+    /// Resets the timers for a new trading state. An auction begins with an indication; its end is
+    /// not set yet.
     pub(crate) fn begin_call<S: EventSink>(
         &mut self,
         id: InstrumentId,
@@ -22,7 +23,7 @@ impl StateMachine {
         phase.call_ends = Timestamp(0);
         phase.next_state = TradingState::Trading;
         phase.call_ms = NEVER;
-        phase.cut_short = TradingState::PreOpen;
+        phase.interrupted = TradingState::PreOpen;
         phase.indicates = Timestamp(0);
         if state.is_auction() {
             self.schedule_indication(id, out.timestamp, out.timestamp);
@@ -63,7 +64,8 @@ impl StateMachine {
         self.arm(id);
     }
 
-    /// Schedules the next indication, a whole number of intervals after `from`. Missed indications are left out.
+    /// Schedules the next indication, a whole number of intervals after `from`. Missed indications
+    /// are skipped.
     pub(crate) fn schedule_indication(
         &mut self,
         id: InstrumentId,

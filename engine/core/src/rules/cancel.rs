@@ -1,7 +1,7 @@
 //! Cancel Order, and the one function that removes a live order from its book.
 
-use crate::book::ahead::Place;
 use crate::book::pool::Order;
+use crate::book::prefetcher::Bucket;
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
@@ -22,13 +22,15 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let owner = owner(session, options.user_ref_idx);
-        let (slot, place) = self.pool.find_place(owner, body.user_ref_num.to_native());
+        let (slot, bucket) = self
+            .pool
+            .find_with_bucket(owner, body.user_ref_num.to_native());
         if slot == NONE || options.faulty {
             self.counters.silent += 1;
             return;
         }
         match self.new_open(slot, body.quantity.to_native()) {
-            Some(0) => self.cancel_found(slot, Some(place), CancelReason::User, out),
+            Some(0) => self.cancel_found(slot, Some(bucket), CancelReason::User, out),
             Some(open) => {
                 let canceled = Canceled {
                     user_ref: owner_ref(owner, self.pool.order(slot).number),
@@ -42,7 +44,8 @@ impl StateMachine {
         }
     }
 
-    /// Lowers a live order to `open` shares. The reserve is reduced first, and the order keeps its priority.
+    /// Reduces a live order to `open`. The reserve is reduced first, and the order keeps its
+    /// priority.
     #[inline(always)]
     pub(crate) fn lower(&mut self, slot: u32, open: u32) {
         if self.risk.tracking {
@@ -51,7 +54,7 @@ impl StateMachine {
         }
         if self.extensions.first.is_kept {
             // The migration may not have reached this order yet.
-            let first = self.first_quantity(slot);
+            let first = self.initial_quantity(slot);
             self.extensions.first.set(slot, first);
         }
         let shown = self.pool.order(slot).open;
@@ -70,8 +73,8 @@ impl StateMachine {
         }
     }
 
-    /// The open shares if the total of the chain becomes `total`. `None` if this is no reduction or not a multiple of
-    /// the lot size.
+    /// The open quantity if the total of the replace chain becomes `total`. `None` if that is not a
+    /// reduction or not a multiple of the lot size.
     #[inline(always)]
     pub(crate) fn new_open(&self, slot: u32, total: u32) -> Option<u32> {
         let order = self.pool.order(slot);
@@ -88,7 +91,7 @@ impl StateMachine {
         Some(if too_far { 0 } else { open })
     }
 
-    /// Cancels the open shares of a live order and reports it.
+    /// Cancels the open quantity of a live order and reports it.
     #[inline(always)]
     pub(crate) fn cancel_live<S: EventSink>(
         &mut self,
@@ -99,18 +102,18 @@ impl StateMachine {
         self.cancel_found(slot, None, reason, out);
     }
 
-    /// Cancels an order that the index has just found at this place, which saves a search.
+    /// Cancels a live order. Passing the index bucket in which it was just found saves a lookup.
     #[inline(always)]
     fn cancel_found<S: EventSink>(
         &mut self,
         slot: u32,
-        place: Option<Place>,
+        bucket: Option<Bucket>,
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
         let quantity = self.open_of(slot);
         let counted = self.count_out(slot);
-        let order = self.take_out(slot, place);
+        let order = self.take_out(slot, bucket);
         let user_ref = owner_ref(order.owner, order.number);
         let canceled = Canceled {
             user_ref,
@@ -127,8 +130,8 @@ impl StateMachine {
         }
     }
 
-    /// How the order counts against limits, if limits are in use. The caller subtracts it later, because the firm's
-    /// position must first arrive from memory.
+    /// The order's contribution to the risk totals, if they are tracked. Prefetches the firm's
+    /// position, so that the caller can subtract the contribution later without a cache miss.
     #[inline(always)]
     fn count_out(&self, slot: u32) -> Option<Counted> {
         if !self.risk.tracking {
@@ -139,7 +142,8 @@ impl StateMachine {
         Some(counted)
     }
 
-    /// Removes a live order from its book or from where it waits, from its session's list, and with its extension.
+    /// Removes a live order from its book or holding structure and from its session's list, and
+    /// frees its extension.
     #[inline(always)]
     pub(crate) fn remove_live(&mut self, slot: u32) -> Order {
         let open = self.open_of(slot);
@@ -151,17 +155,17 @@ impl StateMachine {
         order
     }
 
-    /// Removes a live order like `remove_live`, but does not change the totals for limits.
+    /// Like `remove_live`, but does not update the risk totals.
     #[inline(always)]
-    pub(crate) fn take_out(&mut self, slot: u32, place: Option<Place>) -> Order {
+    pub(crate) fn take_out(&mut self, slot: u32, bucket: Option<Bucket>) -> Order {
         let order = self.pool.order(slot);
-        let (instrument, mark) = (order.instrument(), order.mark());
+        let (instrument, book_kind) = (order.instrument(), order.book_kind());
         let order = if order.is_held() {
             self.remove_waiting(slot)
         } else {
-            let book = self.instruments.book_mut(instrument, mark);
-            match place {
-                Some(place) => self.pool.remove_at(book, slot, place),
+            let book = self.instruments.book_mut(instrument, book_kind);
+            match bucket {
+                Some(bucket) => self.pool.remove_at(book, slot, bucket),
                 None => self.pool.remove(book, slot),
             }
         };
@@ -180,7 +184,7 @@ impl StateMachine {
         order
     }
 
-    /// Removes an order from where it waits. The caller removes it from its session's list and frees its extension.
+    /// Removes a held order. The caller removes it from its session's list and frees its extension.
     #[cold]
     pub(crate) fn remove_waiting(&mut self, slot: u32) -> Order {
         let order = self.pool.remove_held(slot);
@@ -191,7 +195,8 @@ impl StateMachine {
         order
     }
 
-    /// Marks an instrument whose orders have changed. What follows from the change happens at the end of the record.
+    /// Marks an instrument whose orders have changed, so that it is settled at the end of the
+    /// record.
     #[inline(always)]
     pub(crate) fn touch(&mut self, instrument: InstrumentId) {
         if self.pegs.any() && self.pegs.any_of(instrument.0) {

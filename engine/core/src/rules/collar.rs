@@ -46,7 +46,7 @@ pub(crate) fn collar_tick(instrument: &Instrument, phase: &Phase, side: Side) ->
 }
 
 impl StateMachine {
-    /// Returns whether a limit is worse than a collar which rejects.
+    /// Returns whether a limit price is outside a collar whose action is to reject.
     #[cold]
     pub(crate) fn breaks_collar(&self, id: InstrumentId, side: Side, tick: u32) -> bool {
         let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
@@ -58,20 +58,20 @@ impl StateMachine {
             })
     }
 
-    /// Lets an order trade within the collars. Returns what happens to the rest.
+    /// Executes an order within the collars. Also returns what happens to the remainder.
     #[cold]
     pub(crate) fn execute_in_collar<S: EventSink>(
         &mut self,
         order: &Aggressor,
         detail: &Detail,
         out: &mut Outbox<'_, S>,
-    ) -> (Outcome, Left) {
+    ) -> (Outcome, Remainder) {
         let id = order.instrument;
         let side = order.admitted.side;
         let (instrument, phase) = (self.instruments.get(id), self.instruments.phase(id));
         let volatility = phase.rules.collar_action == b'V';
         let Some(collar) = collar_tick(instrument, phase, side) else {
-            return (self.execute(order, detail, out), Left::Usual);
+            return (self.execute(order, detail, out), Remainder::Normal);
         };
         let mut bounded = *order;
         bounded.admitted.limit = match (side, order.admitted.limit) {
@@ -84,9 +84,9 @@ impl StateMachine {
         let stopped =
             outcome.left != 0 && !minimum_missed && !outcome.limited && self.would_take(order);
         let left = match (stopped, volatility) {
-            (false, _) => Left::Usual,
-            (true, false) => Left::Canceled(CancelReason::MarketCollar),
-            (true, true) => Left::Called,
+            (false, _) => Remainder::Normal,
+            (true, false) => Remainder::Canceled(CancelReason::MarketCollar),
+            (true, true) => Remainder::Auction,
         };
         (outcome, left)
     }
@@ -105,13 +105,13 @@ impl StateMachine {
     }
 }
 
-/// What happens to the rest of an order that has traded within the collars.
+/// What happens to the remainder of an order that has traded within the collars.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) enum Left {
-    /// What would happen without collars.
-    Usual,
+pub(crate) enum Remainder {
+    /// It is handled as without collars.
+    Normal,
     /// It is cancelled.
     Canceled(CancelReason),
     /// It takes part in the volatility auction that has begun.
-    Called,
+    Auction,
 }

@@ -1,7 +1,7 @@
-//! Lets a second operator confirm a change of the rules, if the venue asks for that.
+//! The two-person rule: a second operator confirms a rule change, if the venue requires it.
 //!
-//! An activation needs two, and so does making a feature final, which nobody can take back. So does every revert, except
-//! one that undoes the latest change soon after it, because that must be quick (`revert.rs`).
+//! Activation needs two operators, as does finalisation, which is irreversible. So does every
+//! revert, except a prompt undo of the latest change, which must be fast (`revert.rs`).
 
 use crate::error::ApplyError;
 use crate::rules::outbox::Outbox;
@@ -14,40 +14,40 @@ use lockstep_record::command::{
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{InstrumentId, PartTag, Record};
 
-/// A change must be confirmed within this time, in ns of the log's time.
+/// A change must be confirmed within this time, in ns of log time.
 pub const CONFIRMATION_TIME: u64 = 600_000_000_000;
 
-/// A refusal of the whole record, or a reason to stop this node.
-type Judged = Result<Result<(), Refusal>, ApplyError>;
+/// The outer error stops this node; the inner one refuses the record.
+type Verdict = Result<Result<(), Refusal>, ApplyError>;
 
 impl StateMachine {
-    /// Whether a change of the rules needs a second operator.
+    /// Whether a rule change needs a second operator.
     pub fn needs_confirmation(&self) -> bool {
         self.confirmation.is_needed
     }
 
-    /// The change that waits for a second operator, if its time is not over.
+    /// The change that awaits a second operator, unless it has expired.
     pub fn asked_change(&self) -> Option<&Asked> {
         let now = self.position.timestamp.0;
-        let asked = self.confirmation.asked.as_ref();
-        asked.filter(|asked| now.saturating_sub(asked.since.timestamp.0) <= CONFIRMATION_TIME)
+        let pending = self.confirmation.pending.as_ref();
+        pending.filter(|pending| now.saturating_sub(pending.since.timestamp.0) <= CONFIRMATION_TIME)
     }
 
-    /// Activates a feature, or keeps the record until another operator has confirmed it.
-    pub(crate) fn activate_or_ask<S: EventSink>(
+    /// Activates a feature, or stores the record until another operator confirms it.
+    pub(crate) fn activate_or_defer<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         body: &ArchivedActivateFeature,
         out: &mut Outbox<'_, S>,
-    ) -> Judged {
+    ) -> Verdict {
         match self.confirmation.is_needed {
             false => self.activate_feature(record, body, out),
-            true => Ok(self.ask(record, out)),
+            true => Ok(self.defer(record, out)),
         }
     }
 
-    /// Makes a feature final, or keeps the record until another operator has confirmed it.
-    pub(crate) fn finalise_or_ask<S: EventSink>(
+    /// Finalises a feature, or stores the record until another operator confirms it.
+    pub(crate) fn finalise_or_defer<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         body: &ArchivedFinaliseFeature,
@@ -55,11 +55,11 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         match self.confirmation.is_needed {
             false => self.finalise_feature(body, out),
-            true => self.ask(record, out),
+            true => self.defer(record, out),
         }
     }
 
-    /// One operator can ask for two. For the way back, a second one must agree.
+    /// One operator can enable the two-person rule; disabling it needs two.
     pub(crate) fn set_feature_operators<S: EventSink>(
         &mut self,
         record: &Record<'_>,
@@ -67,7 +67,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         match (body.operators, self.confirmation.is_needed) {
-            (1, true) => self.ask(record, out),
+            (1, true) => self.defer(record, out),
             (1, false) => Ok(()),
             (2, _) => {
                 self.confirmation.is_needed = true;
@@ -77,33 +77,35 @@ impl StateMachine {
         }
     }
 
-    /// Keeps the record until it is confirmed. The same user may replace it by another one; other users are refused.
-    pub(super) fn ask<S: EventSink>(
+    /// Stores the record until it is confirmed. The same user may replace it; other users are
+    /// refused.
+    pub(super) fn defer<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let by_other = |asked: &Asked| user(&asked.record()) != user(record);
+        let by_other = |pending: &Asked| user(&pending.record()) != user(record);
         if self.asked_change().is_some_and(by_other) {
             return Err(Refusal::FeatureAsked);
         }
-        let asked = Asked::new(record.bytes(), self.since(out.timestamp));
-        self.confirmation.asked = Some(asked.ok_or(Refusal::Value)?);
+        let pending = Asked::new(record.bytes(), self.since(out.timestamp));
+        self.confirmation.pending = Some(pending.ok_or(Refusal::Value)?);
         Ok(())
     }
 
-    /// Carries out what another operator has asked for. It is judged now, by the present state.
+    /// Executes the change that another operator requested, validating it against the current
+    /// state.
     pub(crate) fn confirm_feature<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         body: &ArchivedConfirmFeature,
         out: &mut Outbox<'_, S>,
-    ) -> Judged {
-        let Some(asked) = self.asked_change().copied() else {
+    ) -> Verdict {
+        let Some(pending) = self.asked_change().copied() else {
             return Ok(Err(Refusal::FeatureNotAsked));
         };
-        let wanted = asked.record();
-        if place_of(&wanted).0 != body.feature.to_native() {
+        let wanted = pending.record();
+        if target_of(&wanted).0 != body.feature.to_native() {
             return Ok(Err(Refusal::FeatureNotAsked));
         }
         if user(&wanted) == user(record) {
@@ -120,34 +122,34 @@ impl StateMachine {
             Ok(())
         };
         if done.is_ok() {
-            self.confirmation.asked = None;
+            self.confirmation.pending = None;
         }
         Ok(done)
     }
 
-    /// Drops what waits for a second operator, if it is about this feature and this instrument (0 = the whole venue). Returns
-    /// whether there was something.
-    pub(crate) fn withdraw(&mut self, feature: u32, instrument: u32) -> bool {
-        let is_of = |asked: &Asked| place_of(&asked.record()) == (feature, instrument);
-        let is_asked = self.asked_change().is_some_and(is_of);
-        if is_asked {
-            self.confirmation.asked = None;
+    /// Drops the pending change if it is for this feature and instrument (0 = the whole venue).
+    /// Returns whether it did.
+    pub(crate) fn drop_pending(&mut self, feature: u32, instrument: u32) -> bool {
+        let is_of = |pending: &Asked| target_of(&pending.record()) == (feature, instrument);
+        let is_pending = self.asked_change().is_some_and(is_of);
+        if is_pending {
+            self.confirmation.pending = None;
         }
-        is_asked
+        is_pending
     }
 
-    /// Drops what waits for a second operator if its instrument is gone.
-    pub(crate) fn withdraw_for_retired(&mut self) {
-        let asked = self.asked_change();
-        let instrument = asked.map_or(0, |asked| place_of(&asked.record()).1);
+    /// Drops the pending change if its instrument no longer exists.
+    pub(crate) fn drop_pending_for_retired(&mut self) {
+        let pending = self.asked_change();
+        let instrument = pending.map_or(0, |pending| target_of(&pending.record()).1);
         if instrument != 0 && !self.instruments.is_defined(InstrumentId(instrument)) {
-            self.confirmation.asked = None;
+            self.confirmation.pending = None;
         }
     }
 }
 
 /// The feature and the instrument that a record would change. Both are 0 for the change back to one operator.
-fn place_of(record: &Record<'_>) -> (u32, u32) {
+fn target_of(record: &Record<'_>) -> (u32, u32) {
     if let Some(body) = record.body::<ActivateFeature>() {
         (body.feature.to_native(), body.instrument.to_native())
     } else if let Some(body) = record.body::<FinaliseFeature>() {
@@ -159,7 +161,7 @@ fn place_of(record: &Record<'_>) -> (u32, u32) {
     }
 }
 
-/// The user who gave a command. Process and note follow in the same text, and differ with each command.
+/// The user who issued a command, without the process id and the note that follow in the same text.
 fn user<'a>(record: &Record<'a>) -> &'a [u8] {
     let operator = record.parts().find(PartTag::OPERATOR);
     let text = operator.map_or(&[][..], |part| part.value);

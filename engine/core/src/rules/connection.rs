@@ -2,7 +2,7 @@
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
-use crate::state::sweep::Which;
+use crate::state::sweep::OrderFilter;
 use lockstep_record::command::{
     ArchivedDisconnect, ArchivedLogin, ArchivedLogout, ArchivedOperatorDisconnect,
 };
@@ -13,7 +13,8 @@ use lockstep_record::{
     ConnectionEpoch, Gateway, Record, SessionId, SessionName, StreamNumber, Timestamp,
 };
 
-/// `Disconnect.reason` when the node stops. It is not the client's doing, so no orders are cancelled.
+/// `Disconnect.reason` when the node shuts down. The client is not at fault, so no orders are
+/// cancelled.
 const NODE_STOP: u8 = 5;
 
 impl StateMachine {
@@ -35,7 +36,8 @@ impl StateMachine {
             });
             return;
         }
-        // The stream of a past day can only be read. Such a connection is not the session's connection.
+        // The stream of a past day is read-only, so such a login does not become the session's
+        // connection.
         if self.day.open {
             self.connect(id, gateway, connection, out);
         }
@@ -68,8 +70,8 @@ impl StateMachine {
         session.connected = true;
         session.timeline = self.day.timeline;
         session.has_new_user = false;
-        session.away = false;
-        session.back_by = Timestamp(0);
+        session.awaits_reconnect = false;
+        session.reconnect_by = Timestamp(0);
         session.gateway = gateway;
         session.connection = connection;
     }
@@ -98,10 +100,11 @@ impl StateMachine {
                 }),
             );
         }
-        // Without a name, the number may be that of a session which a recovery has ended.
+        // Without a session name, the number may refer to a session that a recovery has ended.
         let may_be_forked = wanted.is_empty() && session.timeline != self.day.timeline;
         let is_of_other_stream = number > 1 && (may_be_forked || session.has_new_user);
-        // The stream of a past day is sent only to clients that name it. A client that names no session wants to trade.
+        // The stream of a past day is sent only to clients that name it. A login without a session
+        // name is for trading.
         let over = !self.day.open && wanted.is_empty();
         if over || is_of_other_stream || number > session.next_outbound {
             return Err(LoginRejectReason::SessionNotAvailable);
@@ -109,7 +112,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Classifies a login that names another session than the current one.
+    /// Classifies a login that names a session other than the current one.
     fn other_session(&self, named: SessionName) -> LoginRejectReason {
         let day = &self.day;
         let current = SessionName::parse(&day.session_name);
@@ -182,11 +185,12 @@ impl StateMachine {
         if session.connected {
             self.end_connection(id, ConnectionEnd::Operator, out);
             self.cancel_on_disconnect(id, out);
-        } else if session.away && self.day.open {
-            (session.away, session.back_by) = (false, Timestamp(0));
+        } else if session.awaits_reconnect && self.day.open {
+            (session.awaits_reconnect, session.reconnect_by) = (false, Timestamp(0));
             self.cancel_on_disconnect(id, out);
-        } else if session.away {
-            // No stream can report a cancel between days. A deadline in the past acts when the next day opens.
+        } else if session.awaits_reconnect {
+            // No stream can report a cancel between days. A deadline in the past fires when the
+            // next day opens.
             let earliest = self.risk.grace.deadline;
             self.risk.grace.deadline = self.sessions.set_deadline(id, out.timestamp, earliest);
         }
@@ -230,7 +234,7 @@ impl StateMachine {
         if !self.sessions.get(id).cancel_on_disconnect {
             return;
         }
-        self.sweep(id, &Which::ALL, CancelReason::System, out);
+        self.sweep(id, &OrderFilter::ALL, CancelReason::System, out);
     }
 }
 

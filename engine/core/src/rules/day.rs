@@ -24,7 +24,8 @@ impl StateMachine {
         if self.day.open {
             return Err(Refusal::DayOpen);
         }
-        // A day that was closed by mistake opens again under a later name, since its stream has ended.
+        // A day that was closed by mistake reopens under a later session name, because its stream
+        // has ended.
         let is_new = date > self.day.date
             || (date == self.day.date && body.session_name > self.day.session_name);
         if !is_new || midnight > out.timestamp.0 {
@@ -43,7 +44,7 @@ impl StateMachine {
             times if times.date == date => times,
             _ => DayTimes::of_midnight(date, midnight),
         };
-        // A day that is opened again is not the next one.
+        // A reopened day does not count as the next day.
         let is_next = date > self.day.date;
         // A lost part of the log may have opened this date too, under the name in the record.
         let session_name = match self.day.timeline {
@@ -72,12 +73,12 @@ impl StateMachine {
         if is_next {
             self.change_due_features(true, out);
         }
-        self.tell_all(SystemEventCode::StartOfDay, out);
+        self.broadcast_system_event(SystemEventCode::StartOfDay, out);
         self.begin_grace_of_day(out.timestamp);
         self.expire(out);
         self.cancel_killed(out);
         self.withdraw_orders(out);
-        // They must not be reported as carried over.
+        // Orders that a sweep is cancelling must not be restated as carried over.
         self.end_sweeps(out);
         self.carry_orders(out);
         out.after_outage = record.parts().find(PartTag::AFTER_OUTAGE).is_some();
@@ -86,7 +87,8 @@ impl StateMachine {
         for id in (1..self.instruments.id_end()).map(InstrumentId) {
             self.touch(id);
             if self.is_unsettled(id) {
-                // The instrument began to trade between the days, when stops cannot act.
+                // The instrument entered continuous trading between days, when stops cannot
+                // activate.
                 self.touched.add(id.0);
             }
         }
@@ -111,11 +113,11 @@ impl StateMachine {
             }
         }
         out.after_outage = false;
-        // No message may follow after the end of the day, so tripped protections cancel now.
+        // No message may follow the end of the day, so tripped protections cancel now.
         self.pull_if_tripped(out);
         self.expire_day_orders(out);
         self.expire_waiting(out);
-        self.tell_all(SystemEventCode::EndOfDay, out);
+        self.broadcast_system_event(SystemEventCode::EndOfDay, out);
         self.day.open = false;
         for id in (1..self.instruments.id_end()).map(InstrumentId) {
             self.arm(id);
@@ -129,7 +131,11 @@ impl StateMachine {
     }
 
     /// Sends one system event on every stream, by session id.
-    fn tell_all<S: EventSink>(&mut self, code: SystemEventCode, out: &mut Outbox<'_, S>) {
+    fn broadcast_system_event<S: EventSink>(
+        &mut self,
+        code: SystemEventCode,
+        out: &mut Outbox<'_, S>,
+    ) {
         for id in 1..self.sessions.id_end() {
             if self.sessions.get(SessionId(id)).defined {
                 out.deliver(&mut self.sessions, SessionId(id), Event::System(code));
@@ -165,7 +171,7 @@ impl StateMachine {
                 let price = self.price_of(slot);
                 let detail = &self.details[slot as usize];
                 let next = detail.next;
-                // During an auction a reserve order displays its whole quantity.
+                // During an auction a reserve order's open quantity includes its reserve.
                 let called = self.instruments.get(order.instrument()).state.accumulates();
                 let shown = match self.extensions.of(detail.extension).max_floor {
                     _ if order.is_hidden() || order.is_held() => 0,

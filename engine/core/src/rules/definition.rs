@@ -1,10 +1,10 @@
-//! The operator's definitions of bounds, firms, sessions and instruments.
+//! Operator commands that define firms, sessions and instruments.
 //!
-//! A definition creates an entry or changes it. If any part exceeds the bounds or contradicts the state, the whole
-//! definition is refused and counted.
+//! A definition creates or updates an entry. If any part exceeds a capacity limit or contradicts
+//! the state, the whole definition is refused and counted.
 
+use crate::book::allocation::Allocation;
 use crate::book::ladder::TICK_MAX;
-use crate::book::share::Allocation;
 use crate::rules::outbox::Outbox;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
@@ -96,14 +96,15 @@ impl StateMachine {
         session.permitted_count = permitted_count;
         session.self_trade_group = self_trade_group;
         session.self_trade_mode = self_trade_mode;
-        // What the client has disabled stays disabled for each firm that stays.
+        // Order entry that the client disabled stays disabled for each firm that is still
+        // permitted.
         let disabled = session
             .firms()
             .zip(0u32..)
             .filter(|(firm, _)| before.is_disabled(*firm));
         session.disabled = disabled.fold(0, |mask, (_, at)| mask | 1 << at);
         if is_other_user && before.level != 0 {
-            // The new user's program may not know the fields of that level.
+            // The new user's client may not support the fields of that level.
             self.sessions.set_level(id, 0);
         }
         if is_new && self.day.open {
@@ -230,7 +231,7 @@ fn allocation_of(record: &Record<'_>) -> Option<Allocation> {
     Allocation::of(letter, minimum, value(PartTag::TOP_SHARE)?)
 }
 
-/// Why an id that is not within its table is refused.
+/// The refusal for an id that is outside its table.
 fn out_of_bounds(id: u32, capacity: Refusal) -> Refusal {
     if id == 0 {
         Refusal::OutOfBounds

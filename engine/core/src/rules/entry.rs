@@ -1,8 +1,8 @@
-//! Enter Order: checks a new order, accepts it, and then executes it or lets it wait for its trigger.
+//! Enter Order: validates and accepts a new order, then executes it or holds it until it triggers.
 //!
-//! The first check that fails decides the answer (`docs/matching.md`, "Order entry", one row for each check).
+//! The first check that fails determines the reject reason (`docs/matching.md`, "Order entry").
 
-use crate::rules::admission::{Admitted, Wanted};
+use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::execution::Aggressor;
 use crate::rules::options::{ECHO_LENGTH_MAX, Options};
 use crate::rules::outbox::Outbox;
@@ -43,12 +43,12 @@ impl StateMachine {
                 out,
             );
         }
-        let wanted = wanted_by(body);
-        match self.check_entry(session, body.symbol, &wanted, options) {
+        let request = request_of(body);
+        match self.check_entry(session, body.symbol, &request, options) {
             Ok((instrument, firm, admitted)) => {
-                let detail = Detail::new(&wanted, firm, body.client_order_id);
+                let detail = Detail::new(&request, firm, body.client_order_id);
                 self.accept(
-                    instrument, owner, number, &wanted, &admitted, detail, options, out,
+                    instrument, owner, number, &request, &admitted, detail, options, out,
                 );
             }
             Err(reason) => {
@@ -69,9 +69,9 @@ impl StateMachine {
         options: &Options,
         reason: RejectReason,
     ) {
-        let wanted = wanted_by(body);
+        let request = request_of(body);
         self.count_reject(session, reason, |machine| {
-            let checked = machine.check_entry(session, body.symbol, &wanted, options);
+            let checked = machine.check_entry(session, body.symbol, &request, options);
             checked.is_ok()
         });
     }
@@ -81,7 +81,7 @@ impl StateMachine {
         &self,
         session: SessionId,
         symbol: [u8; 8],
-        wanted: &Wanted,
+        request: &OrderRequest,
         options: &Options,
     ) -> Result<(InstrumentId, FirmId, Admitted), RejectReason> {
         if self.risk.over_rate {
@@ -91,7 +91,7 @@ impl StateMachine {
         if let Some(id) = instrument
             && self.risk.tracking
         {
-            // The last check needs this data, which is seldom in a cache.
+            // The last check needs the position, which is rarely cached.
             let firm = self.sessions.get(session).firm;
             self.risk.positions.warm(firm, id);
         }
@@ -110,7 +110,7 @@ impl StateMachine {
             .named_firm(session, options.firm)
             .ok_or(RejectReason::FirmNotAuthorized)?;
         if self.sessions.get(session).is_disabled(firm)
-            || !self.lets_in(session, firm, options.group_id)
+            || !self.permits_entry(session, firm, options.group_id)
         {
             return Err(RejectReason::Other);
         }
@@ -118,10 +118,10 @@ impl StateMachine {
         if state == Some(TradingState::Halted) {
             return Err(RejectReason::Halted);
         }
-        let admitted = self.check_wanted(instrument, wanted, options)?;
+        let admitted = self.check_request(instrument, request, options)?;
         self.check_limits(
             (session, firm, instrument),
-            wanted,
+            request,
             &admitted,
             options,
             None,
@@ -160,7 +160,7 @@ impl StateMachine {
         instrument: InstrumentId,
         owner: u32,
         number: u32,
-        wanted: &Wanted,
+        request: &OrderRequest,
         admitted: &Admitted,
         mut detail: Detail,
         options: &Options,
@@ -179,13 +179,20 @@ impl StateMachine {
         let mut echo;
         let symbol = self.instruments.get(instrument).symbol;
         let echoed = if options.any() {
-            self.extensions.has_featured |= options.customer_type == PROFESSIONAL;
+            self.extensions.has_feature_only_orders |= options.customer_type == PROFESSIONAL;
             echo = [0; ECHO_LENGTH_MAX];
             echo_of(options, &mut echo)
         } else {
             Parts::NONE
         };
-        let terms = detail.terms(owner, number, wanted.quantity, wanted.price, symbol, echoed);
+        let terms = detail.terms(
+            owner,
+            number,
+            request.quantity,
+            request.price,
+            symbol,
+            echoed,
+        );
         let accepted = Accepted { instrument, terms };
         out.deliver(
             &mut self.sessions,
@@ -197,18 +204,18 @@ impl StateMachine {
             owner,
             number,
             admitted: *admitted,
-            open: wanted.quantity,
+            open: request.quantity,
             executed: 0,
             min_quantity: options.min_quantity,
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
             expire_time: options.expire_time,
         };
-        self.act_or_wait(&aggressor, wanted.price, &detail, options, out);
+        self.execute_or_hold(&aggressor, request.price, &detail, options, out);
     }
 
-    /// Executes an accepted order, or lets it wait if it is a stop whose trigger has not been reached.
+    /// Executes an accepted order, or holds it if it is a stop whose trigger has not been reached.
     #[inline(always)]
-    pub(crate) fn act_or_wait<S: EventSink>(
+    pub(crate) fn execute_or_hold<S: EventSink>(
         &mut self,
         order: &Aggressor,
         price: u64,
@@ -217,7 +224,7 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         if order.admitted.stop && !self.is_reached(order, options) {
-            return self.wait(order, price, detail, options);
+            return self.hold_stop(order, price, detail, options);
         }
         if order.admitted.peg {
             return self.enter_peg(order, price, detail, options, out);
@@ -227,8 +234,8 @@ impl StateMachine {
 }
 
 #[inline(always)]
-fn wanted_by(body: &ArchivedEnterOrder) -> Wanted {
-    Wanted {
+fn request_of(body: &ArchivedEnterOrder) -> OrderRequest {
+    OrderRequest {
         price: body.price.to_native(),
         quantity: body.quantity.to_native(),
         side: body.side,
@@ -253,16 +260,16 @@ pub(crate) fn echo_of<'a>(options: &Options, echo: &'a mut [u8; ECHO_LENGTH_MAX]
 
 impl Detail {
     #[inline(always)]
-    pub(crate) fn new(wanted: &Wanted, firm: FirmId, client_order_id: [u8; 14]) -> Self {
+    pub(crate) fn new(request: &OrderRequest, firm: FirmId, client_order_id: [u8; 14]) -> Self {
         Self {
             client_order_id,
-            // Firm ids are bounded by 16 bits (bounds.rs).
+            // Firm ids fit in 16 bits (`FIRMS_MAX`).
             firm: firm.0 as u16,
-            side: wanted.side,
-            time_in_force: wanted.time_in_force,
-            display: wanted.display,
-            capacity: wanted.capacity,
-            cross_type: wanted.cross_type,
+            side: request.side,
+            time_in_force: request.time_in_force,
+            display: request.display,
+            capacity: request.capacity,
+            cross_type: request.cross_type,
             ..crate::state::order::FREE_DETAIL
         }
     }

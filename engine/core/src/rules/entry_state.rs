@@ -1,7 +1,8 @@
-//! Switches order entry on and off: clients for their own session, the operator for sessions, firms and the venue.
+//! Enables and disables order entry: by clients for their own session, by the operator for
+//! sessions, firms and the venue.
 //!
-//! A kill switches entry off and cancels all live orders. Between trading days no stream can report the cancels, so a
-//! kill then cancels when the next day opens.
+//! The kill switch disables entry and cancels all live orders. Between trading days no stream can
+//! report the cancels, so they are deferred until the next day opens.
 
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
@@ -38,7 +39,8 @@ impl StateMachine {
         self.switch_entry(session, number, body.firm, false, options, out);
     }
 
-    /// Switches entry and replacement of a firm's orders on this session. Live orders stay.
+    /// Enables or disables entry and replacement of a firm's orders on this session. Live orders
+    /// are unaffected.
     fn switch_entry<S: EventSink>(
         &mut self,
         session: SessionId,
@@ -48,23 +50,23 @@ impl StateMachine {
         options: &Options,
         out: &mut Outbox<'_, S>,
     ) {
-        if !self.take_number(session, number, options) {
+        if !self.consume_number(session, number, options) {
             return;
         }
-        let meant = self
+        let selected = self
             .named_firm(session, firm)
             .ok_or(RejectReason::FirmNotAuthorized);
-        let meant = if options.faulty {
+        let selected = if options.faulty {
             Err(RejectReason::Other)
         } else {
-            meant
+            selected
         };
-        let meant = match meant {
-            Ok(meant) => meant,
+        let selected = match selected {
+            Ok(selected) => selected,
             Err(reason) => return self.reject_request(session, number, options, reason, out),
         };
         let entry = self.sessions.get_mut(session);
-        let mask = entry.mask_of(meant);
+        let mask = entry.mask_of(selected);
         let user_ref = owner_ref(owner(session, options.user_ref_idx), number);
         let response = EntryResponse { user_ref, firm };
         let event = if disable {
@@ -72,7 +74,7 @@ impl StateMachine {
             Event::DisableResponse(&response)
         } else {
             entry.disabled &= !mask;
-            // A client which enables its entry also resets its protections that have tripped.
+            // Enabling entry also resets the session's tripped protections.
             let first = entry.first_protection;
             self.risk.protections.reset(first, |_| true);
             Event::EnableResponse(&response)
@@ -96,7 +98,7 @@ impl StateMachine {
             }
             Scope::Firm(id) if self.firms.is_defined(id) => self.risk.firm_mut(id).entry = state,
             Scope::Venue => self.risk.entry = state,
-            // Too little disk space is no reason to cancel orders.
+            // Low disk space is no reason to cancel orders.
             Scope::Node if state == EntryState::Killed => return Err(Refusal::Value),
             Scope::Node => self.risk.node_entry = state,
             _ => return Err(Refusal::Undefined),
@@ -107,7 +109,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Cancels every live order that a kill concerns, by session, oldest order reference first.
+    /// Cancels every live order that a kill switch covers, by session, oldest order reference
+    /// first.
     pub(crate) fn cancel_killed<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;
@@ -130,7 +133,7 @@ impl StateMachine {
 
     /// Returns whether the operator and the session's protections permit orders of this firm and group.
     #[inline(always)]
-    pub(crate) fn lets_in(&self, session: SessionId, firm: FirmId, group_id: u16) -> bool {
+    pub(crate) fn permits_entry(&self, session: SessionId, firm: FirmId, group_id: u16) -> bool {
         let who = self.sessions.get(session);
         self.risk.entry == EntryState::Enabled
             && self.risk.node_entry == EntryState::Enabled

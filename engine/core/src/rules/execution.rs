@@ -1,12 +1,13 @@
 //! Executes an order against the book, reports each trade to both sides, and prevents self-trades.
 //!
-//! The resting side hears of a trade first, then the aggressor. Both get the same match number and the price of the
-//! resting order. If both orders belong to one party, shares are cancelled instead and no match number is used.
+//! A trade is reported to the resting side first, then to the aggressor, with the same match number
+//! and at the resting order's price. If self-trade prevention applies, quantity is cancelled
+//! instead and no match number is used.
 
 use crate::book::Limit;
+use crate::book::allocation::{Allocation, AllocationRule};
 use crate::book::pool::OrderPool;
-use crate::book::share::{Allocation, Sharing};
-use crate::book::take::{Fill, FillSink, Meeting};
+use crate::book::take::{Fill, FillSink, MatchAction};
 use crate::rules::admission::Admitted;
 use crate::rules::attribution::deliver_execution;
 use crate::rules::notional::live_cap;
@@ -16,7 +17,7 @@ use crate::state::firm::Firms;
 use crate::state::guard::Guarded;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::peg::{Pegs, Turn};
+use crate::state::peg::{Pegs, PricedPeg};
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::risk::{Counted, Risk};
 use crate::state::session::{Sessions, owner_ref, owner_session};
@@ -31,7 +32,7 @@ impl StateMachine {
     pub(crate) fn would_take(&self, order: &Aggressor) -> bool {
         let Admitted { side, limit, .. } = order.admitted;
         let id = order.instrument;
-        self.instruments.get(id).book.would_meet(side, limit)
+        self.instruments.get(id).book.would_match(side, limit)
             || (self.pegs.any()
                 && self.pegs.any_of(id.0)
                 && self.first_peg_against(id, side, limit).is_some())
@@ -53,18 +54,18 @@ const ADDED_HIDDEN: u8 = b'J';
 
 const REMOVED: u8 = b'R';
 
-/// An order which is about to trade.
+/// An order that is about to match.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Aggressor {
     pub instrument: InstrumentId,
     pub owner: u32,
     pub number: u32,
     pub admitted: Admitted,
-    /// Shares that can trade.
+    /// Open quantity.
     pub open: u32,
-    /// Shares of its chain that traded before.
+    /// Quantity that its replace chain has already executed.
     pub executed: u32,
-    /// If fewer shares than this can trade at once, none trade.
+    /// Unless at least this quantity can trade immediately, nothing trades.
     pub min_quantity: u32,
     /// `N` cancels the newest order (this one), `O` the oldest (the resting one), `B` both, `D` reduces both. 0: the
     /// order may trade with its own party.
@@ -73,17 +74,18 @@ pub(crate) struct Aggressor {
     pub expire_time: u32,
 }
 
-/// The result of an order that took from the book.
+/// The result of matching an aggressor.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outcome {
     pub left: u32,
     pub traded: u32,
-    /// True if the work limit kept the order from trading. What is left must not rest, because it would cross the book.
+    /// True if the work limit stopped the order. The remainder must not rest, because it would
+    /// cross the book.
     pub limited: bool,
 }
 
 impl Outcome {
-    /// The outcome of an order that met no other.
+    /// The outcome of an order that matched nothing.
     #[inline(always)]
     pub fn untraded(order: &Aggressor) -> Self {
         Self {
@@ -94,14 +96,14 @@ impl Outcome {
     }
 }
 
-/// What happens when two orders of one party meet, for a self-trade prevention mode.
-pub(crate) fn meeting(self_trade: u8) -> Meeting {
+/// The action of a self-trade prevention mode when two orders of one party match.
+pub(crate) fn self_trade_action(self_trade: u8) -> MatchAction {
     match self_trade {
-        b'N' => Meeting::CancelAggressor,
-        b'O' => Meeting::CancelResting,
-        b'B' => Meeting::CancelBoth,
-        b'D' => Meeting::Decrement,
-        _ => Meeting::Trade,
+        b'N' => MatchAction::CancelAggressor,
+        b'O' => MatchAction::CancelResting,
+        b'B' => MatchAction::CancelBoth,
+        b'D' => MatchAction::Decrement,
+        _ => MatchAction::Trade,
     }
 }
 
@@ -135,11 +137,11 @@ struct Executions<'a, 'b, S> {
 
 impl<S: EventSink> FillSink for Executions<'_, '_, S> {
     #[inline(always)]
-    fn meets(&mut self, owner: u32) -> Meeting {
+    fn action_for(&mut self, owner: u32) -> MatchAction {
         if self.self_trade == 0 || !self.sessions.same_party(self.owner, owner) {
-            return Meeting::Trade;
+            return MatchAction::Trade;
         }
-        meeting(self.self_trade)
+        self_trade_action(self.self_trade)
     }
 
     #[inline(always)]
@@ -148,14 +150,14 @@ impl<S: EventSink> FillSink for Executions<'_, '_, S> {
     }
 
     #[inline(always)]
-    fn comes(&mut self, slot: u32) {
+    fn prefetch_next(&mut self, slot: u32) {
         prefetch(self.details, slot as usize);
     }
 
     #[inline(always)]
     fn filled(&mut self, fill: &Fill) -> u32 {
         self.executions_left -= 1;
-        if fill.meeting == Meeting::Trade {
+        if fill.action == MatchAction::Trade {
             self.trade(fill);
         } else {
             self.prevent(fill);
@@ -192,10 +194,10 @@ impl<S: EventSink> Executions<'_, '_, S> {
         Price(u64::from(fill.tick) * u64::from(self.tick_size))
     }
 
-    /// How the resting order counts against limits.
+    /// The resting order's contribution to the risk totals.
     fn resting(&self, fill: &Fill) -> Counted {
         let detail = &self.details[fill.slot as usize];
-        // A pegged order counts at its valuation, whatever its present price is.
+        // A pegged order counts at its valuation, regardless of its current price.
         let price = if detail.extension != NONE && self.pegs.holds(detail.extension) {
             u64::from(self.extensions.get(detail.extension).valuation)
         } else {
@@ -210,10 +212,11 @@ impl<S: EventSink> Executions<'_, '_, S> {
         }
     }
 
-    /// Cancels a resting pegged order if its present price would exceed a notional limit. Returns whether it did.
+    /// Cancels a resting pegged order if its current price would exceed a notional limit. Returns
+    /// whether it did.
     #[cold]
-    fn cancel_over_notional(&mut self, pool: &mut OrderPool, turn: &Turn) -> bool {
-        let (order, detail) = (*pool.order(turn.slot), self.details[turn.slot as usize]);
+    fn cancel_over_notional(&mut self, pool: &mut OrderPool, priced: &PricedPeg) -> bool {
+        let (order, detail) = (*pool.order(priced.slot), self.details[priced.slot as usize]);
         let counted = Counted {
             session: owner_session(order.owner),
             firm: detail.firm(),
@@ -222,17 +225,17 @@ impl<S: EventSink> Executions<'_, '_, S> {
             price: u64::from(self.extensions.get(detail.extension).valuation),
         };
         let limit = self.pegs.get(detail.extension).price;
-        let price = u64::from(turn.tick) * u64::from(self.tick_size);
+        let price = u64::from(priced.tick) * u64::from(self.tick_size);
         if price <= live_cap(self.risk, &counted, &order, limit) {
             return false;
         }
         self.executions_left -= 1;
-        pool.remove_held(turn.slot);
+        pool.remove_held(priced.slot);
         self.sessions
-            .unlink(self.details, counted.session, self.instrument, turn.slot);
+            .unlink(self.details, counted.session, self.instrument, priced.slot);
         self.pegs.remove(detail.extension);
         self.extensions.remove(detail.extension);
-        self.details[turn.slot as usize].extension = NONE;
+        self.details[priced.slot as usize].extension = NONE;
         self.risk.closed(&counted, order.open);
         let canceled = Canceled {
             user_ref: owner_ref(order.owner, order.number),
@@ -293,7 +296,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
             match_number: MatchNumber(*self.last_match),
         };
         if self.sessions.have_levels() {
-            return self.tell_by_level(fill, executed);
+            return self.deliver_by_level(fill, executed);
         }
         let resting = owner_session(fill.owner);
         self.out
@@ -305,9 +308,9 @@ impl<S: EventSink> Executions<'_, '_, S> {
             .deliver(self.sessions, aggressor, Event::Executed(&executed));
     }
 
-    /// Reports a trade to both sides, if some sessions have another protocol level than others.
+    /// Reports a trade to both sides when some session has a protocol level above 0.
     #[cold]
-    fn tell_by_level(&mut self, fill: &Fill, mut executed: Executed) {
+    fn deliver_by_level(&mut self, fill: &Fill, mut executed: Executed) {
         let (resting, aggressor) = (owner_session(fill.owner), owner_session(self.owner));
         let (sessions, firms) = (&mut *self.sessions, self.firms);
         deliver_execution(sessions, firms, resting, &executed, self.detail, self.out);
@@ -317,9 +320,13 @@ impl<S: EventSink> Executions<'_, '_, S> {
         deliver_execution(sessions, firms, aggressor, &executed, other, self.out);
     }
 
-    /// The shares that a reserve order displays next, which it reports. If there are none, frees the order's extension.
+    /// Refreshes a reserve order, restates it and returns its new display quantity. If nothing is
+    /// left, frees the extension and returns 0.
     fn refresh_or_end(&mut self, fill: &Fill, extension: u32) -> u32 {
-        let whole = matches!(fill.meeting, Meeting::CancelResting | Meeting::CancelBoth);
+        let whole = matches!(
+            fill.action,
+            MatchAction::CancelResting | MatchAction::CancelBoth
+        );
         let shown = if whole {
             0
         } else {
@@ -356,7 +363,10 @@ impl<S: EventSink> Executions<'_, '_, S> {
 
     #[cold]
     fn prevent(&mut self, fill: &Fill) {
-        let whole = matches!(fill.meeting, Meeting::CancelResting | Meeting::CancelBoth);
+        let whole = matches!(
+            fill.action,
+            MatchAction::CancelResting | MatchAction::CancelBoth
+        );
         let reserve = self
             .extensions
             .of(self.details[fill.slot as usize].extension)
@@ -387,7 +397,7 @@ impl<S: EventSink> Executions<'_, '_, S> {
 }
 
 impl StateMachine {
-    /// Lets an order trade as much as it can, in at most `work_max` executions.
+    /// Matches an order as far as possible, in at most `work_max` executions.
     #[inline(always)]
     pub(crate) fn execute<S: EventSink>(
         &mut self,
@@ -408,9 +418,9 @@ impl StateMachine {
         }
         let Admitted { side, limit, .. } = order.admitted;
         let pegged = self.pegs.any() && self.pegs.any_of(order.instrument.0);
-        let following = pegged.then(|| self.following(order.instrument, side.opposite()));
+        let peg_inputs = pegged.then(|| self.peg_inputs(order.instrument, side.opposite()));
         let instrument = self.instruments.get_mut(order.instrument);
-        if !pegged && !instrument.book.would_meet(side, limit) {
+        if !pegged && !instrument.book.would_match(side, limit) {
             return Outcome::untraded(order);
         }
         let first_match = self.last_match;
@@ -437,7 +447,7 @@ impl StateMachine {
             first_tick: 0,
             last_tick: 0,
         };
-        let sharing = Sharing {
+        let rule = AllocationRule {
             allocation: instrument.allocation,
             lot_size: instrument.lot_size,
         };
@@ -446,22 +456,22 @@ impl StateMachine {
         let mut open = order.open;
         let left = loop {
             // A pegged order comes after all other orders of its price.
-            let peg = following.as_ref().and_then(|following| {
-                let first = executions.pegs.first(order.instrument.0, following)?;
+            let peg = peg_inputs.as_ref().and_then(|peg_inputs| {
+                let first = executions.pegs.first(order.instrument.0, peg_inputs)?;
                 limit.allows(side, first.tick).then_some(first)
             });
-            let until = peg.map_or(limit, |turn| Limit::Tick(turn.tick));
-            open = if sharing.allocation == Allocation::PriceTime {
+            let until = peg.map_or(limit, |priced| Limit::Tick(priced.tick));
+            open = if rule.allocation == Allocation::PriceTime {
                 pool.take(book, side, until, open, &mut executions)
             } else {
-                pool.take_shared(book, side, until, open, &sharing, &mut executions)
+                pool.take_allocated(book, side, until, open, &rule, &mut executions)
             };
             match peg {
-                Some(turn) if open != 0 && executions.executions_left != 0 => {
-                    if executions.risk.tracking && executions.cancel_over_notional(pool, &turn) {
+                Some(priced) if open != 0 && executions.executions_left != 0 => {
+                    if executions.risk.tracking && executions.cancel_over_notional(pool, &priced) {
                         continue;
                     }
-                    open = pool.take_held(turn.slot, turn.tick, open, &mut executions);
+                    open = pool.take_held(priced.slot, priced.tick, open, &mut executions);
                 }
                 _ => break open,
             }
@@ -493,17 +503,18 @@ impl StateMachine {
         }
     }
 
-    /// Records that an order traded from one tick to another: this sets the last trade price and triggers stops.
+    /// Records that an order traded from tick `first` to tick `last`: sets the last trade price and
+    /// triggers stops.
     #[inline(always)]
     pub(crate) fn traded_at(&mut self, instrument: InstrumentId, first: u32, last: u32) {
-        let place = self.instruments.get_mut(instrument);
+        let listing = self.instruments.get_mut(instrument);
         // No trade is above PRICE_CEILING.
-        let price = |tick: u32| (u64::from(tick) * u64::from(place.tick_size)) as u32;
+        let price = |tick: u32| (u64::from(tick) * u64::from(listing.tick_size)) as u32;
         let (first, last) = (price(first), price(last));
-        place.last_price = last;
+        listing.last_price = last;
         if self.stops.any() {
-            // The prices of one order's trades move in one direction. So the trades in between trigger nothing that
-            // these two do not.
+            // The prices of one order's trades are monotonic, so the trades in between trigger no
+            // additional stops.
             self.trigger_stops(instrument, first);
             if last != first {
                 self.trigger_stops(instrument, last);

@@ -1,8 +1,8 @@
-//! Expires orders at their own time, or at the end of the trading day.
+//! Expires orders at their expiry time, or at the end of the trading day.
 
 use crate::book::pool::LANES;
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::table::NONE;
@@ -10,8 +10,8 @@ use lockstep_record::event::{CancelReason, EventSink};
 use lockstep_record::{InstrumentId, SessionId, Timestamp};
 
 impl StateMachine {
-    /// Cancels day orders by instrument id: displayed bids, displayed asks, hidden bids, hidden asks; best price first,
-    /// then the oldest; then orders for auctions only. Orders good till a date stay.
+    /// Cancels day orders by instrument id: displayed bids, displayed asks, hidden bids, hidden
+    /// asks, each in price-time order; then auction-only orders. GTD orders stay.
     pub(crate) fn expire_day_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         for id in (1..self.instruments.id_end()).map(InstrumentId) {
             for lane in 0..LANES {
@@ -26,8 +26,8 @@ impl StateMachine {
                 }
             }
             // No auction continues after its day.
-            self.cancel_book(id, BookMark::Call, CancelReason::Closed, out);
-            self.cancel_book(id, BookMark::Close, CancelReason::Closed, out);
+            self.cancel_book(id, BookKind::Call, CancelReason::Closed, out);
+            self.cancel_book(id, BookKind::Close, CancelReason::Closed, out);
         }
     }
 
@@ -47,9 +47,9 @@ impl StateMachine {
         }
     }
 
-    /// Carries out everything that is due, earliest first. At the same time orders expire first, lowest order reference
-    /// first; then instruments change, lowest id first; then the grace period ends. Streams end with the day, so what
-    /// is due between days happens when the next day opens.
+    /// Fires all due timers, earliest first. On a tie, orders expire first, by order reference;
+    /// then instruments change state, by id; then the grace period ends. Streams end with the day,
+    /// so timers that fall due between days fire when the next day opens.
     pub(crate) fn expire<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         while self.day.open {
             let order = self.extensions.first();
@@ -80,7 +80,7 @@ impl StateMachine {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Cancels day orders that wait in no book, by session, oldest order reference first.
+    /// Cancels held day orders, by session, oldest order reference first.
     pub(crate) fn expire_waiting<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;

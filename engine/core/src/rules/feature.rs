@@ -1,15 +1,16 @@
-//! Changes the rules of matching themselves, from the next record on or at a later time. `revert.rs` and `guard.rs` take
-//! such changes back.
+//! Changes the matching rules, from the next record on or at a planned time. `revert.rs` and
+//! `guard.rs` revert such changes.
 //!
-//! A new value judges new requests. Orders that rest stay, and keep what they were promised.
+//! A new value applies to new requests. Resting orders stay, and keep the terms on which they were
+//! accepted.
 
 use crate::error::{ApplyError, ShortText};
 use crate::rules::outbox::Outbox;
 use crate::state::active::{
-    Active, Earlier, FeatureState, OWN_VALUES_MAX, OwnValue, Planned, Since, WITH_THE_DAY,
+    Active, Earlier, FeatureState, OVERRIDES_MAX, Override, Planned, Since, WITH_THE_DAY,
 };
-use crate::state::first_quantity::PREPARATION;
 use crate::state::guard::Guards;
+use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
 use crate::state::registry::{Feature, PRICE_CEILING, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
@@ -20,13 +21,14 @@ use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Changes {
     Value,
-    /// The value is in force already, and only its guards change.
+    /// The value is already in force, and only its guards change.
     Guards,
 }
 
 impl StateMachine {
-    /// Judges an activation for the whole venue. The record that activates the feature is judged in the same way. `guards`:
-    /// `None` if the command does not mention guards. `at`: of a planned change; whether that time is over is not judged.
+    /// Validates a venue-wide activation exactly as applying its record would. `guards` is `None`
+    /// if the command does not mention guards. `at` is the time of a planned change; whether it has
+    /// passed is not checked.
     pub fn judge_activation(
         &self,
         feature: &Feature,
@@ -52,7 +54,7 @@ impl StateMachine {
         }
     }
 
-    /// Returns why a feature could not get this value: now, or by a change that is planned for `at`.
+    /// Checks whether a feature can take this value, now or by a change planned for `at`.
     pub(super) fn check_activation(
         &self,
         feature: &Feature,
@@ -86,7 +88,7 @@ impl StateMachine {
         )
     }
 
-    /// Returns why an instrument could not get this value of its own now.
+    /// Checks whether an instrument can take this override now.
     pub fn check_own_value(
         &self,
         feature: &Feature,
@@ -123,9 +125,9 @@ impl StateMachine {
         check_tradable(feature, value, || lot.into(), || tick.into())
     }
 
-    /// Returns why an instrument could not trade any more without its own value. The record that takes the value back is carried out all the
-    /// same: this is for operators, beforehand.
-    pub fn check_without_own_value(&self, own: &OwnValue) -> Result<(), Refusal> {
+    /// Checks whether an instrument could still trade without this override. The check is advisory,
+    /// for operators: a record that reverts the override is applied regardless.
+    pub fn check_without_own_value(&self, own: &Override) -> Result<(), Refusal> {
         self.check_tradable_with(
             own.feature,
             own.instrument,
@@ -146,8 +148,8 @@ impl StateMachine {
         })
     }
 
-    /// The value of a feature for an instrument: its own, or else the venue's. This searches, so it is not for the path of
-    /// a plain order.
+    /// The value of a feature for an instrument: its override, or else the venue's value. It does a
+    /// search, so it is not for the fast path.
     pub fn value_for(&self, number: u32, instrument: InstrumentId) -> u64 {
         // The registry is by number, from 1.
         let feature = &REGISTRY[number as usize - 1];
@@ -155,22 +157,22 @@ impl StateMachine {
         own.map_or_else(|| self.features.value(feature), |own| own.value)
     }
 
-    /// Activates a feature or changes its value. An error if this binary does not have the feature: then its state
-    /// would part from that of nodes which do.
+    /// Activates a feature or changes its value. Fails if this binary lacks the feature, because
+    /// its state would diverge from that of the nodes that have it.
     pub(crate) fn activate_feature<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         body: &ArchivedActivateFeature,
         out: &mut Outbox<'_, S>,
     ) -> Result<Result<(), Refusal>, ApplyError> {
-        // This comes first: a program without the feature must come to the same refusal.
+        // This check comes first, so that a binary without the feature reaches the same refusal.
         if let Err(refusal) = self.check_members(record, body) {
             return Ok(Err(refusal));
         }
         let name = record.parts().find(PartTag::FEATURE_NAME);
         let name = name.map_or(&[][..], |part| part.value);
         let feature = self.capacity.feature(body.feature.to_native(), name);
-        // No feature of this program has letters or text as its value.
+        // No feature of this binary has a value of type letters or text.
         let is_of_later_type =
             |tag| [PartTag::FEATURE_LETTERS, PartTag::FEATURE_VALUE].contains(&tag);
         let has_later_type = record.parts().any(|part| is_of_later_type(part.tag));
@@ -181,7 +183,7 @@ impl StateMachine {
         let value = body.value.to_native();
         let instrument = InstrumentId(body.instrument.to_native());
         if instrument != InstrumentId(0) {
-            return Ok(self.set_own_value(feature, instrument, value, record, out));
+            return Ok(self.set_override_from_record(feature, instrument, value, record, out));
         }
         // If a guard is not valid, the command is refused later.
         let removes = record.parts().find(PartTag::FEATURE_NO_GUARDS).is_some();
@@ -196,12 +198,12 @@ impl StateMachine {
             Err(refusal) => Err(refusal),
         };
         if done.is_ok() {
-            self.except_members(feature, record);
+            self.store_exemptions(feature, record);
         }
         Ok(done)
     }
 
-    /// Gives an active feature other guards. Its value stays, and so does a planned change.
+    /// Replaces the guards of an active feature. Its value and any planned change stay.
     fn change_guards<S: EventSink>(
         &mut self,
         feature: &Feature,
@@ -215,7 +217,7 @@ impl StateMachine {
         self.keep_value(feature, state, FeatureChange::Activated, None, out);
     }
 
-    /// Makes an active feature permanent. A change that waits is dropped, and the guards end.
+    /// Makes an active feature permanent. Drops its planned change and its guards.
     pub(crate) fn finalise_feature<S: EventSink>(
         &mut self,
         body: &ArchivedFinaliseFeature,
@@ -223,7 +225,7 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let feature = Feature::of_number(body.feature.to_native());
         let feature = feature.ok_or(Refusal::FeatureInactive)?;
-        // This comes first: a program without the feature gives the same answer.
+        // This check comes first, so that a binary without the feature reaches the same refusal.
         let active = self.active.get(feature).active;
         let active = active.ok_or(Refusal::FeatureInactive)?;
         if body.instrument != 0 {
@@ -251,8 +253,9 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Gives an instrument a value of its own, from the next record on. It can be neither planned nor guarded.
-    fn set_own_value<S: EventSink>(
+    /// Sets a per-instrument override from the next record on. An override can be neither planned
+    /// nor guarded.
+    fn set_override_from_record<S: EventSink>(
         &mut self,
         feature: &'static Feature,
         instrument: InstrumentId,
@@ -266,7 +269,7 @@ impl StateMachine {
             return Err(Refusal::FeatureScope);
         }
         self.check_own_value(feature, instrument, value)?;
-        self.change_own_value(
+        self.change_override(
             feature,
             instrument,
             Some(value),
@@ -275,8 +278,8 @@ impl StateMachine {
         )
     }
 
-    /// Gives an instrument a value of its own from the next record on. `None`: it has the venue's value again.
-    pub(super) fn change_own_value<S: EventSink>(
+    /// Sets a per-instrument override from the next record on, or removes it if `value` is `None`.
+    pub(super) fn change_override<S: EventSink>(
         &mut self,
         feature: &'static Feature,
         instrument: InstrumentId,
@@ -286,13 +289,13 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let before = self.value_for(feature.number, instrument);
         let had_own = self.active.own(feature, instrument).is_some();
-        if !had_own && self.active.own_values().len() == OWN_VALUES_MAX {
+        if !had_own && self.active.own_values().len() == OVERRIDES_MAX {
             return Err(Refusal::Full);
         }
         self.active.supersede(feature);
-        self.active.remove_own(feature, instrument);
+        self.active.remove_override(feature, instrument);
         if let Some(value) = value {
-            let is_set = self.active.set_own(OwnValue {
+            let is_set = self.active.set_override(Override {
                 feature,
                 instrument,
                 value,
@@ -302,7 +305,7 @@ impl StateMachine {
             });
             assert!(is_set, "the capacity was checked");
         }
-        self.count_features();
+        self.update_derived_features();
         out.control(&Control::FeatureChanged {
             feature: feature.number,
             instrument,
@@ -315,13 +318,14 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Calculates what follows from the active features and their values.
-    pub(crate) fn count_features(&mut self) {
-        self.active.pass(&mut self.features);
+    /// Recomputes the values that are derived from the active features.
+    pub(crate) fn update_derived_features(&mut self) {
+        self.active.set_fast_limits(&mut self.features);
         self.features.set_version = self.active.set_version(&self.features);
     }
 
-    /// Changes a feature at once, or when the record says. The last command counts: it replaces a change that still waits.
+    /// Changes a feature immediately, or at the time in the record. The last command wins: it
+    /// replaces a planned change.
     pub(super) fn command_feature<S: EventSink>(
         &mut self,
         feature: &Feature,
@@ -336,7 +340,7 @@ impl StateMachine {
         }
         let begins = value.is_some() && self.active.get(feature).active.is_none();
         let at = if feature.migrates && begins && at != Some(WITH_THE_DAY) {
-            // The memory for the new field is taken until then.
+            // The memory for the new field is allocated in the meantime.
             let prepared = Timestamp(out.timestamp.0.saturating_add(PREPARATION));
             at.max(Some(prepared))
         } else {
@@ -346,7 +350,7 @@ impl StateMachine {
             self.change_feature(feature, value, guards, changed(value), out);
             return Ok(());
         };
-        self.tell_replaced(feature, out);
+        self.report_superseded_plan(feature, out);
         let planned = Some(Planned {
             value,
             at,
@@ -367,7 +371,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Carries out the changes that are due: those whose time has come, or those that wait for the day's opening.
+    /// Applies the planned changes whose time has come or, if `with_the_day`, those planned for the
+    /// day open.
     #[cold]
     pub(crate) fn change_due_features<S: EventSink>(
         &mut self,
@@ -375,13 +380,13 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let known = self.features.professional_customers;
-        // After an outage several may be due. The earliest one comes first, as if there had been none.
+        // After an outage several may be due. They are applied in the order of their planned times.
         while let Some((feature, planned)) = self.first_due_change(with_the_day, out.timestamp) {
             let active = self.active.get(feature).active;
             // The state may have changed since the change was planned.
             let refusal = match planned.value {
                 Some(value) => {
-                    let lacks = self.member_without(feature).is_some();
+                    let lacks = self.blocking_node(feature).is_some();
                     let lacks = lacks.then_some(Refusal::FeatureMember);
                     self.check_activation(feature, value, None).err().or(lacks)
                 }
@@ -400,7 +405,7 @@ impl StateMachine {
                 self.change_feature(feature, value, guards, changed(value), out);
             }
         }
-        // With the day, the orders are cancelled later, because the streams have not begun.
+        // At the day open the orders are cancelled later, because the streams have not begun yet.
         self.withdraw_if_unknown(known && !with_the_day, out);
     }
 
@@ -415,14 +420,15 @@ impl StateMachine {
         };
         let planned = |feature| Some((feature, self.active.get(feature).planned.filter(is_due)?));
         let due = REGISTRY.iter().filter_map(planned);
-        // At the same time, a feature ends before the one that it needs, and begins after it.
+        // On a tie, a feature is reverted before its prerequisite, and activated after it.
         due.min_by_key(|(feature, planned)| match planned.value {
             None => (planned.at, -i64::from(feature.number)),
             Some(_) => (planned.at, i64::from(feature.number)),
         })
     }
 
-    /// Cancels the orders of a kind that was `known` before a change, and is not any more.
+    /// Withdraws feature-only orders if their feature was active before a change (`known`) and no
+    /// longer is.
     pub(super) fn withdraw_if_unknown<S: EventSink>(
         &mut self,
         known: bool,
@@ -433,12 +439,12 @@ impl StateMachine {
         }
     }
 
-    /// Ends the values of instruments that were retired before this day, and a value that waits for a second operator: the instrument's number
-    /// may be used again.
+    /// Drops the overrides and the pending change of instruments that were retired before this day,
+    /// because their ids may be reused.
     pub(crate) fn end_retired_values<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         let (instruments, features) = (&self.instruments, &self.features);
         let count = self.active.own_values().len();
-        self.active.retain_own(|own| {
+        self.active.retain_overrides(|own| {
             let stays = instruments.is_defined(own.instrument);
             if !stays {
                 out.control(&Control::FeatureChanged {
@@ -454,12 +460,12 @@ impl StateMachine {
             stays
         });
         if self.active.own_values().len() != count {
-            self.count_features();
+            self.update_derived_features();
         }
-        self.withdraw_for_retired();
+        self.drop_pending_for_retired();
     }
 
-    /// Gives a feature a value from the next record on, or takes it back. A change that waits is dropped.
+    /// Sets a feature's value from the next record on, or reverts it. Drops a planned change.
     pub(super) fn change_feature<S: EventSink>(
         &mut self,
         feature: &Feature,
@@ -468,7 +474,7 @@ impl StateMachine {
         why: FeatureChange,
         out: &mut Outbox<'_, S>,
     ) {
-        self.tell_replaced(feature, out);
+        self.report_superseded_plan(feature, out);
         let (before, after) = (
             self.features.value(feature),
             value.unwrap_or(feature.default),
@@ -498,7 +504,8 @@ impl StateMachine {
         });
     }
 
-    /// Drops a planned change. `refusal`: why it was not carried out when it was due; `None`: an operator dropped it.
+    /// Drops a planned change. `refusal` is why it failed when it was due, or `None` if an operator
+    /// dropped it.
     pub(super) fn drop_plan<S: EventSink>(
         &mut self,
         feature: &Feature,
@@ -513,7 +520,7 @@ impl StateMachine {
         self.keep_value(feature, state, FeatureChange::Dropped, refusal, out);
     }
 
-    /// Gives a feature another state that leaves its value as it is, and reports it.
+    /// Changes a feature's state but not its value, and reports it.
     fn keep_value<S: EventSink>(
         &mut self,
         feature: &Feature,
@@ -523,17 +530,17 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         self.set_feature_state(feature, state);
-        self.tell_kept(feature, why, refusal, out);
+        self.report_unchanged_value(feature, why, refusal, out);
     }
 
-    /// Reports that a planned change is dropped, because another one takes its place.
-    fn tell_replaced<S: EventSink>(&self, feature: &Feature, out: &mut Outbox<'_, S>) {
+    /// Reports that a planned change is dropped because another change supersedes it.
+    fn report_superseded_plan<S: EventSink>(&self, feature: &Feature, out: &mut Outbox<'_, S>) {
         if self.active.get(feature).planned.is_some() {
-            self.tell_kept(feature, FeatureChange::Dropped, None, out);
+            self.report_unchanged_value(feature, FeatureChange::Dropped, None, out);
         }
     }
 
-    pub(super) fn tell_kept<S: EventSink>(
+    pub(super) fn report_unchanged_value<S: EventSink>(
         &self,
         feature: &Feature,
         why: FeatureChange,
@@ -554,7 +561,7 @@ impl StateMachine {
 
     fn set_feature_state(&mut self, feature: &Feature, state: FeatureState) {
         self.active.set(feature, state);
-        self.count_features();
+        self.update_derived_features();
         #[cfg(feature = "future")]
         self.follow_future();
         if self.sessions.have_levels() && !self.features.attribution {
@@ -587,7 +594,7 @@ impl StateMachine {
     }
 }
 
-/// What happens to a feature that gets this value.
+/// The kind of change that sets this value.
 fn changed(value: Option<u64>) -> FeatureChange {
     match value {
         Some(_) => FeatureChange::Activated,
@@ -603,7 +610,7 @@ fn earlier_after(why: FeatureChange, before: Option<u64>) -> Earlier {
     }
 }
 
-/// The time for which a record plans its change. `None`: at once.
+/// The time for which a record plans its change. `None` means immediately.
 pub(super) fn planned_for(record: &Record<'_>) -> Result<Option<Timestamp>, Refusal> {
     let part = record.parts().find(PartTag::FEATURE_AT);
     let at = part.map(|part| part.u64().map(Timestamp).ok_or(Refusal::Value));

@@ -4,7 +4,7 @@
 use crate::state::machine::StateMachine;
 
 impl StateMachine {
-    /// Counts an order. Returns whether the venue takes no more.
+    /// Counts an order. Returns whether it exceeds `orders_max`.
     pub(crate) fn is_beyond_orders_max(&mut self) -> bool {
         if self.features.orders_max == u32::MAX {
             return false;
@@ -14,7 +14,7 @@ impl StateMachine {
         is_beyond
     }
 
-    /// Forgets the count when the feature is taken back.
+    /// Resets the count when the feature is reverted.
     pub(crate) fn follow_future(&mut self) {
         if self.features.orders_max == u32::MAX {
             self.active.orders = 0;

@@ -21,8 +21,9 @@ impl StateMachine {
         Ok(())
     }
 
-    /// A new leader begins, or the day has closed: ends all connections, and gives their sessions the grace period to
-    /// come back. Between days it does not start yet. Sessions that already have a deadline keep it.
+    /// Ends all connections at the start of a term or the close of the day, and gives their
+    /// sessions the grace period to reconnect. Between days the period does not start yet. Sessions
+    /// that already have a deadline keep it.
     pub(crate) fn begin_grace(&mut self, now: Timestamp) {
         let Grace { period, deadline } = self.risk.grace;
         let until = match period {
@@ -30,26 +31,28 @@ impl StateMachine {
             _ if !self.day.open => NEVER,
             _ => Timestamp(now.0.saturating_add(period)),
         };
-        self.risk.grace.deadline = self.sessions.leave_all(deadline, until);
+        self.risk.grace.deadline = self.sessions.disconnect_all(deadline, until);
     }
 
-    /// A day opens: starts the grace period of sessions that are away without a deadline. If no period is set, their
-    /// deadline is now. Otherwise cancel-on-disconnect would never act on orders that outlive the day.
+    /// At the day open, starts the grace period of disconnected sessions that have no deadline. If
+    /// no period is set, the deadline is now; otherwise cancel-on-disconnect would never apply to
+    /// orders that outlive the day.
     pub(crate) fn begin_grace_of_day(&mut self, now: Timestamp) {
         let Grace { period, deadline } = self.risk.grace;
         let until = Timestamp(now.0.saturating_add(period));
-        self.risk.grace.deadline = self.sessions.leave_all(deadline, until);
+        self.risk.grace.deadline = self.sessions.disconnect_all(deadline, until);
     }
 
-    /// The node stops and ends a session's connection. The session's grace period begins with the next leader.
+    /// Marks a session as disconnected by a node shutdown. Its grace period begins with the next
+    /// term.
     pub(crate) fn leave(&mut self, id: SessionId) {
         let is_running = self.risk.grace.deadline != Timestamp(0);
         let session = self.sessions.get_mut(id);
-        session.away = true;
-        session.back_by = if is_running { NEVER } else { Timestamp(0) };
+        session.awaits_reconnect = true;
+        session.reconnect_by = if is_running { NEVER } else { Timestamp(0) };
     }
 
-    /// When the next sessions that are away lose their orders.
+    /// The earliest time at which a session that has not reconnected loses its orders.
     pub(crate) fn grace_deadline(&self) -> Option<Timestamp> {
         let deadline = self.risk.grace.deadline;
         (deadline != Timestamp(0) && self.day.open).then_some(deadline)
@@ -66,8 +69,8 @@ impl StateMachine {
         }
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let session = self.sessions.get_mut(id);
-            if session.away && session.back_by == Timestamp(0) {
-                session.away = false;
+            if session.awaits_reconnect && session.reconnect_by == Timestamp(0) {
+                session.awaits_reconnect = false;
                 self.cancel_on_disconnect(id, out);
             }
         }

@@ -1,7 +1,7 @@
 //! Counts events for the guards of features, and reverts a change whose guard is exceeded.
 //!
-//! **Invariant:** a guard counts only events that the previous value would not have allowed to happen, and it restores that value
-//! or none (decision 0061).
+//! **Invariant:** a guard counts only events that could not have happened under the previous value,
+//! and it restores either that value or nothing (decision 0061).
 
 use crate::book::Limit;
 use crate::rules::execution::Aggressor;
@@ -26,7 +26,8 @@ impl Feature {
 }
 
 impl StateMachine {
-    /// Counts a rejected order for each feature with whose previous value `is_admitted` accepts it.
+    /// Counts a rejected order for each feature under whose previous value `is_admitted` accepts
+    /// it.
     pub(super) fn count_reject(
         &mut self,
         session: SessionId,
@@ -36,10 +37,10 @@ impl StateMachine {
         let is_caused = |machine: &mut Self, feature: &Feature, previous: u64| {
             let in_force = machine.features;
             machine.features.set(feature, previous);
-            // These shortcuts are derived from the values in force. 0 disables them.
+            // The fast-path limits are derived from the values in force. 0 disables them.
             (
-                machine.features.quantity_passes,
-                machine.features.price_passes,
+                machine.features.fast_quantity_max,
+                machine.features.fast_price_max,
             ) = (0, 0);
             let is_caused = is_admitted(machine);
             machine.features = in_force;
@@ -48,7 +49,7 @@ impl StateMachine {
         self.count_for_guards(Guarded::Rejects, reason as u16, session, is_caused);
     }
 
-    /// Counts what an order did, if its quantity or `price` is above the previous limit.
+    /// Counts an event of an order whose quantity or `price` is above the previous limit.
     #[cold]
     pub(super) fn count_order_event(&mut self, what: Guarded, order: &Aggressor, price: Limit) {
         let tick_size = self.instruments.get(order.instrument).tick_size;
@@ -91,7 +92,8 @@ impl StateMachine {
             {
                 self.active.exceeded.any |= 1 << at;
                 self.active.exceeded.reverts |= u32::from(reverts) << at;
-                // No instrument has the id 0. This brings the record to `settle_all`, so that no other record needs a test.
+                // No instrument has id 0. Marking it routes this record through `settle_all`, so
+                // that other records need no extra branch.
                 self.touched.add(0);
             }
         }
@@ -114,11 +116,16 @@ impl StateMachine {
                 match self.previous_value(feature) {
                     Ok(value) => self.change_feature(feature, value, Guards::default(), why, out),
                     Err(refusal) => {
-                        self.tell_kept(feature, FeatureChange::Warned, Some(refusal), out);
+                        self.report_unchanged_value(
+                            feature,
+                            FeatureChange::Warned,
+                            Some(refusal),
+                            out,
+                        );
                     }
                 }
             } else if exceeded.any & 1 << at != 0 {
-                self.tell_kept(feature, FeatureChange::Warned, None, out);
+                self.report_unchanged_value(feature, FeatureChange::Warned, None, out);
             }
         }
     }
@@ -131,7 +138,8 @@ impl StateMachine {
                 self.check_activation(feature, value, None)?;
                 Ok(Some(value))
             }
-            // No feature that can cause events is needed by another one, or has orders of its own to cancel.
+            // No feature that can cause events is a prerequisite of another, or has feature-only
+            // orders to cancel.
             Earlier::Inactive => Ok(None),
             Earlier::Restored => Err(Refusal::FeatureRestored),
         }

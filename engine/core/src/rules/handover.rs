@@ -1,4 +1,4 @@
-//! What the next leader must know: see [`Handover`].
+//! Records the state that the next leader needs: see [`Handover`].
 
 use crate::rules::outbox::Outbox;
 use crate::state::handover::Handover;
@@ -26,8 +26,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// A term ends. Call it before the position moves to the next term. If clients were served until now, the time is
-    /// kept.
+    /// Ends a term; call it before the position advances to the next one. If clients were served in
+    /// this term, records the time of its last batch.
     pub(crate) fn end_term(&mut self) {
         let handover = &mut self.handover;
         if *handover != Handover::default() && handover.term == self.position.term {

@@ -1,9 +1,10 @@
-//! Limits of sessions and firms: the operator sets them, and each new order is checked against them.
+//! Pre-trade risk limits of sessions and firms: the operator sets them, and each new order is
+//! checked against them.
 //!
 //! The check assumes that the whole order executes. A lower limit does not cancel orders that are already live.
 //! `notional.rs` has the price at which an order is valued, and checks the notional limits again when it executes.
 
-use crate::rules::admission::{Admitted, Wanted};
+use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
@@ -80,25 +81,25 @@ fn exceeds(limit: u64, value: i128) -> bool {
     (limit != 0) & (value > i128::from(limit))
 }
 
-/// A new order as the limits see it.
+/// The fields of a new order that the risk checks need.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entering {
+pub(crate) struct IncomingOrder {
     pub session: SessionId,
     pub firm: FirmId,
     pub instrument: InstrumentId,
     pub side: Side,
     /// In 1/10,000. See [`StateMachine::valuation`].
     pub price: u64,
-    /// Shares of the whole chain of replacements.
+    /// Total quantity of the replace chain.
     pub total: u32,
-    /// Shares that would be open.
+    /// Quantity that would be open.
     pub open: u32,
     /// True if the order may rest in the book or wait for its trigger.
     pub may_rest: bool,
 }
 
 /// What a new order adds to the totals of a session or a firm.
-struct Wants {
+struct Increment {
     total: u32,
     worth: i128,
     may_rest: bool,
@@ -112,14 +113,15 @@ impl Account {
     /// A bit for each exceeded limit, in the order of the checks. It has no branch, because nearly always no limit is
     /// exceeded.
     #[inline(always)]
-    fn exceeded(&self, wants: &Wants) -> u32 {
+    fn exceeded(&self, increment: &Increment) -> u32 {
         let Self { exposure, limits } = self;
-        let open_orders = i64::from(exposure.open_orders) + wants.orders;
-        let open_notional = exposure.open_notional as i128 + wants.notional;
+        let open_orders = i64::from(exposure.open_orders) + increment.orders;
+        let open_notional = exposure.open_notional as i128 + increment.notional;
         let most = limits.open_orders_max;
-        let quantity = (limits.order_quantity_max != 0) & (wants.total > limits.order_quantity_max);
-        let notional = exceeds(limits.order_notional_max, wants.worth);
-        let orders = wants.may_rest & (most != 0) & (open_orders > i64::from(most));
+        let quantity =
+            (limits.order_quantity_max != 0) & (increment.total > limits.order_quantity_max);
+        let notional = exceeds(limits.order_notional_max, increment.worth);
+        let orders = increment.may_rest & (most != 0) & (open_orders > i64::from(most));
         let open = exceeds(limits.open_notional_max, open_notional);
         u32::from(quantity)
             | u32::from(notional) << 1
@@ -144,7 +146,7 @@ impl StateMachine {
     pub(crate) fn check_limits(
         &self,
         (session, firm, instrument): (SessionId, FirmId, InstrumentId),
-        wanted: &Wanted,
+        request: &OrderRequest,
         admitted: &Admitted,
         options: &Options,
         replaced: Option<u32>,
@@ -153,7 +155,7 @@ impl StateMachine {
             return Ok(());
         }
         let executed = replaced.map_or(0, |slot| self.pool.order(slot).executed);
-        let entering = Entering {
+        let incoming = IncomingOrder {
             session,
             firm,
             instrument,
@@ -161,20 +163,20 @@ impl StateMachine {
             price: u64::from(self.valuation(
                 instrument,
                 admitted,
-                wanted.price,
+                request.price,
                 options.stop_price,
             )),
-            total: wanted.quantity,
-            open: wanted.quantity - executed,
+            total: request.quantity,
+            open: request.quantity - executed,
             may_rest: admitted.rests_at.is_some() || admitted.stop || admitted.peg,
         };
-        self.check_entering(&entering, replaced)
+        self.check_incoming(&incoming, replaced)
     }
 
     #[inline(never)]
-    fn check_entering(
+    fn check_incoming(
         &self,
-        entering: &Entering,
+        incoming: &IncomingOrder,
         replaced: Option<u32>,
     ) -> Result<(), RejectReason> {
         // What the replaced order releases.
@@ -183,41 +185,42 @@ impl StateMachine {
             (1, notional(order.price, open) as i128)
         });
         // Prices and quantities are below 2^31 and 2^20 (state/registry.rs).
-        let worth = |quantity| notional(entering.price, quantity) as i128;
-        let wants = Wants {
-            total: entering.total,
-            worth: worth(entering.total),
-            may_rest: entering.may_rest,
+        let worth = |quantity| notional(incoming.price, quantity) as i128;
+        let increment = Increment {
+            total: incoming.total,
+            worth: worth(incoming.total),
+            may_rest: incoming.may_rest,
             orders: 1 - orders,
-            notional: worth(entering.open) - freed_notional,
+            notional: worth(incoming.open) - freed_notional,
         };
-        let session = self.risk.session(entering.session).exceeded(&wants);
-        let firm = self.risk.firm(entering.firm).account.exceeded(&wants);
+        let session = self.risk.session(incoming.session).exceeded(&increment);
+        let firm = self.risk.firm(incoming.firm).account.exceeded(&increment);
         if session | firm != 0 {
             return Err(first_exceeded(session | firm));
         }
         let freed = freed.map_or(0, |(_, open)| i128::from(open));
-        self.check_position(entering, freed)
+        self.check_position(incoming, freed)
     }
 
-    /// Checks the firm's position limits. A replacement first releases `freed` open shares on this side.
-    fn check_position(&self, entering: &Entering, freed: i128) -> Result<(), RejectReason> {
+    /// Checks the firm's position limits. A replacement first releases the open quantity `freed` on
+    /// this side.
+    fn check_position(&self, incoming: &IncomingOrder, freed: i128) -> Result<(), RejectReason> {
         let positions = &self.risk.positions;
-        if positions.lacks_room(entering.firm, entering.instrument) {
+        if positions.lacks_capacity(incoming.firm, incoming.instrument) {
             return Err(RejectReason::Other);
         }
-        let limits = &self.risk.firm(entering.firm).account.limits;
+        let limits = &self.risk.firm(incoming.firm).account.limits;
         if !limits.limits_position() {
             return Ok(());
         }
         let position = positions
-            .find(entering.firm, entering.instrument)
+            .find(incoming.firm, incoming.instrument)
             .unwrap_or(&FREE_POSITION);
-        let open = i128::from(entering.open) - freed;
+        let open = i128::from(incoming.open) - freed;
         let net = position.net();
         // A buy counts towards the long limit, a sell towards the short limit. There is no branch on the side, because
         // it would be unpredictable.
-        let buys = entering.side == Side::Buy;
+        let buys = incoming.side == Side::Buy;
         let net = select_unpredictable(buys, net, -net);
         let opened = select_unpredictable(buys, position.open_buy, position.open_sell);
         let most = select_unpredictable(buys, limits.long_max, limits.short_max);

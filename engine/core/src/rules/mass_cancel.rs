@@ -6,7 +6,7 @@ use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::session::{owner, owner_ref};
-use crate::state::sweep::Which;
+use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedMassCancel;
 use lockstep_record::event::{CancelReason, Event, EventSink, MassCancelResponse, RejectReason};
@@ -21,12 +21,12 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) {
         let number = body.user_ref_num.to_native();
-        if !self.take_number(session, number, options) {
+        if !self.consume_number(session, number, options) {
             return;
         }
         let user_ref = owner_ref(owner(session, options.user_ref_idx), number);
-        match self.which(session, body, options) {
-            Ok(which) => {
+        match self.mass_cancel_filter(session, body, options) {
+            Ok(filter) => {
                 let (firm, symbol) = (body.firm, body.symbol);
                 let response = MassCancelResponse {
                     user_ref,
@@ -38,18 +38,18 @@ impl StateMachine {
                     session,
                     Event::MassCancelResponse(&response),
                 );
-                self.sweep(session, &which, CancelReason::User, out);
+                self.sweep(session, &filter, CancelReason::User, out);
             }
             Err(reason) => self.reject_request(session, number, options, reason, out),
         }
     }
 
-    pub(crate) fn which(
+    pub(crate) fn mass_cancel_filter(
         &self,
         session: SessionId,
         body: &ArchivedMassCancel,
         options: &Options,
-    ) -> Result<Which, RejectReason> {
+    ) -> Result<OrderFilter, RejectReason> {
         if options.faulty {
             return Err(RejectReason::Other);
         }
@@ -65,11 +65,11 @@ impl StateMachine {
         if side.is_some_and(|side| !matches!(side, b'B' | b'S' | b'T' | b'E')) {
             return Err(RejectReason::InvalidSide);
         }
-        if !self.sessions.sweeps.has_room(session, &self.features) {
+        if !self.sessions.sweeps.has_capacity(session, &self.features) {
             return Err(RejectReason::Other);
         }
         let group_id = options.has(PartTag::GROUP_ID).then_some(options.group_id);
-        Ok(Which {
+        Ok(OrderFilter {
             firm: Some(firm),
             instrument,
             side,
@@ -82,7 +82,7 @@ impl StateMachine {
     pub(crate) fn cancel_all<S: EventSink>(
         &mut self,
         session: SessionId,
-        which: &Which,
+        filter: &OrderFilter,
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
@@ -90,7 +90,7 @@ impl StateMachine {
         while slot != NONE {
             out.sink.progress();
             let next = self.details[slot as usize].next;
-            if self.is_meant(slot, which) {
+            if self.matches_filter(slot, filter) {
                 self.cancel_live(slot, reason, out);
             }
             slot = next;

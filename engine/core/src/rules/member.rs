@@ -1,10 +1,11 @@
-//! Keeps the list of the group's members, and the features that each member's program supports.
+//! Tracks the cluster membership, and the features that each node's binary supports.
 //!
-//! A feature is activated only if every member supports it. Otherwise a member would have to stop at the activation.
+//! A feature is activated only if every node supports it, because a node that does not must stop at
+//! the activation.
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
-use crate::state::member::{Member, mark};
+use crate::state::member::{Member, fingerprint};
 use crate::state::registry::Feature;
 use lockstep_record::command::{
     ActivateFeature, ArchivedActivateFeature, ArchivedReportMember, ArchivedSetMembers,
@@ -14,19 +15,21 @@ use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{Body, PartTag, Record};
 
 impl StateMachine {
-    /// The members of the group, by node. Empty if the node runs alone.
+    /// The cluster's nodes, sorted by id. Empty for a standalone node.
     pub fn members(&self) -> &[Member] {
         self.members.all()
     }
 
-    /// The first member that holds an activation back: it has not reported the feature, and no operator has excepted it.
-    pub fn member_without(&self, feature: &Feature) -> Option<&Member> {
+    /// The first node that blocks an activation: it has not reported the feature, and no operator
+    /// has exempted it.
+    pub fn blocking_node(&self, feature: &Feature) -> Option<&Member> {
         let lacks = |member: &&Member| !member.has(feature) && !member.is_excepted(feature);
         self.members.all().iter().find(lacks)
     }
 
-    /// Consensus writes each change in a batch of its own kind. The leader of a new group writes the first members, and
-    /// cannot write over what consensus has written.
+    /// Consensus writes each membership change in a `Membership` batch. The leader of a new cluster
+    /// writes the initial membership in an ordinary batch, which cannot overwrite an existing
+    /// membership.
     pub(crate) fn set_members<S: EventSink>(
         &mut self,
         _: &Record<'_>,
@@ -54,8 +57,8 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Refuses an activation that would stop a member, unless its record names the member. It depends only on the log, and
-    /// not on what this program has.
+    /// Refuses an activation that would stop a node, unless the record exempts that node. The
+    /// result depends only on the log, not on this binary's features.
     pub(crate) fn check_members(
         &self,
         record: &Record<'_>,
@@ -68,24 +71,26 @@ impl StateMachine {
             return Err(Refusal::FeatureNode);
         }
         let name = record.parts().find(PartTag::FEATURE_NAME);
-        let mark = mark(
+        let fingerprint = fingerprint(
             name.map_or(&[], |part| part.value),
             &ActivateFeature::from_archived(body),
         );
         let mut members = self.members.all().iter();
-        let holds_back = |m: &Member| {
-            !m.has_marked(body.feature.to_native(), mark) && !names(record, m.report.node)
+        let blocks = |m: &Member| {
+            !m.has_fingerprint(body.feature.to_native(), fingerprint)
+                && !names(record, m.report.node)
         };
-        match members.any(holds_back) {
+        match members.any(blocks) {
             true => Err(Refusal::FeatureMember),
             false => Ok(()),
         }
     }
 
-    /// Keeps the exceptions of an accepted activation, because a planned one is judged again when it is due.
-    pub(crate) fn except_members(&mut self, feature: &Feature, record: &Record<'_>) {
+    /// Stores the exemptions of an accepted activation, because a planned one is validated again
+    /// when it is due.
+    pub(crate) fn store_exemptions(&mut self, feature: &Feature, record: &Record<'_>) {
         for member in self.members.all_mut() {
-            member.set_excepted(feature, names(record, member.report.node));
+            member.set_exempt(feature, names(record, member.report.node));
         }
     }
 }

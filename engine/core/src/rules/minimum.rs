@@ -1,35 +1,37 @@
-//! Minimum quantities: checks whether an order can trade enough shares at once, before anything trades.
+//! Minimum quantity: checks, before anything trades, whether an order can execute its minimum
+//! immediately.
 //!
-//! The search is limited by `Features::looks_max`. If it reaches the limit, the order counts as one that cannot have
-//! its minimum. So an order that does not trade is cheap, however many orders rest.
+//! The scan is limited by `Features::looks_max`. If it reaches the limit, the minimum counts as
+//! unavailable. An order that does not trade is therefore cheap, however many orders rest.
 //!
-//! An order that has begun to trade must reach its minimum before the work limit stops it. A second search, limited by
-//! `Features::work_max`, proves this: it visits an order at least once for each execution.
+//! An order that has begun to trade must reach its minimum before the work limit stops it. A second
+//! scan, limited by `Features::work_max`, guarantees this: it counts at least one visit per
+//! execution.
 
 use crate::book::Limit;
+use crate::book::allocation::Allocation;
 use crate::book::ladder::Key;
 use crate::book::pool::{Book, lane};
-use crate::book::share::Allocation;
-use crate::book::take::Meeting;
+use crate::book::take::MatchAction;
 use crate::rules::admission::Admitted;
-use crate::rules::execution::{Aggressor, Outcome, meeting};
+use crate::rules::execution::{Aggressor, Outcome, self_trade_action};
 use crate::state::extension::Draw;
 use crate::state::machine::StateMachine;
-use crate::state::peg::{PegWalk, Turn};
+use crate::state::peg::{PegWalk, PricedPeg};
 use crate::state::registry::LOOKS_MAX;
 use crate::table::NONE;
 use lockstep_record::Side;
 
-/// What an aggressor would meet next.
+/// What an aggressor would match next.
 enum Next {
-    /// All orders at one price level of the book. The flag says whether they are displayed.
+    /// All orders at one price level of the book, and whether they are displayed.
     Level(u32, bool),
-    Pegged(Turn),
+    Pegged(PricedPeg),
 }
 
-/// Everything from which an aggressor may take, best price first. At a price: displayed orders, then hidden ones, then
-/// pegged ones.
-struct Prospect<'a> {
+/// Iterates over the liquidity within an aggressor's limit, best price first. At each price:
+/// displayed orders, then hidden ones, then pegged ones.
+struct Liquidity<'a> {
     machine: &'a StateMachine,
     book: &'a Book,
     against: Side,
@@ -37,16 +39,16 @@ struct Prospect<'a> {
     /// The next displayed level and the next hidden level.
     levels: [u32; 2],
     pegs: Option<PegWalk>,
-    peg: Option<Turn>,
+    peg: Option<PricedPeg>,
 }
 
-impl<'a> Prospect<'a> {
+impl<'a> Liquidity<'a> {
     fn new(machine: &'a StateMachine, order: &Aggressor) -> Self {
         let Admitted { side, limit, .. } = order.admitted;
         let (id, against) = (order.instrument, side.opposite());
         let book = &machine.instruments.get(id).book;
         let pegged = machine.pegs.any() && machine.pegs.any_of(id.0);
-        let mut pegs = pegged.then(|| machine.pegs.walk(id.0, machine.following(id, against)));
+        let mut pegs = pegged.then(|| machine.pegs.walk(id.0, machine.peg_inputs(id, against)));
         let peg = pegs.as_mut().and_then(|walk| machine.pegs.next(walk));
         Self {
             machine,
@@ -60,7 +62,7 @@ impl<'a> Prospect<'a> {
     }
 }
 
-impl Iterator for Prospect<'_> {
+impl Iterator for Liquidity<'_> {
     type Item = Next;
 
     fn next(&mut self) -> Option<Next> {
@@ -81,12 +83,12 @@ impl Iterator for Prospect<'_> {
             return None;
         }
         if pegged < displayed.min(hidden) {
-            let turn = self.peg.take();
+            let priced = self.peg.take();
             self.peg = self
                 .pegs
                 .as_mut()
                 .and_then(|walk| self.machine.pegs.next(walk));
-            return turn.map(Next::Pegged);
+            return priced.map(Next::Pegged);
         }
         let is_hidden = hidden < displayed;
         let level = &mut self.levels[usize::from(is_hidden)];
@@ -97,13 +99,13 @@ impl Iterator for Prospect<'_> {
     }
 }
 
-/// A search in progress: simulates the aggressor before it trades.
-struct Look<'a> {
+/// A scan in progress: a dry run of the aggressor's matching.
+struct Scan<'a> {
     machine: &'a StateMachine,
     order: &'a Aggressor,
-    /// Shares of the aggressor which would be left.
+    /// The aggressor's quantity that would remain.
     open: u32,
-    /// Shares that would have traded.
+    /// Quantity that would have traded.
     found: u64,
     /// Number of orders that may still be visited.
     left: u32,
@@ -124,31 +126,33 @@ impl StateMachine {
     /// Returns whether an order whose minimum is available reaches it within the work limit.
     fn fits_work_limit(&self, order: &Aggressor) -> bool {
         let work_max = self.features.work_max;
-        // Each execution trades at least one share, unless it is prevented or cancels a pegged order.
+        // Each execution trades a quantity of at least 1, unless it is prevented or cancels a
+        // pegged order.
         let always_trades = order.self_trade == 0 && !self.pegs.any_of(order.instrument.0);
         (always_trades && order.min_quantity <= work_max)
-            || self.looks_enough(order, work_max, Look::pass_rounds)
+            || self.scan_reaches_minimum(order, work_max, Scan::scan_rounds)
     }
 
     /// Returns whether an order could trade its minimum quantity now, if there were no work limit.
     fn can_take_minimum(&self, order: &Aggressor) -> bool {
         // Without self-trade prevention everything that rests may trade, so whole levels can be counted. Reserves are
         // counted only if this is not enough.
-        let enough = order.self_trade == 0 && self.counts_enough(order);
+        let enough = order.self_trade == 0 && self.levels_reach_minimum(order);
         let counts_orders =
             order.self_trade != 0 || self.extensions.first_reserve(order.instrument) != NONE;
-        let looks = self.value_for(LOOKS_MAX, order.instrument) as u32;
-        enough || (counts_orders && self.looks_enough(order, looks, Look::pass_shared))
+        let scan_limit = self.value_for(LOOKS_MAX, order.instrument) as u32;
+        enough
+            || (counts_orders && self.scan_reaches_minimum(order, scan_limit, Scan::scan_allocated))
     }
 
-    fn counts_enough(&self, order: &Aggressor) -> bool {
+    fn levels_reach_minimum(&self, order: &Aggressor) -> bool {
         let mut found = 0;
-        let looks = self.value_for(LOOKS_MAX, order.instrument) as usize;
-        for next in Prospect::new(self, order).take(looks) {
+        let scan_limit = self.value_for(LOOKS_MAX, order.instrument) as usize;
+        for next in Liquidity::new(self, order).take(scan_limit) {
             found += match next {
                 Next::Level(level, _) => self.pool.level(level).quantity,
-                Next::Pegged(turn) if self.exceeds_notional(&turn) => 0,
-                Next::Pegged(turn) => u64::from(self.pool.order(turn.slot).open),
+                Next::Pegged(priced) if self.exceeds_notional(&priced) => 0,
+                Next::Pegged(priced) => u64::from(self.pool.order(priced.slot).open),
             };
             if found >= u64::from(order.min_quantity) {
                 return true;
@@ -157,39 +161,41 @@ impl StateMachine {
         false
     }
 
-    /// Visits each order in the sequence in which the aggressor would meet it, with at most `looks` visits.
-    /// `pass_shared` visits the displayed orders at a price if the allocation is not price-time.
-    fn looks_enough<'a>(
+    /// Visits orders in the sequence in which the aggressor would match them, at most `scan_limit` of
+    /// them. `scan_allocated` scans the displayed orders of a level if the allocation is not
+    /// price-time.
+    fn scan_reaches_minimum<'a>(
         &'a self,
         order: &'a Aggressor,
-        looks: u32,
-        pass_shared: fn(&mut Look<'a>, u32),
+        scan_limit: u32,
+        scan_allocated: fn(&mut Scan<'a>, u32),
     ) -> bool {
         let shared = self.instruments.get(order.instrument).allocation != Allocation::PriceTime;
-        let mut look = Look {
+        let mut scan = Scan {
             machine: self,
             order,
             open: order.open,
             found: 0,
-            left: looks,
+            left: scan_limit,
         };
-        for next in Prospect::new(self, order) {
+        for next in Liquidity::new(self, order) {
             match next {
-                Next::Level(level, true) if shared => pass_shared(&mut look, level),
-                Next::Level(level, _) => look.pass_level(level),
-                Next::Pegged(turn) => {
-                    let pegged = self.pool.order(turn.slot);
-                    // Over a notional limit it is cancelled instead of trading. It may fit again by the time that it is
-                    // reached, so the search must still allow for self-trade prevention.
-                    let is_lost = look.meeting(pegged.owner) == Meeting::Trade
-                        && self.exceeds_notional(&turn);
-                    look.meet(pegged.owner, if is_lost { 0 } else { pegged.open });
+                Next::Level(level, true) if shared => scan_allocated(&mut scan, level),
+                Next::Level(level, _) => scan.scan_level(level),
+                Next::Pegged(priced) => {
+                    let pegged = self.pool.order(priced.slot);
+                    // Over a notional limit the pegged order is cancelled instead of trading. It
+                    // may fit again by the time it is reached, so the scan must still allow for
+                    // self-trade prevention.
+                    let is_lost = scan.action(pegged.owner) == MatchAction::Trade
+                        && self.exceeds_notional(&priced);
+                    scan.match_order(pegged.owner, if is_lost { 0 } else { pegged.open });
                 }
             }
-            if look.found >= u64::from(order.min_quantity) {
+            if scan.found >= u64::from(order.min_quantity) {
                 return true;
             }
-            if look.open == 0 || look.left == 0 {
+            if scan.open == 0 || scan.left == 0 {
                 return false;
             }
         }
@@ -197,33 +203,33 @@ impl StateMachine {
     }
 }
 
-impl Look<'_> {
-    fn meeting(&self, owner: u32) -> Meeting {
+impl Scan<'_> {
+    fn action(&self, owner: u32) -> MatchAction {
         let own =
             self.order.self_trade != 0 && self.machine.sessions.same_party(self.order.owner, owner);
         if own {
-            meeting(self.order.self_trade)
+            self_trade_action(self.order.self_trade)
         } else {
-            Meeting::Trade
+            MatchAction::Trade
         }
     }
 
-    fn meet(&mut self, owner: u32, shown: u32) {
+    fn match_order(&mut self, owner: u32, shown: u32) {
         self.left = self.left.saturating_sub(1);
         let quantity = shown.min(self.open);
-        match self.meeting(owner) {
-            Meeting::Trade => {
+        match self.action(owner) {
+            MatchAction::Trade => {
                 self.found += u64::from(quantity);
                 self.open -= quantity;
             }
-            Meeting::Decrement => self.open -= quantity,
-            Meeting::CancelResting => {}
-            Meeting::CancelAggressor | Meeting::CancelBoth => self.open = 0,
+            MatchAction::Decrement => self.open -= quantity,
+            MatchAction::CancelResting => {}
+            MatchAction::CancelAggressor | MatchAction::CancelBoth => self.open = 0,
         }
     }
 
-    /// Counts what is displayed at a price, then what these orders display next, and so on.
-    fn pass_level(&mut self, level: u32) {
+    /// Counts the displayed quantity of a level, then each round of refreshes.
+    fn scan_level(&mut self, level: u32) {
         for round in 0.. {
             let before = (self.found, self.open);
             let mut anything = false;
@@ -231,7 +237,7 @@ impl Look<'_> {
                 let order = self.machine.pool.order(slot);
                 let shown = self.displays(slot, order.open, round);
                 anything |= shown != 0;
-                self.meet(order.owner, shown);
+                self.match_order(order.owner, shown);
                 if self.open == 0 || self.left == 0 {
                     return;
                 }
@@ -242,16 +248,16 @@ impl Look<'_> {
         }
     }
 
-    /// With a shared allocation it is not known in advance when an order of the aggressor's own party has its turn.
-    /// Therefore the search ends at the first price with such an order.
-    fn pass_shared(&mut self, level: u32) {
+    /// Without price-time priority it is not known in advance when an order of the aggressor's own
+    /// party matches. The scan therefore ends at the first price with such an order.
+    fn scan_allocated(&mut self, level: u32) {
         let mut others = 0;
         for slot in self.machine.pool.level_orders(level) {
             if self.left == 0 {
                 return;
             }
             self.left -= 1;
-            if self.meeting(self.machine.pool.order(slot).owner) != Meeting::Trade {
+            if self.action(self.machine.pool.order(slot).owner) != MatchAction::Trade {
                 self.open = 0;
                 return;
             }
@@ -262,9 +268,10 @@ impl Look<'_> {
         self.open -= traded as u32;
     }
 
-    /// Counts a price with a shared allocation round by round. Each order may execute once in a round, so a round counts
-    /// only if all orders were visited. `pass_shared` has shown that the minimum is reached before the own party's price.
-    fn pass_rounds(&mut self, level: u32) {
+    /// Counts a level without price-time priority, round by round. Each order may execute once per
+    /// round, so a round counts only if all orders were visited. `scan_allocated` has shown that the
+    /// minimum is reached before the own party's price.
+    fn scan_rounds(&mut self, level: u32) {
         for round in 0.. {
             let mut displayed = 0;
             for slot in self.machine.pool.level_orders(level) {
@@ -284,7 +291,7 @@ impl Look<'_> {
         }
     }
 
-    /// Shares that an order displays when it is refreshed for the `round`-th time; for 0, the `open` ones.
+    /// An order's displayed quantity after its `round`-th refresh; `open` for round 0.
     fn displays(&self, slot: u32, open: u32, round: u32) -> u32 {
         if round == 0 {
             return open;
@@ -302,7 +309,7 @@ impl Look<'_> {
             _ => (1..round).map(|round| u64::from(size(round))).sum(),
         };
         let left = u64::from(extension.reserve).saturating_sub(before);
-        // The rest of an order fits into a u32.
+        // An order's reserve fits in a u32.
         left.min(u64::from(size(round))) as u32
     }
 }

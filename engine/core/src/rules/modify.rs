@@ -1,4 +1,5 @@
-//! Modify Order: reduces the shares of an order or changes its kind of sell. The order keeps its priority.
+//! Modify Order: reduces an order's quantity or changes its sell type (long, short, short exempt).
+//! The order keeps its priority.
 
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
@@ -44,10 +45,10 @@ impl StateMachine {
             }
         }
         let detail = &mut self.details[slot as usize];
-        let census = &mut self.sessions.census;
-        census.leave(session, order.instrument(), detail);
+        let order_counts = &mut self.sessions.order_counts;
+        order_counts.leave(session, order.instrument(), detail);
         detail.side = body.side;
-        census.enter(session, order.instrument(), detail);
+        order_counts.enter(session, order.instrument(), detail);
         let modified = Modified {
             user_ref: owner_ref(owner, order.number),
             side: body.side,

@@ -1,4 +1,4 @@
-//! Notional limits at the prices at which orders really execute (`docs/matching.md`, "Notional limits").
+//! Enforces notional limits at actual execution prices (`docs/matching.md`, "Notional limits").
 //!
 //! A limit price bounds a buy's notional, but not a sell's, and a market order has no price. So an order is checked at
 //! entry at its *valuation*, and again whenever it is about to execute above its own limit price. It never executes
@@ -11,10 +11,10 @@ use crate::book::{Limit, TICK_MAX};
 use crate::rules::admission::Admitted;
 use crate::rules::execution::{Aggressor, Outcome};
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::peg::Turn;
+use crate::state::peg::PricedPeg;
 use crate::state::risk::{Counted, Risk};
 use crate::state::session::owner_session;
 use crate::state::trading_state::TradingState;
@@ -22,12 +22,13 @@ use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
 use lockstep_record::{InstrumentId, Price, Side};
 
-/// Checks of an auction at its exact price. Each cancel can raise the price and require another check, so later checks
-/// use twice the price: this bounds their number by the bits of a price.
+/// Rounds in which an auction is checked at its exact price. Each cancel can raise the price and
+/// require another round, so later rounds use twice the price, which limits their number to the
+/// bits of a price.
 const EXACT_ROUNDS: u32 = 8;
 
-/// The cap of a live order without a hidden reserve, which was entered at the price `limit`. It is never below the
-/// order's limit price, because a lowered limit does not affect what an order was accepted for.
+/// The cap of a live order without a hidden reserve that was entered at the price `limit`. It is
+/// never below that price, because lowering a risk limit does not affect accepted orders.
 pub(crate) fn live_cap(risk: &Risk, counted: &Counted, order: &Order, limit: u64) -> u64 {
     let floor = if Price(limit).is_market() { 0 } else { limit };
     risk.price_cap(counted, order.open, order.executed)
@@ -105,15 +106,15 @@ impl StateMachine {
         let pegged = pegged.then(|| self.first_peg_against(id, side, limit));
         let ticks = resting
             .into_iter()
-            .chain(pegged.flatten().map(|turn| turn.tick));
+            .chain(pegged.flatten().map(|priced| priced.tick));
         match side {
             Side::Buy => ticks.min(),
             Side::Sell => ticks.max(),
         }
     }
 
-    /// Lets an aggressor trade up to its cap, and cancels the remainder if its next trade would be above it. A sell's
-    /// first trade is its highest, so a sell does not trade at all.
+    /// Executes an aggressor up to its cap, and cancels the remainder if its next trade would be
+    /// above it. A sell's first trade is its highest, so a capped sell does not trade at all.
     #[cold]
     #[inline(never)]
     pub(crate) fn execute_capped<S: EventSink>(
@@ -127,7 +128,7 @@ impl StateMachine {
         if order.admitted.side == Side::Buy {
             let mut capped = *order;
             capped.admitted.limit = Limit::Tick(cap);
-            // The cap does not bind this copy, so `execute` does not come back here.
+            // The cap does not bind this copy, so `execute` does not recurse further.
             outcome = self.execute(&capped, detail, out);
             let minimum_missed = order.min_quantity != 0 && outcome.traded == 0;
             let is_stopped = self.next_tick(order).is_some_and(|tick| tick > cap);
@@ -135,15 +136,15 @@ impl StateMachine {
                 return outcome;
             }
         }
-        self.cancel_entering(order, outcome.left, CancelReason::NotionalLimit, out);
+        self.cancel_remainder(order, outcome.left, CancelReason::NotionalLimit, out);
         Outcome { left: 0, ..outcome }
     }
 
-    /// Returns whether a resting pegged order would exceed a notional limit at its present price.
-    pub(crate) fn exceeds_notional(&self, turn: &Turn) -> bool {
-        let id = self.pool.order(turn.slot).instrument();
-        let price = u64::from(turn.tick) * u64::from(self.instruments.get(id).tick_size);
-        self.risk.tracking && price > self.cap_of(turn.slot)
+    /// Returns whether a resting pegged order would exceed a notional limit at its current price.
+    pub(crate) fn exceeds_notional(&self, priced: &PricedPeg) -> bool {
+        let id = self.pool.order(priced.slot).instrument();
+        let price = u64::from(priced.tick) * u64::from(self.instruments.get(id).tick_size);
+        self.risk.tracking && price > self.cap_of(priced.slot)
     }
 
     fn cap_of(&self, slot: u32) -> u64 {
@@ -151,7 +152,8 @@ impl StateMachine {
         live_cap(&self.risk, &counted, order, self.limit_of(slot))
     }
 
-    /// Cancels the orders that would exceed a notional limit at the auction's price. Reserve orders must be unfolded.
+    /// Cancels the orders that would exceed a notional limit at the auction price. Reserves must
+    /// already be exposed.
     #[cold]
     pub(crate) fn enforce_notional_in_auction<S: EventSink>(
         &mut self,
@@ -195,17 +197,18 @@ impl StateMachine {
         tick: u32,
         mut visit: impl FnMut(&mut Self, u32),
     ) {
-        let takes_part =
-            |mark: &BookMark| *mark != BookMark::Close || state == TradingState::ClosingAuction;
-        for mark in BookMark::ALL.into_iter().filter(takes_part) {
+        let takes_part = |book_kind: &BookKind| {
+            *book_kind != BookKind::Close || state == TradingState::ClosingAuction
+        };
+        for book_kind in BookKind::ALL.into_iter().filter(takes_part) {
             for lane in 0..LANES {
                 let is_undervalued = |&(_, limit): &(u32, u32)| match side_of(lane) {
                     Side::Buy => limit == market_tick(Side::Buy),
                     Side::Sell => limit < tick,
                 };
-                let mut next = self
-                    .pool
-                    .next_level(self.instruments.book(id, mark), lane, None);
+                let mut next =
+                    self.pool
+                        .next_level(self.instruments.book(id, book_kind), lane, None);
                 while let Some((level, limit)) = next.filter(is_undervalued) {
                     let mut slot = self.pool.level(level).head;
                     while slot != NONE {
@@ -213,9 +216,9 @@ impl StateMachine {
                         visit(self, slot);
                         slot = behind;
                     }
-                    next = self
-                        .pool
-                        .level_behind(self.instruments.book(id, mark), lane, limit);
+                    next =
+                        self.pool
+                            .level_behind(self.instruments.book(id, book_kind), lane, limit);
                 }
             }
         }

@@ -3,7 +3,7 @@
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::session::owner;
-use crate::state::sweep::Which;
+use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
 use lockstep_record::command::{ArchivedOperatorCancel, ArchivedOperatorMassCancel};
 use lockstep_record::event::{CancelReason, EventSink, Refusal};
@@ -20,21 +20,21 @@ impl StateMachine {
         if !self.day.open {
             return Err(Refusal::NoDay);
         }
-        let which = self.meant_by_operator(body)?;
+        let filter = self.operator_filter(body)?;
         if session != SessionId::NONE {
             if self.sessions.find(session).is_none() {
                 return Err(Refusal::Undefined);
             }
-            self.cancel_all(session, &which, CancelReason::Supervisory, out);
+            self.cancel_all(session, &filter, CancelReason::Supervisory, out);
             return Ok(());
         }
         for id in (1..self.sessions.id_end()).map(SessionId) {
-            self.cancel_all(id, &which, CancelReason::Supervisory, out);
+            self.cancel_all(id, &filter, CancelReason::Supervisory, out);
         }
         Ok(())
     }
 
-    fn meant_by_operator(&self, body: &ArchivedOperatorMassCancel) -> Result<Which, Refusal> {
+    fn operator_filter(&self, body: &ArchivedOperatorMassCancel) -> Result<OrderFilter, Refusal> {
         let firm = FirmId(body.firm.to_native());
         let instrument = InstrumentId(body.instrument.to_native());
         let group_id = body.group_id.to_native();
@@ -48,7 +48,7 @@ impl StateMachine {
         if !side_known || !group_known {
             return Err(Refusal::Value);
         }
-        Ok(Which {
+        Ok(OrderFilter {
             firm: (firm.0 != 0).then_some(firm),
             instrument: (instrument.0 != 0).then_some(instrument),
             side: (body.side != 0).then_some(body.side),

@@ -1,7 +1,8 @@
 //! Reads the options (extension parts) of a client's record into typed fields.
 //!
-//! An option that this version cannot read makes the whole set *faulty*, and each command decides what that means. Only
-//! an option whose policy demands a halt is an error, and no client can send one.
+//! An option that this version cannot parse makes the whole set *faulty*, and each command decides
+//! how to handle that. Only an unknown option with the halt policy is an error, and a client cannot
+//! send one.
 
 use crate::state::extension::Extension;
 use crate::state::features::Features;
@@ -11,7 +12,7 @@ use crate::state::order::{
 };
 use lockstep_record::{Part, PartTag, Parts, Policy, Timestamp, write_part};
 
-/// Room for every known option once, with part header and padding: the most that an echo needs.
+/// Maximum length of echoed options: every known option once, with part header and padding.
 pub(crate) const ECHO_LENGTH_MAX: usize = 26 * 16;
 
 macro_rules! options {
@@ -21,7 +22,7 @@ macro_rules! options {
         pub(crate) struct Options {
             /// Which options are present: one bit for each, see `bit(tag)`.
             present: u64,
-            /// True if an option is unknown and marked *reject*, has the wrong width, or is there twice.
+            /// True if an option is unknown and marked *reject*, has the wrong width, or is repeated.
             pub faulty: bool,
             $( pub $field: $type, )*
         }
@@ -111,7 +112,7 @@ impl ToPart for [u8; 4] {
     }
 }
 
-/// Error: a part is unknown, and its policy demands that a node which does not know it stops.
+/// Error: a part is unknown and has the halt policy, so the node must stop.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Halt(pub PartTag);
 
@@ -189,7 +190,8 @@ impl Options {
         detail.self_trade = self.self_trade_prevention;
     }
 
-    /// Adds the original order's options which this replacement leaves out. Firm and group are always the original's.
+    /// Inherits the original order's options that this replacement omits. Firm and group are always
+    /// the original's.
     pub fn inherit(&mut self, original: &Detail, firm: [u8; 4], features: &Features) {
         let attributed = features.attribution && original.kept & KEPT_ATTRIBUTED != 0;
         if attributed && !self.has(PartTag::ATTRIBUTED) {
@@ -217,8 +219,8 @@ impl Options {
 }
 
 impl Options {
-    /// Adds the values in the original's extension which this replacement leaves out. Returns the deadline that the
-    /// replacement keeps.
+    /// Inherits the values of the original's extension that this replacement omits. Returns the
+    /// inherited deadline.
     pub fn inherit_extension(
         &mut self,
         original: &Extension,
@@ -261,7 +263,7 @@ const KEPT: [(PartTag, u8); 6] = [
     (PartTag::SELF_TRADE_PREVENTION, KEPT_SELF_TRADE),
 ];
 
-/// What a stop order waits for.
+/// The trigger type of a stop order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) enum StopKind {
     None,
@@ -272,7 +274,7 @@ pub(crate) enum StopKind {
 }
 
 impl Options {
-    /// The kind of stop that the options ask for; `None` if the letter is unknown.
+    /// The stop type that the options request; `None` if the code is unknown.
     pub(crate) fn stop_kind(&self) -> Option<StopKind> {
         match self.stop_kind {
             _ if !self.has(PartTag::STOP_KIND) && self.stop_price == 0 => Some(StopKind::None),
@@ -284,7 +286,7 @@ impl Options {
         }
     }
 
-    pub(crate) fn says_stop(&self) -> bool {
+    pub(crate) fn has_stop_option(&self) -> bool {
         self.has(PartTag::STOP_KIND)
             || self.has(PartTag::STOP_PRICE)
             || self.has(PartTag::TRAIL_OFFSET)

@@ -1,4 +1,5 @@
-//! Gives each event its number on the session's stream, adds it to the digest, and passes it to the sink.
+//! Assigns each event its number on the session's stream, adds it to the digest, and passes it to
+//! the sink.
 
 use crate::state::digest::Digest;
 use crate::state::session::Sessions;
@@ -13,10 +14,10 @@ pub(crate) struct Outbox<'a, S> {
     /// The batch's time in ns since the trading day's midnight.
     pub time_ns: u64,
     pub timestamp: Timestamp,
-    /// True while the venue does what was due during an outage. Then no auction trades, because members could not
-    /// react.
+    /// True while catching up on timers that fell due during an outage. Auctions do not uncross
+    /// then, because participants could not react.
     pub after_outage: bool,
-    /// True in a batch in which consensus changes the members of the group.
+    /// True in a batch that changes the cluster membership.
     pub changes_members: bool,
 }
 

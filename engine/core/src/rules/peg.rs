@@ -1,12 +1,13 @@
-//! Pegged orders: they enter here and trade at prices that follow the displayed quote.
+//! Entry of pegged orders, which trade at prices that follow the displayed quote.
 //!
-//! They are never displayed, so no pegged order follows another one. They are not in the book: their prices are
-//! calculated only when an order looks for them, so a move of the quote costs nothing and is not reported. If a move
-//! lets pegged orders match each other or hidden orders, they trade after the record that caused it.
+//! They are never displayed, so no pegged order follows another. They are held outside the book and
+//! priced only when an aggressor needs them, so a quote change costs nothing and is not reported.
+//! If a quote change makes pegged orders cross each other or hidden orders, they trade after the
+//! record that caused it.
 
 use crate::book::Limit;
 use crate::book::pool::NewOrder;
-use crate::rules::admission::Wanted;
+use crate::rules::admission::OrderRequest;
 use crate::rules::execution::Aggressor;
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
@@ -33,7 +34,7 @@ impl StateMachine {
     /// Returns whether an order is pegged, or why it is rejected. Its price is checked as for all orders.
     pub(crate) fn check_peg(
         &self,
-        wanted: &Wanted,
+        request: &OrderRequest,
         options: &Options,
         tick_size: u32,
         continuous: bool,
@@ -53,8 +54,8 @@ impl StateMachine {
         if PegKind::from_u8(options.price_type).is_none() {
             return Err(RejectReason::InvalidPegType);
         }
-        let plain = wanted.display == b'N'
-            && wanted.time_in_force != b'3'
+        let plain = request.display == b'N'
+            && request.time_in_force != b'3'
             && options.post_only != b'P'
             && options.stop_kind() == Some(crate::rules::options::StopKind::None);
         if plain && offset.unsigned_abs().is_multiple_of(tick_size) {
@@ -72,20 +73,20 @@ impl StateMachine {
         tick_size: u32,
         plain: bool,
     ) {
-        let says = options.has(PartTag::PRICE_TYPE) || options.has(PartTag::PEG_OFFSET);
+        let is_given = options.has(PartTag::PRICE_TYPE) || options.has(PartTag::PEG_OFFSET);
         let index = original.extension;
-        if plain || says || index == NONE || !self.pegs.holds(index) {
+        if plain || is_given || index == NONE || !self.pegs.holds(index) {
             return;
         }
         let Peg { kind, offset, .. } = *self.pegs.get(index);
         options.put(PartTag::PRICE_TYPE);
         options.put(PartTag::PEG_OFFSET);
         options.price_type = kind as u8;
-        // It was a multiple of the tick.
+        // The original offset was a multiple of the tick size, so this restores it exactly.
         options.peg_offset = offset.saturating_mul(tick_size as i32);
     }
 
-    /// Lets an accepted pegged order trade at its price. What is left waits for other orders.
+    /// Matches an accepted pegged order at its current price, and holds the remainder.
     #[cold]
     pub(crate) fn enter_peg<S: EventSink>(
         &mut self,
@@ -99,12 +100,13 @@ impl StateMachine {
         let tick_size = self.instruments.get(id).tick_size;
         let peg = Peg {
             kind: PegKind::from_u8(options.price_type).unwrap_or(PegKind::Primary),
-            // The checks ensure that it is a multiple. A tick size of 2^31 or more cannot be defined.
+            // Admission checked that the offset is a multiple of the tick size, which is below
+            // 2^31.
             offset: options.peg_offset / tick_size as i32,
             price,
         };
         let side = order.admitted.side;
-        // Before the order trades, so that it counts at the price at which it was checked.
+        // Valued before it trades, so that it counts at the price at which it was checked.
         let valuation = self.valuation(id, &order.admitted, price, 0);
         let (mut left, mut executed) = (order.open, order.executed);
         if let Some(tick) = self.peg_tick(id, side, &peg) {
@@ -112,7 +114,7 @@ impl StateMachine {
             order.admitted.limit = Limit::Tick(tick);
             let outcome = self.execute(&order, detail, out);
             if outcome.limited {
-                return self.cancel_entering(&order, outcome.left, CancelReason::WorkLimit, out);
+                return self.cancel_remainder(&order, outcome.left, CancelReason::WorkLimit, out);
             }
             left = outcome.left;
             executed += outcome.traded;
@@ -144,7 +146,7 @@ impl StateMachine {
             .hold(index, (id.0, side), peg, (slot, detail.reference));
         self.rank_peg(index, id);
         if self.extensions.first.is_kept {
-            self.keep_first_quantity(slot);
+            self.record_initial_quantity(slot);
         }
         if self.risk.tracking {
             self.risk.opened(&self.counted(slot), left);

@@ -1,4 +1,4 @@
-//! Positions: the operator sets them, a broken trade corrects them, and each day they start again.
+//! Positions: set by the operator, corrected by trade breaks, and rolled over each day.
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
@@ -70,10 +70,10 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Begins the day for risk: earlier trades cannot be broken any more and count as carried positions, and
-    /// protections start again.
+    /// Rolls the risk state over to a new day: earlier trades become carried positions and can no
+    /// longer be broken, and protections are reset.
     pub(crate) fn begin_risk_day(&mut self) {
-        self.forget_retired();
+        self.remove_retired();
         let risk = &mut self.risk;
         risk.trades.begin_day(self.last_match);
         risk.protections.reset_all();

@@ -14,7 +14,7 @@ use lockstep_record::{OrderReference, Price, Side};
 impl StateMachine {
     /// Handles an accepted post-only order that would trade now.
     #[cold]
-    pub(crate) fn meet_post_only<S: EventSink>(
+    pub(crate) fn handle_post_only<S: EventSink>(
         &mut self,
         order: &Aggressor,
         detail: &Detail,
@@ -22,11 +22,11 @@ impl StateMachine {
     ) {
         let reason = CancelReason::PostOnlyContra;
         let reprices = self.value_for(POST_ONLY_REPRICE, order.instrument) == 1;
-        let tick = reprices.then(|| self.nearest_quiet_tick(order)).flatten();
+        let tick = reprices.then(|| self.nearest_passive_tick(order)).flatten();
         // Repricing raises the notional of a sell.
         let fits = |tick: &u32| !self.risk.tracking || *tick <= self.cap_tick(order, detail);
         let Some(tick) = tick.filter(fits) else {
-            return self.cancel_entering(order, order.open, reason, out);
+            return self.cancel_remainder(order, order.open, reason, out);
         };
         let tick_size = self.instruments.get(order.instrument).tick_size;
         let update = PriorityUpdate {
@@ -41,23 +41,23 @@ impl StateMachine {
         order.admitted.limit = Limit::Tick(tick);
         order.admitted.rests_at = Some(tick);
         let whole = Outcome::untraded(&order);
-        self.come_to_rest(&order, whole, reason, detail, out);
+        self.rest_remainder(&order, whole, reason, detail, out);
     }
 
-    /// The best price at which an order does not trade and which its instrument allows. `None` if there is none, or if the
-    /// book has no room for it.
-    fn nearest_quiet_tick(&self, order: &Aggressor) -> Option<u32> {
+    /// The most aggressive valid price at which an order does not trade. `None` if there is none,
+    /// or if no price level is free for it.
+    fn nearest_passive_tick(&self, order: &Aggressor) -> Option<u32> {
         let (id, side, limit) = (order.instrument, order.admitted.side, order.admitted.limit);
         let instrument = self.instruments.get(id);
         let against = side.opposite();
         let resting = instrument.book.best_of_all(against);
         let pegged = self.pegs.any() && self.pegs.any_of(id.0);
         let pegged = pegged.then(|| self.first_peg_against(id, side, limit));
-        let pegged = pegged.flatten().map(|turn| turn.tick);
-        let met = resting.into_iter().chain(pegged);
+        let pegged = pegged.flatten().map(|priced| priced.tick);
+        let contra = resting.into_iter().chain(pegged);
         let (first, down) = match side {
-            Side::Buy => (met.min()?.checked_sub(1)?, true),
-            Side::Sell => (met.max()? + 1, false),
+            Side::Buy => (contra.min()?.checked_sub(1)?, true),
+            Side::Sell => (contra.max()? + 1, false),
         };
         let tick_size = u64::from(instrument.tick_size);
         let price = u64::from(first) * tick_size;

@@ -3,7 +3,7 @@
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::risk::BY_SYSTEM;
-use crate::state::risk::protection::{FREE_PROTECTION, Protection, whom};
+use crate::state::risk::protection::{FREE_PROTECTION, Protection, group_key};
 use lockstep_record::command::{ArchivedResetProtection, ArchivedSetProtection};
 use lockstep_record::event::{EventSink, Refusal};
 use lockstep_record::{Record, SessionId};
@@ -35,21 +35,21 @@ impl StateMachine {
         if !names_group(body.by_group, group_id) || (window == 0) != ends {
             return Err(Refusal::Value);
         }
-        let whom = whom(body.by_group == 1, group_id);
+        let group_key = group_key(body.by_group == 1, group_id);
         let protections = &mut self.risk.protections;
         let first = &mut self.sessions.get_mut(id).first_protection;
         if ends {
-            protections.end(first, whom);
+            protections.end(first, group_key);
             return Ok(());
         }
-        if protections.is_full() && !protections.has(*first, whom) {
+        if protections.is_full() && !protections.has(*first, group_key) {
             return Err(Refusal::ProtectionCapacity);
         }
         let new = Protection {
             window,
             quantity_max,
             executions_max,
-            whom,
+            group_key,
             session: id,
             ..FREE_PROTECTION
         };
@@ -73,14 +73,14 @@ impl StateMachine {
         if !names_group(body.by_group, group_id) {
             return Err(Refusal::Value);
         }
-        let whom = whom(body.by_group == 1, group_id);
+        let group_key = group_key(body.by_group == 1, group_id);
         let first = session.first_protection;
-        if whom != 0 && !self.risk.protections.has(first, whom) {
+        if group_key != 0 && !self.risk.protections.has(first, group_key) {
             return Err(Refusal::Undefined);
         }
-        self.risk
-            .protections
-            .reset(first, |protection| whom == 0 || protection.whom == whom);
+        self.risk.protections.reset(first, |protection| {
+            group_key == 0 || protection.group_key == group_key
+        });
         Ok(())
     }
 
@@ -93,29 +93,29 @@ impl StateMachine {
             self.risk.protections.pending.swap_remove(at);
             let Protection { session, .. } = *self.risk.protections.get(index);
             let group_id = self.risk.protections.get(index).group_id();
-            let which = crate::state::sweep::Which {
+            let filter = crate::state::sweep::OrderFilter {
                 firm: None,
                 instrument: None,
                 side: None,
                 group_id,
             };
-            self.cancel_all(session, &which, BY_SYSTEM, out);
+            self.cancel_all(session, &filter, BY_SYSTEM, out);
         }
     }
 
-    /// The protection whose orders are cancelled next: (place in the list of pending ones, protection).
+    /// The protection whose orders are cancelled next, as (index in `pending`, protection index).
     fn next_tripped(&self) -> Option<(usize, u32)> {
         let protections = &self.risk.protections;
         let order = |index: u32| {
             let protection = protections.get(index);
-            (protection.session, protection.whom)
+            (protection.session, protection.group_key)
         };
         let pending = protections.pending.iter().copied().enumerate();
         pending.min_by_key(|(_, index)| order(*index))
     }
 }
 
-/// Returns whether a record names a group or no group consistently.
+/// Returns whether a record's `by_group` flag and group id are consistent.
 fn names_group(by_group: u8, group_id: u16) -> bool {
     by_group == 1 || (by_group == 0 && group_id == 0)
 }

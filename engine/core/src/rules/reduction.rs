@@ -1,50 +1,51 @@
-//! Bounds how far a client may reduce an order: the feature `reduced_percent_min`.
+//! Limits how far a client may reduce an order: the feature `reduced_percent_min`.
 //!
-//! An order that is reduced keeps its place. Without a bound a client could enter a large order, and keep the place of all
-//! of it with one share.
+//! A reduced order keeps its time priority. Without a limit a client could enter a large order,
+//! reduce it to a quantity of 1, and keep its queue position.
 
 use crate::state::active::FeatureState;
-use crate::state::first_quantity::FirstQuantities;
+use crate::state::initial_quantity::InitialQuantities;
 use crate::state::machine::StateMachine;
 use crate::state::registry::{Feature, QUANTITY_CEILING, REDUCED_PERCENT_MIN};
 
-/// The field that an order gets: all its shares, open and executed. `None` if this is no legal value, which would be a fault
-/// of the state.
-pub(crate) fn first_quantity(open: u32, executed: u32) -> Option<u32> {
+/// The initial quantity that the migration gives an order: open plus executed. `None` if that is
+/// out of range, which means that the state is corrupt.
+pub(crate) fn initial_quantity(open: u32, executed: u32) -> Option<u32> {
     open.checked_add(executed)
         .filter(|total| (1..=QUANTITY_CEILING).contains(total))
 }
 
 impl StateMachine {
-    /// Shares of a live order, open and executed, over its whole chain of replacements.
+    /// Total quantity of a live order, open and executed, over its replace chain.
     pub(crate) fn total_of(&self, slot: u32) -> u32 {
         self.open_of(slot) + self.pool.order(slot).executed
     }
 
-    /// The shares that an order had when it came to rest, without those that self-trade prevention has taken since.
-    pub(crate) fn first_quantity(&self, slot: u32) -> u32 {
+    /// An order's total quantity when it first rested, less what self-trade prevention has removed
+    /// since.
+    pub(crate) fn initial_quantity(&self, slot: u32) -> u32 {
         self.extensions.first.get(slot, self.total_of(slot))
     }
 
-    /// Notes the first quantity of an order that has just come to rest.
+    /// Records the initial quantity of an order that has just rested.
     #[cold]
-    pub(crate) fn keep_first_quantity(&mut self, slot: u32) {
+    pub(crate) fn record_initial_quantity(&mut self, slot: u32) {
         let total = self.total_of(slot);
         self.extensions.first.enter(slot, total);
     }
 
-    /// Returns whether a reduction to `total` shares leaves too small a part of an order.
+    /// Returns whether a reduction to `total` falls below `reduced_percent_min`.
     #[cold]
     pub(crate) fn is_reduced_too_far(&self, slot: u32, total: u32) -> bool {
         let least =
-            u64::from(self.first_quantity(slot)) * u64::from(self.features.reduced_percent_min);
+            u64::from(self.initial_quantity(slot)) * u64::from(self.features.reduced_percent_min);
         u64::from(total) * 100 < least
     }
 
-    /// Continues the migration which gives live orders their first quantity.
+    /// Advances the migration that gives live orders their initial quantity.
     #[cold]
     pub(crate) fn migrate_some(&mut self) {
-        let mut first = core::mem::replace(&mut self.extensions.first, FirstQuantities::new());
+        let mut first = core::mem::replace(&mut self.extensions.first, InitialQuantities::new());
         first.step(self.bounds.open_orders_max, |slot| {
             let is_live = self.pool.order(slot).open != 0;
             if is_live { self.total_of(slot) } else { 0 }
@@ -52,7 +53,7 @@ impl StateMachine {
         self.extensions.first = first;
     }
 
-    /// Begins or ends the migration after the feature was planned, activated or taken back.
+    /// Begins or ends the migration after the feature was planned, activated or reverted.
     pub(crate) fn follow_migration(&mut self) {
         let feature = Feature::of_number(REDUCED_PERCENT_MIN);
         let state = feature.map_or(FeatureState::default(), |feature| *self.active.get(feature));
@@ -71,7 +72,7 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether live orders are being migrated, or memory is taken for this.
+    /// Returns whether live orders are being migrated, or memory is being allocated for that.
     pub fn is_migrating(&self) -> bool {
         self.extensions.first.is_busy()
     }
@@ -83,11 +84,14 @@ mod tests {
 
     /// The check before an activation must be able to fail.
     #[test]
-    fn only_quantities_that_an_order_can_have_are_migrated() {
-        assert_eq!(first_quantity(70, 30), Some(100));
-        assert_eq!(first_quantity(QUANTITY_CEILING, 0), Some(QUANTITY_CEILING));
+    fn migrates_only_valid_quantities() {
+        assert_eq!(initial_quantity(70, 30), Some(100));
+        assert_eq!(
+            initial_quantity(QUANTITY_CEILING, 0),
+            Some(QUANTITY_CEILING)
+        );
         for (open, executed) in [(0, 0), (QUANTITY_CEILING, 1), (u32::MAX, 1)] {
-            assert_eq!(first_quantity(open, executed), None, "{open} {executed}");
+            assert_eq!(initial_quantity(open, executed), None, "{open} {executed}");
         }
     }
 }

@@ -34,7 +34,7 @@ impl StateMachine {
     }
 
     /// Returns whether the number of a numbered request is new, and marks it as used.
-    pub(crate) fn take_number(
+    pub(crate) fn consume_number(
         &mut self,
         session: SessionId,
         number: u32,

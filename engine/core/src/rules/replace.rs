@@ -1,13 +1,14 @@
 //! Replace Order: exchanges a live order for a new one.
 //!
 //! The first case that applies decides (`docs/matching.md`, "Replace"):
-//! - The original is not live, or the new number is used: no answer.
-//! - The original cannot be cancelled now: Rejected; the new number is used up and the original stays.
+//! - The original is not live, or the new number is already used: no response.
+//! - The original cannot be cancelled now: Rejected; the new number is consumed and the original
+//!   stays.
 //! - The new values are invalid: the original is cancelled and the new number stays free.
 //! - Otherwise: Replaced.
 
 use crate::book::pool::Order;
-use crate::rules::admission::{Admitted, Wanted};
+use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::entry::echo_of;
 use crate::rules::execution::Aggressor;
 use crate::rules::options::{ECHO_LENGTH_MAX, Options};
@@ -44,21 +45,21 @@ impl StateMachine {
         let order = *self.pool.order(slot);
         let original = self.details[slot as usize];
         let instrument = order.instrument();
-        let place = self.instruments.get(instrument);
-        if let Err(reason) = self.may_replace(session, place, &original) {
+        let listing = self.instruments.get(instrument);
+        if let Err(reason) = self.may_replace(session, listing, &original) {
             self.sessions.consume(owner, number);
             self.reject(owner, number, reason, body.client_order_id, out);
             return;
         }
-        let (options, wanted) = self.replacement(&original, place.tick_size, body, options);
-        let Some(admitted) = self.check_replacement(&order, &wanted, &options) else {
+        let (options, request) = self.replacement(&original, listing.tick_size, body, options);
+        let Some(admitted) = self.check_replacement(&order, &request, &options) else {
             self.cancel_live(slot, CancelReason::User, out);
             return;
         };
         self.sessions.consume(owner, number);
         let whose = (session, original.firm(), instrument);
-        let within = self.check_limits(whose, &wanted, &admitted, &options, Some(slot));
-        let fits = if self.lacks_room(&order, &original, &admitted) {
+        let within = self.check_limits(whose, &request, &admitted, &options, Some(slot));
+        let fits = if self.lacks_capacity(&order, &original, &admitted) {
             Err(RejectReason::Other)
         } else {
             within
@@ -68,25 +69,25 @@ impl StateMachine {
             return;
         }
         self.remove_live(slot);
-        let detail = Detail::new(&wanted, original.firm(), body.client_order_id);
+        let detail = Detail::new(&request, original.firm(), body.client_order_id);
         let replacing = Replacing {
             original: order.number,
             executed: order.executed,
             instrument,
         };
         self.enter_replacement(
-            &replacing, owner, number, &wanted, &admitted, detail, &options, out,
+            &replacing, owner, number, &request, &admitted, detail, &options, out,
         );
     }
 
-    /// The replacement with its own values and options, and the original's where it has none.
+    /// Builds the replacement from its own values and options, inheriting those that it omits.
     fn replacement(
         &self,
         original: &Detail,
         tick_size: u32,
         body: &ArchivedReplaceOrder,
         options: &Options,
-    ) -> (Options, Wanted) {
+    ) -> (Options, OrderRequest) {
         let mut options = *options;
         let firm = self.firms.code(original.firm());
         options.inherit(original, firm, &self.features);
@@ -97,7 +98,7 @@ impl StateMachine {
         self.inherit_stop(&mut options, original, body.time_in_force);
         let plain = displayed || body.time_in_force == b'3';
         self.inherit_peg(&mut options, original, tick_size, plain);
-        let wanted = Wanted {
+        let request = OrderRequest {
             price: body.price.to_native(),
             quantity: body.quantity.to_native(),
             side: if options.has(PartTag::SIDE) {
@@ -113,24 +114,24 @@ impl StateMachine {
             replaces: true,
             inherited_deadline,
         };
-        (options, wanted)
+        (options, request)
     }
 
     /// Checks whether the original may be replaced now.
     fn may_replace(
         &self,
         session: SessionId,
-        place: &Instrument,
+        listing: &Instrument,
         original: &Detail,
     ) -> Result<(), RejectReason> {
         if self.risk.over_rate {
             return Err(RejectReason::RiskPortMessageRate);
         }
         let firm = original.firm();
-        let allowed = self.lets_in(session, firm, original.group_id);
+        let allowed = self.permits_entry(session, firm, original.group_id);
         let session = self.sessions.get(session);
         let allowed = allowed && session.order_entry && !session.is_disabled(firm);
-        match place.state {
+        match listing.state {
             TradingState::Closed => Err(RejectReason::DestinationClosed),
             // The session may have lost its permission, or have moved to another firm, since it entered the original.
             _ if !session.firms().any(|own| own == firm) => Err(RejectReason::FirmNotAuthorized),
@@ -144,27 +145,32 @@ impl StateMachine {
     fn check_replacement(
         &self,
         order: &Order,
-        wanted: &Wanted,
+        request: &OrderRequest,
         options: &Options,
     ) -> Option<Admitted> {
         if options.faulty
             || options.unsupported(&self.features)
-            || wanted.quantity <= order.executed
+            || request.quantity <= order.executed
         {
             return None;
         }
         let admitted = self
-            .check_wanted(order.instrument(), wanted, options)
+            .check_request(order.instrument(), request, options)
             .ok()?;
         // A sell may become another kind of sell, never a buy.
-        let open = wanted.quantity - order.executed;
+        let open = request.quantity - order.executed;
         let valid = admitted.side == order.side() && options.min_quantity <= open;
         valid.then_some(admitted)
     }
 
-    /// Returns whether the new order needs a price level or an extension which is not free, and which the original does
-    /// not free.
-    pub(crate) fn lacks_room(&self, order: &Order, original: &Detail, admitted: &Admitted) -> bool {
+    /// Returns whether the new order needs a price level or an extension, none is free, and the
+    /// original does not free one.
+    pub(crate) fn lacks_capacity(
+        &self,
+        order: &Order,
+        original: &Detail,
+        admitted: &Admitted,
+    ) -> bool {
         let extended = original.extension != NONE;
         if admitted.stop || admitted.peg {
             return !extended && self.extensions.is_full();
@@ -184,7 +190,7 @@ impl StateMachine {
         replacing: &Replacing,
         owner: u32,
         number: u32,
-        wanted: &Wanted,
+        request: &OrderRequest,
         admitted: &Admitted,
         mut detail: Detail,
         options: &Options,
@@ -198,18 +204,18 @@ impl StateMachine {
         self.last_reference += 1;
         detail.reference = self.last_reference;
         options.keep(&mut detail);
-        let open = wanted.quantity - executed;
+        let open = request.quantity - executed;
         // Written only if there is something to echo.
         let mut echo;
         let symbol = self.instruments.get(instrument).symbol;
         let echoed = if options.any() {
-            self.extensions.has_featured |= options.customer_type == PROFESSIONAL;
+            self.extensions.has_feature_only_orders |= options.customer_type == PROFESSIONAL;
             echo = [0; ECHO_LENGTH_MAX];
             echo_of(options, &mut echo)
         } else {
             Parts::NONE
         };
-        let terms = detail.terms(owner, number, open, wanted.price, symbol, echoed);
+        let terms = detail.terms(owner, number, open, request.price, symbol, echoed);
         let replaced = Replaced {
             instrument,
             original,
@@ -231,16 +237,16 @@ impl StateMachine {
             self_trade: self.self_trade_of(owner, options.self_trade_prevention),
             expire_time: options.expire_time,
         };
-        self.act_or_wait(&aggressor, wanted.price, &detail, options, out);
+        self.execute_or_hold(&aggressor, request.price, &detail, options, out);
     }
 }
 
-/// What a replacement takes over from the original order.
+/// What a replacement inherits from the original order.
 #[derive(Clone, Copy, Debug)]
 struct Replacing {
     /// Number of the original order.
     original: u32,
-    /// Shares of the chain that have traded.
+    /// Executed quantity of the replace chain.
     executed: u32,
     instrument: InstrumentId,
 }

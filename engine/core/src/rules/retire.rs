@@ -1,11 +1,11 @@
 //! Removes instruments from trading.
 //!
-//! The orders of the instrument are cancelled at once. Its id and symbol become free when the next day opens, so that
-//! they mean only one instrument on any day.
+//! The instrument's orders are cancelled immediately. Its id and symbol become free when the next
+//! day opens, so that they identify only one instrument on any day.
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
-use crate::state::sweep::Which;
+use crate::state::sweep::OrderFilter;
 use crate::state::tick::TickTable;
 use crate::table::NONE;
 use lockstep_record::command::ArchivedRetireInstrument;
@@ -23,29 +23,29 @@ impl StateMachine {
         if !self.instruments.is_defined(id) || self.instruments.get(id).retired {
             return Err(Refusal::Undefined);
         }
-        let which = Which {
+        let filter = OrderFilter {
             firm: None,
             instrument: Some(id),
             side: None,
             group_id: None,
         };
-        if !self.day.open && self.is_any_live(&which) {
+        if !self.day.open && self.is_any_live(&filter) {
             // No stream could report the cancels.
             return Err(Refusal::NoDay);
         }
         self.instruments.get_mut(id).retired = true;
         for session in (1..self.sessions.id_end()).map(SessionId) {
-            self.cancel_all(session, &which, CancelReason::Supervisory, out);
+            self.cancel_all(session, &filter, CancelReason::Supervisory, out);
         }
         self.end_instrument(id, out);
         Ok(())
     }
 
-    fn is_any_live(&self, which: &Which) -> bool {
+    fn is_any_live(&self, filter: &OrderFilter) -> bool {
         self.sessions.defined().any(|id| {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
-                if self.is_meant(slot, which) {
+                if self.matches_filter(slot, filter) {
                     return true;
                 }
                 slot = self.details[slot as usize].next;
@@ -55,7 +55,7 @@ impl StateMachine {
     }
 
     /// Removes retired instruments when a new day begins, with all positions in them.
-    pub(crate) fn forget_retired(&mut self) {
+    pub(crate) fn remove_retired(&mut self) {
         let mut any = false;
         for id in (1..self.instruments.id_end()).map(InstrumentId) {
             if self.instruments.get(id).retired {

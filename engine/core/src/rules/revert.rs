@@ -5,7 +5,7 @@
 
 use crate::rules::feature::planned_for;
 use crate::rules::outbox::Outbox;
-use crate::state::active::{Earlier, FeatureState, OwnValue};
+use crate::state::active::{Earlier, FeatureState, Override};
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
 use crate::state::registry::Feature;
@@ -27,32 +27,32 @@ enum Revert {
 }
 
 impl StateMachine {
-    /// Reverts a feature, or keeps the record until another operator has confirmed it. A revert that takes effect also drops
-    /// the request that waits for a second operator.
-    pub(crate) fn revert_or_ask<S: EventSink>(
+    /// Reverts a feature, or stores the record until another operator confirms it. A revert that
+    /// takes effect also drops the pending change.
+    pub(crate) fn revert_or_defer<S: EventSink>(
         &mut self,
         record: &Record<'_>,
         body: &ArchivedRevertFeature,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
         if record.parts().find(PartTag::FEATURE_PLAN).is_some() {
-            return self.drop_waiting(body, out);
+            return self.drop_planned_and_pending(body, out);
         }
         let (number, instrument) = (body.feature.to_native(), body.instrument.to_native());
-        match self.judge_revert(record, body) {
+        match self.validate_revert(record, body) {
             Ok((feature, revert)) => {
                 let is_exempt = planned_for(record)?.is_none()
                     && self.is_undo(feature, InstrumentId(instrument), revert);
                 if self.confirmation.is_needed && !is_exempt {
-                    return self.ask(record, out);
+                    return self.defer(record, out);
                 }
                 self.revert_feature(record, body, out)?;
-                self.withdraw(number, instrument);
+                self.drop_pending(number, instrument);
                 Ok(())
             }
-            // If there is nothing in force to revert, the operator means the request.
+            // If nothing is in force to revert, the revert applies to the pending change.
             Err(Refusal::FeatureInactive | Refusal::FeatureFinal | Refusal::FeatureRestored)
-                if self.withdraw(number, instrument) =>
+                if self.drop_pending(number, instrument) =>
             {
                 Ok(())
             }
@@ -66,7 +66,7 @@ impl StateMachine {
         record: &Record<'_>,
         body: &ArchivedRevertFeature,
     ) -> Option<u64> {
-        match self.judge_revert(record, body).ok()? {
+        match self.validate_revert(record, body).ok()? {
             (_, Revert::DropPlan) => None,
             (_, Revert::Restore(value)) => Some(value),
             (feature, Revert::End) if body.instrument == 0 => Some(feature.default),
@@ -81,7 +81,7 @@ impl StateMachine {
         body: &ArchivedRevertFeature,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let (feature, revert) = self.judge_revert(record, body)?;
+        let (feature, revert) = self.validate_revert(record, body)?;
         let instrument = InstrumentId(body.instrument.to_native());
         let why = FeatureChange::Reverted;
         match (revert, instrument.0) {
@@ -95,14 +95,14 @@ impl StateMachine {
                 self.withdraw_if_unknown(known, out);
             }
             (Revert::Restore(value), _) => {
-                self.change_own_value(feature, instrument, Some(value), why, out)?;
+                self.change_override(feature, instrument, Some(value), why, out)?;
             }
-            (Revert::End, _) => self.change_own_value(feature, instrument, None, why, out)?,
+            (Revert::End, _) => self.change_override(feature, instrument, None, why, out)?,
         }
         Ok(())
     }
 
-    fn judge_revert(
+    fn validate_revert(
         &self,
         record: &Record<'_>,
         body: &ArchivedRevertFeature,
@@ -122,7 +122,7 @@ impl StateMachine {
             }
             return Ok((
                 feature,
-                self.judge_own_revert(feature, instrument, only_last)?,
+                self.validate_override_revert(feature, instrument, only_last)?,
             ));
         }
         if only_last && at.is_some() {
@@ -145,7 +145,7 @@ impl StateMachine {
         Ok((feature, revert))
     }
 
-    fn judge_own_revert(
+    fn validate_override_revert(
         &self,
         feature: &Feature,
         instrument: InstrumentId,
@@ -153,7 +153,7 @@ impl StateMachine {
     ) -> Result<Revert, Refusal> {
         let own = self.active.own(feature, instrument);
         let needs =
-            |own: &OwnValue| own.feature.needs == feature.number && own.instrument == instrument;
+            |own: &Override| own.feature.needs == feature.number && own.instrument == instrument;
         let is_active = self.active.get(feature).active.is_some();
         match own.ok_or(Refusal::FeatureInactive)?.earlier {
             Earlier::Value(value) if only_last => {
@@ -168,7 +168,7 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether one operator may do this where changes need two.
+    /// Returns whether the revert is an undo, which is exempt from the two-person rule.
     fn is_undo(&self, feature: &Feature, instrument: InstrumentId, revert: Revert) -> bool {
         let restores = match revert {
             Revert::DropPlan => return true,
@@ -189,8 +189,8 @@ impl StateMachine {
         })
     }
 
-    /// Drops what is planned or waits for a second operator. The value in force stays.
-    fn drop_waiting<S: EventSink>(
+    /// Drops the planned change and the change that awaits confirmation. The value in force stays.
+    fn drop_planned_and_pending<S: EventSink>(
         &mut self,
         body: &ArchivedRevertFeature,
         out: &mut Outbox<'_, S>,
@@ -202,7 +202,7 @@ impl StateMachine {
         if let Some(feature) = planned {
             self.drop_plan(feature, None, out);
         }
-        match self.withdraw(number, instrument) || planned.is_some() {
+        match self.drop_pending(number, instrument) || planned.is_some() {
             true => Ok(()),
             false => Err(Refusal::FeatureInactive),
         }

@@ -1,5 +1,5 @@
-//! Sets how many positions, trades and protections the venue can store, and starts the counting of live orders against
-//! limits.
+//! Sets the capacity for positions, trades and protections, and starts tracking live orders against
+//! risk limits.
 
 use crate::error::ApplyError;
 use crate::state::machine::StateMachine;
@@ -10,7 +10,8 @@ use lockstep_record::command::ArchivedSetRiskBounds;
 use lockstep_record::event::Refusal;
 
 impl StateMachine {
-    /// Sets the bounds. Unlike other operators' records this can stop the node: if it cannot hold the bounds.
+    /// Sets the capacities. Unlike most operator records, this one stops the node if it exceeds the
+    /// node's capacity.
     pub(crate) fn set_risk_bounds(
         &mut self,
         body: &ArchivedSetRiskBounds,
@@ -31,8 +32,8 @@ impl StateMachine {
         Ok(self.grow_risk(&bounds))
     }
 
-    /// Allocates the memory. Positions begin with those of the firms that have live orders. Refused if there are more
-    /// of them than the bounds allow.
+    /// Allocates the tables, and creates positions for the firms that have live orders. Refused if
+    /// those exceed `positions_max`.
     pub(crate) fn grow_risk(&mut self, bounds: &RiskBounds) -> Result<(), Refusal> {
         if bounds.positions_max != 0 {
             let began = !self.risk.positions.are_kept();
@@ -64,10 +65,10 @@ impl StateMachine {
         true
     }
 
-    /// Starts counting open orders, beginning with those that exist.
+    /// Starts tracking the risk totals, beginning with the existing orders.
     pub(crate) fn track(&mut self) {
         self.risk.tracking = true;
-        self.risk.forget_open();
+        self.risk.reset_open();
         for id in (1..self.sessions.id_end()).map(SessionId) {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {

@@ -1,4 +1,5 @@
-//! Changes an instrument's trading state by the clock: by its daily schedule, and when a day begins or ends.
+//! Time-driven changes of an instrument's trading state: by its daily schedule, and when a day
+//! begins or ends.
 //!
 //! The clock is the timestamp of a batch. Changes that are due happen before the first record of the batch.
 
@@ -88,8 +89,8 @@ impl StateMachine {
         }
     }
 
-    /// Enters a scheduled state. What the operator did has priority: a state which may not follow, or which would end a
-    /// halt before the close, is skipped and counted.
+    /// Enters a scheduled state. Operator actions take precedence: a transition that is not
+    /// allowed, or that would end a halt before the close, is skipped and counted.
     fn enter_scheduled<S: EventSink>(
         &mut self,
         id: InstrumentId,
@@ -99,7 +100,7 @@ impl StateMachine {
     ) {
         let from = self.instruments.get(id).state;
         let halted = from == TradingState::Halted && to != TradingState::Closed;
-        // A volatility auction continues to its own end, and then enters the state that the schedule demands.
+        // A volatility auction runs to its own end, and then enters the scheduled state.
         let called = from == TradingState::VolatilityAuction && to == TradingState::Trading;
         if halted || called || !from.may_become(to) {
             self.counters.refused += 1;
@@ -111,7 +112,7 @@ impl StateMachine {
         }
     }
 
-    /// Removes all future events of an instrument which is retired.
+    /// Closes a retired instrument and removes its timers.
     pub(crate) fn end_instrument<S: EventSink>(
         &mut self,
         id: InstrumentId,
@@ -132,36 +133,36 @@ impl StateMachine {
         let phase = self.instruments.phase_mut(id);
         let passed = phase.skip_to(&self.day.times, out.timestamp);
         let scheduled = !phase.schedule.is_none();
-        let cut_short = phase.cut_short;
+        let interrupted = phase.interrupted;
         let state = self.instruments.get(id).state;
         if scheduled && state != TradingState::Halted {
             self.enter_state(id, TradingState::Closed, out);
             self.enter_state(id, passed.unwrap_or(TradingState::Closed), out);
-        } else if cut_short != TradingState::PreOpen {
-            self.call_anew(id, out);
+        } else if interrupted != TradingState::PreOpen {
+            self.restart_auction(id, out);
         } else if state == TradingState::Trading && self.is_crossed(id, state) {
             if out.after_outage {
                 return self.enter_state(id, TradingState::Halted, out);
             }
-            self.unfold_reserves(id);
+            self.expose_reserves(id);
             self.uncross(id, state, out);
-            self.fold_reserves(id, out);
+            self.hide_reserves(id, out);
             self.touched.add(id.0);
         }
         self.arm(id);
     }
 
-    /// Starts the auction again which the end of the last day interrupted. It lasts its full time, so that members can
-    /// react.
-    fn call_anew<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) {
+    /// Restarts the auction that the previous day's close interrupted. It runs for its full
+    /// duration, so that participants can react.
+    fn restart_auction<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) {
         let Phase {
-            cut_short,
+            interrupted,
             next_state,
             call_ms,
             rules,
             ..
         } = *self.instruments.phase(id);
-        self.enter_state(id, cut_short, out);
+        self.enter_state(id, interrupted, out);
         if call_ms != NEVER {
             self.time_call(id, call_ms, rules.random_end_ms, next_state, out.timestamp);
         }
@@ -184,7 +185,7 @@ impl StateMachine {
                 } = *self.instruments.phase(id);
                 self.enter_state(id, TradingState::PreOpen, out);
                 let phase = self.instruments.phase_mut(id);
-                phase.cut_short = state;
+                phase.interrupted = state;
                 phase.next_state = next_state;
                 phase.call_ms = call_ms;
             }

@@ -1,24 +1,25 @@
 //! Completes the consequences of a record's trades before the next record: triggered stop orders enter, and pegged
 //! orders that now match trade.
 //!
-//! Affected instruments wait in a list (`state/touched.rs`), so that no rule calls itself.
+//! Affected instruments are queued in a work list (`state/touched.rs`), so that no rule recurses.
 //!
-//! A record starts no further order here once its work (`state/work.rs`) has reached `work_max`. The remaining ones
-//! are the *backlog*: they keep their order within an instrument, and continue after the next record or at the start of the next batch.
-//! An order that has started has its own `work_max` executions, so no participant's order is cut short by another's work.
+//! A record activates no further order once its work (`state/work.rs`) has reached `work_max`. The
+//! remaining orders are the *backlog*: they keep their order within an instrument, and continue
+//! after the next record or at the start of the next batch. Each activated order has its own budget
+//! of `work_max` executions, so one participant's work never cuts another's order short.
 
 use crate::book::take::Limit;
 use crate::rules::execution::Outcome;
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
-use crate::state::peg::Turn;
+use crate::state::peg::PricedPeg;
 use crate::state::trading_state::TradingState;
 use lockstep_record::InstrumentId;
 use lockstep_record::Side;
 use lockstep_record::event::EventSink;
 
 impl StateMachine {
-    /// Completes what follows from a record, instrument by instrument.
+    /// Settles every touched instrument.
     #[inline(never)]
     pub(crate) fn settle_all<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         while let Some(id) = self.next_touched() {
@@ -29,18 +30,20 @@ impl StateMachine {
         }
     }
 
-    /// Returns whether the present record may start another triggered order.
+    /// Returns whether the current record may activate another triggered order.
     #[inline(always)]
     pub(crate) fn has_work_left(&self) -> bool {
         self.work.done < self.features.work_max
     }
 
-    /// Takes the instrument to settle next. `None` if there is none, or if the others must wait for the next record.
+    /// Takes the next instrument to settle. `None` if there is none, or if the work limit is
+    /// reached.
     pub(crate) fn next_touched(&mut self) -> Option<u32> {
         if self.has_work_left() {
             return self.touched.take();
         }
-        // Hidden orders may come to rest before these instruments are settled, so an earlier quote proves nothing.
+        // Hidden orders may rest before these instruments are settled, so their cached settled
+        // quote is invalid.
         for id in self.touched.iter() {
             self.pegs.unsettle(id);
         }
@@ -51,14 +54,14 @@ impl StateMachine {
         self.day.open && self.instruments.get(id).state == TradingState::Trading
     }
 
-    /// Returns whether a stop could be triggered or act, or a pegged order could trade.
+    /// Returns whether a stop could trigger or activate, or a pegged order could trade.
     pub(crate) fn is_unsettled(&self, id: InstrumentId) -> bool {
         self.is_trading(id)
             && (self.stops.first_triggered(id.0).is_some()
                 || self
                     .stops
                     .any_reached(id.0, self.instruments.get(id).last_price)
-                || (self.pegs.any_of(id.0) && self.meeting_peg(id).is_some()))
+                || (self.pegs.any_of(id.0) && self.crossing_peg(id).is_some()))
     }
 
     /// Returns whether the work limit has left orders for the next record.
@@ -77,8 +80,8 @@ impl StateMachine {
         }
     }
 
-    /// Lets triggered orders act until none is left. Then lets pegged orders trade with others, which may trigger more
-    /// stops. Each order is triggered only once, so this ends.
+    /// Activates triggered stops until none is left, then matches pegged orders, which may trigger
+    /// more stops. This terminates because each stop triggers only once.
     pub(crate) fn settle<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) {
         while self.is_trading(id) {
             if !self.has_work_left() {
@@ -91,7 +94,7 @@ impl StateMachine {
             }
             if let Some(index) = self.stops.first_triggered(id.0) {
                 self.work.done += 1;
-                self.act(index, id, out);
+                self.activate_stop(index, id, out);
                 continue;
             }
             let is_complete = !self.pegs.any_of(id.0) || self.match_pegs(id, out);
@@ -101,53 +104,56 @@ impl StateMachine {
         }
     }
 
-    /// Lets pegged orders trade with each other or with hidden orders, if a move of the quote made their prices cross.
-    /// Returns false if the work limit was reached first.
+    /// Matches pegged orders with each other or with hidden orders, if a quote change made their
+    /// prices cross. Returns false if the work limit was reached first.
     fn match_pegs<S: EventSink>(&mut self, id: InstrumentId, out: &mut Outbox<'_, S>) -> bool {
         // Only orders that are not displayed trade here, so the quote stays the same.
         let quote = self.instruments.get(id).quote();
         if self.pegs.is_settled(id.0, quote) {
             return true;
         }
-        while let Some(turn) = self.meeting_peg(id) {
+        while let Some(priced) = self.crossing_peg(id) {
             if !self.has_work_left() {
                 return false;
             }
             self.work.done += 1;
-            self.trade_peg(&turn, id, out);
+            self.trade_peg(&priced, id, out);
         }
         self.pegs.settle(id.0, quote);
         true
     }
 
     /// A pegged order whose price crosses with another order, or `None`. Of two pegged orders, the later one.
-    pub(crate) fn meeting_peg(&self, id: InstrumentId) -> Option<Turn> {
-        let first = |side| self.pegs.first(id.0, &self.following(id, side));
+    pub(crate) fn crossing_peg(&self, id: InstrumentId) -> Option<PricedPeg> {
+        let first = |side| self.pegs.first(id.0, &self.peg_inputs(id, side));
         let (bid, ask) = (first(Side::Buy), first(Side::Sell));
         let cross = bid.zip(ask).is_some_and(|(bid, ask)| bid.tick >= ask.tick);
         let book = &self.instruments.get(id).book;
         let bid = bid.filter(|bid| cross || book.crosses(Side::Buy, bid.tick));
         let ask = ask.filter(|ask| cross || book.crosses(Side::Sell, ask.tick));
-        bid.into_iter().chain(ask).max_by_key(|turn| turn.reference)
+        bid.into_iter()
+            .chain(ask)
+            .max_by_key(|priced| priced.reference)
     }
 
-    /// Lets a pegged order trade with the other side at its price. It keeps its reference and its priority.
+    /// Matches a pegged order against the opposite side at its price. It keeps its reference and
+    /// its priority.
     pub(crate) fn trade_peg<S: EventSink>(
         &mut self,
-        turn: &Turn,
+        priced: &PricedPeg,
         id: InstrumentId,
         out: &mut Outbox<'_, S>,
     ) {
-        let order = *self.pool.order(turn.slot);
-        let detail = self.details[turn.slot as usize];
+        let order = *self.pool.order(priced.slot);
+        let detail = self.details[priced.slot as usize];
         let extension = *self.extensions.get(detail.extension);
         let price = self.pegs.get(detail.extension).price;
-        let mut aggressor = self.returning(id, &order, &detail, &extension, price);
-        aggressor.admitted.limit = Limit::Tick(turn.tick);
+        let mut aggressor = self.aggressor_from_held(id, &order, &detail, &extension, price);
+        aggressor.admitted.limit = Limit::Tick(priced.tick);
         // An order that reaches the work limit here stays: it was resting, and continues with the backlog.
         let Outcome { left, traded, .. } = self.execute(&aggressor, &detail, out);
         if left == 0 {
-            self.remove_live(turn.slot);
+            self.remove_live(priced.slot);
             return;
         }
         if left == order.open {
@@ -156,12 +162,12 @@ impl StateMachine {
         }
         if self.risk.tracking {
             self.risk
-                .reduced(&self.counted(turn.slot), order.open - left);
+                .reduced(&self.counted(priced.slot), order.open - left);
         }
         let lost = order.open - left - traded;
         if lost != 0 && self.extensions.first.is_kept {
-            self.extensions.first.lose(turn.slot, lost);
+            self.extensions.first.lose(priced.slot, lost);
         }
-        self.pool.fill_held(turn.slot, left, traded);
+        self.pool.fill_held(priced.slot, left, traded);
     }
 }

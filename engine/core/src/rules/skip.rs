@@ -1,7 +1,9 @@
-//! Takes the place of a record that an operator has taken out of the log, because applying it aborts the process.
+//! Stands in for a poison record: one that an operator has skipped because applying it aborts the
+//! process.
 //!
-//! The operator's command is a later record. There it changes nothing: it tells people who took the record out, and why. A
-//! replay applies the same kind in the place of the record itself.
+//! The operator's command is a later record, where it changes nothing and only documents who
+//! skipped the record and why. A replay applies the same kind of record instead of the poison
+//! record.
 
 use crate::rules::options::Options;
 use crate::rules::outbox::Outbox;
@@ -12,8 +14,9 @@ use lockstep_record::event::{EventSink, Refusal, RejectReason};
 use lockstep_record::{Record, SessionId};
 
 impl StateMachine {
-    /// In the place of the record, it rejects the client's request, and disables order entry of that session: otherwise the member
-    /// could send the same order again, and the process would abort again.
+    /// When it stands in for the poison record, rejects the client's request and disables order
+    /// entry for that session. Otherwise the participant could resend the order and abort the
+    /// process again.
     pub(crate) fn skip_record<S: EventSink>(
         &mut self,
         _: &Record<'_>,
@@ -35,7 +38,7 @@ impl StateMachine {
         let mut options = Options::NONE;
         options.user_ref_idx = body.user_ref_idx;
         let number = body.user_ref_num.to_native();
-        if number != 0 && self.day.open && self.take_number(session, number, &options) {
+        if number != 0 && self.day.open && self.consume_number(session, number, &options) {
             let reason = RejectReason::ProcessingError;
             self.reject_request(session, number, &options, reason, out);
         }

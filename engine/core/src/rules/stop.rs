@@ -1,17 +1,17 @@
-//! Stop orders: checks them, lets them wait, and executes them after their trigger.
+//! Stop orders: validates them, holds them, and activates them once they trigger.
 //!
-//! A trade triggers stops. They act after the record that triggered them and before the next record, in the order in
-//! which they were triggered. If a stop trades and triggers others, these join the end of the list, so there is no
-//! recursion. The work limit spreads a long list over several records (`settle.rs`).
+//! A trade triggers stops. They activate after the record that triggered them and before the next
+//! record, in trigger order. Stops that they trigger in turn are appended to the same queue, so
+//! there is no recursion. The work limit spreads a long cascade over several records (`settle.rs`).
 
 use crate::book::Limit;
 use crate::book::pool::{NewOrder, Order};
-use crate::rules::admission::{Admitted, Wanted};
+use crate::rules::admission::{Admitted, OrderRequest};
 use crate::rules::execution::Aggressor;
 use crate::rules::options::{Options, StopKind};
 use crate::rules::outbox::Outbox;
 use crate::state::extension::Extension;
-use crate::state::instrument::{BookMark, Instrument};
+use crate::state::instrument::{BookKind, Instrument};
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::state::registry::PRICE_CEILING;
@@ -26,7 +26,7 @@ impl StateMachine {
     pub(crate) fn check_stop(
         &self,
         instrument: &Instrument,
-        wanted: &Wanted,
+        request: &OrderRequest,
         options: &Options,
     ) -> Result<bool, RejectReason> {
         let tick = instrument.tick_size;
@@ -44,7 +44,7 @@ impl StateMachine {
             }
         };
         let stop = kind != StopKind::None;
-        if right && !(stop && wanted.time_in_force == b'3') {
+        if right && !(stop && request.time_in_force == b'3') {
             Ok(stop)
         } else {
             Err(RejectReason::InvalidPrice)
@@ -72,7 +72,7 @@ impl StateMachine {
     }
 
     #[cold]
-    pub(crate) fn wait(
+    pub(crate) fn hold_stop(
         &mut self,
         order: &Aggressor,
         price: u64,
@@ -120,7 +120,7 @@ impl StateMachine {
         };
         self.stops.add(index, order.instrument.0, trigger, waiting);
         if self.extensions.first.is_kept {
-            self.keep_first_quantity(slot);
+            self.record_initial_quantity(slot);
         }
         if self.risk.tracking {
             self.risk.opened(&self.counted(slot), order.open);
@@ -137,7 +137,7 @@ impl StateMachine {
     }
 
     /// Turns a triggered stop into a normal order with a new order reference.
-    pub(crate) fn act<S: EventSink>(
+    pub(crate) fn activate_stop<S: EventSink>(
         &mut self,
         index: u32,
         instrument: InstrumentId,
@@ -161,12 +161,12 @@ impl StateMachine {
         };
         let session = owner_session(order.owner);
         out.deliver(&mut self.sessions, session, Event::PriorityUpdate(&update));
-        let aggressor = self.returning(instrument, &order, &detail, &extension, price);
+        let aggressor = self.aggressor_from_held(instrument, &order, &detail, &extension, price);
         self.trade_and_rest(&aggressor, &detail, out);
     }
 
-    /// Lets an order which waited outside the book enter it, with its remaining shares.
-    pub(crate) fn returning(
+    /// Builds the aggressor for the remaining quantity of a held order.
+    pub(crate) fn aggressor_from_held(
         &self,
         instrument: InstrumentId,
         order: &Order,
@@ -187,8 +187,8 @@ impl StateMachine {
         }
     }
 
-    /// Builds the same values that the checks gave at entry, but without the trigger. A stop is never immediate and has
-    /// no minimum quantity.
+    /// Rebuilds the admission result of a held order, without the trigger. A stop is never IOC and
+    /// has no minimum quantity.
     fn readmitted(
         &self,
         instrument: InstrumentId,
@@ -210,8 +210,8 @@ impl StateMachine {
             },
             rests_at: (!market).then_some(tick),
             hidden: order.is_hidden(),
-            // Stops act only in continuous trading.
-            book: BookMark::Own,
+            // Stops activate only in continuous trading.
+            book: BookKind::Continuous,
             takes: true,
             post_only: detail.post_only == b'P',
             deadline: extension.deadline,
@@ -222,11 +222,14 @@ impl StateMachine {
         }
     }
 
-    /// Lets a replacement without stop options keep the original's trigger in its present position, if the original is
-    /// waiting.
+    /// If the original is a held stop, a replacement without stop options inherits its current
+    /// trigger.
     pub(crate) fn inherit_stop(&self, options: &mut Options, original: &Detail, time_in_force: u8) {
         let index = original.extension;
-        if index == NONE || !self.stops.holds(index) || options.says_stop() || time_in_force == b'3'
+        if index == NONE
+            || !self.stops.holds(index)
+            || options.has_stop_option()
+            || time_in_force == b'3'
         {
             return;
         }

@@ -1,21 +1,22 @@
-//! Cancels many orders in slices, so that other clients do not wait for all of them.
+//! Incremental mass cancels: cancels many orders in slices, so that other clients are not blocked.
 //!
 //! A Mass Cancel or a lost connection may affect any number of orders. The first slice runs with the request, the
 //! others after the records that follow. Such a cancel in progress is a [`Sweep`]: it cancels exactly the matching
 //! orders that were live when it began, oldest order reference first.
 //!
-//! `census.rs` knows how many orders match. If they are few, the likely places are searched first: the instrument's
-//! orders, or the newest orders of the session. If all are found there, they are cancelled at once.
+//! `order_counts.rs` gives an upper bound on the number of matching orders. If it is small, the
+//! likely candidates are scanned first: the instrument's orders, or the session's newest orders. If
+//! that finds them all, they are cancelled immediately.
 //!
 //! A *withdrawal* (`withdrawal.rs`) is a sweep that visits all sessions, one after another.
 
 use crate::book::pool::{LANES, side_of};
 use crate::rules::outbox::Outbox;
 use crate::state::features::Features;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::session::owner_session;
-use crate::state::sweep::{Sweep, Which};
+use crate::state::sweep::{OrderFilter, Sweep};
 use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
 use lockstep_record::{InstrumentId, SessionId, Side};
@@ -25,27 +26,27 @@ impl StateMachine {
     pub(crate) fn sweep<S: EventSink>(
         &mut self,
         session: SessionId,
-        which: &Which,
+        filter: &OrderFilter,
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
-        if self.cancel_few(session, which, reason, out) {
+        if self.cancel_few(session, filter, reason, out) {
             return;
         }
         let mut sweep = Sweep {
             session,
-            which: *which,
+            filter: *filter,
             reason,
             last_reference: self.last_reference,
             slot: self.sessions.get(session).first_order,
         };
-        let sliced = self.sessions.sweeps.has_room(session, &self.features);
+        let sliced = self.sessions.sweeps.has_capacity(session, &self.features);
         let slice = if sliced {
             self.features.sweep_first
         } else {
             u32::MAX
         };
-        if !self.sweep_on(&mut sweep, slice, 1, out) {
+        if !self.run_sweep(&mut sweep, slice, 1, out) {
             self.sessions.sweeps.add(sweep);
         }
     }
@@ -55,32 +56,33 @@ impl StateMachine {
     fn cancel_few<S: EventSink>(
         &mut self,
         session: SessionId,
-        which: &Which,
+        filter: &OrderFilter,
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) -> bool {
-        let most = self.sessions.census.most(session, which);
+        let most = self.sessions.order_counts.upper_bound(session, filter);
         if most > self.features.sweep_first {
             return false;
         }
         let mut few = core::mem::take(&mut self.sessions.sweeps.few);
         few.clear();
-        let looks = self.features.sweep_first as usize;
-        let meant = |slot: &u32| {
-            owner_session(self.pool.order(*slot).owner) == session && self.is_meant(*slot, which)
+        let scan_limit = self.features.sweep_first as usize;
+        let selected = |slot: &u32| {
+            owner_session(self.pool.order(*slot).owner) == session
+                && self.matches_filter(*slot, filter)
         };
         let found = |slot| (self.details[slot as usize].reference, slot);
-        match which.instrument {
+        match filter.instrument {
             Some(id) => {
-                let near = self.resting(id, which.side).take(looks);
-                few.extend(near.filter(meant).take(most as usize).map(found));
+                let near = self.resting(id, filter.side).take(scan_limit);
+                few.extend(near.filter(selected).take(most as usize).map(found));
             }
             None => {
-                let near = self.newest(session).take(looks);
-                few.extend(near.filter(meant).take(most as usize).map(found));
+                let near = self.newest(session).take(scan_limit);
+                few.extend(near.filter(selected).take(most as usize).map(found));
             }
         }
-        // The census never counts too few, so this means that all were found.
+        // The count is an upper bound, so reaching it means that all were found.
         let all = few.len() == most as usize;
         if all {
             few.sort_unstable();
@@ -100,12 +102,12 @@ impl StateMachine {
     ) -> impl Iterator<Item = u32> + '_ {
         let wanted = side.map(|side| if side == b'B' { Side::Buy } else { Side::Sell });
         let lanes = (0..LANES).filter(move |&lane| wanted.is_none_or(|side| side == side_of(lane)));
-        let ladders = lanes.flat_map(|lane| BookMark::ALL.map(|mark| (mark, lane)));
-        let levels = ladders.flat_map(move |(mark, lane)| {
+        let ladders = lanes.flat_map(|lane| BookKind::ALL.map(|book_kind| (book_kind, lane)));
+        let levels = ladders.flat_map(move |(book_kind, lane)| {
             let next = move |last: Option<u32>| {
                 let level = self
                     .pool
-                    .next_level(self.instruments.book(id, mark), lane, last);
+                    .next_level(self.instruments.book(id, book_kind), lane, last);
                 level.map(|(level, _)| level)
             };
             core::iter::successors(next(None), move |&level| next(Some(level)))
@@ -129,7 +131,7 @@ impl StateMachine {
                 sweep_cancel_cost,
                 ..
             } = self.features;
-            if self.sweep_on(&mut sweep, sweep_slice, sweep_cancel_cost, out) {
+            if self.run_sweep(&mut sweep, sweep_slice, sweep_cancel_cost, out) {
                 self.sessions.sweeps.queue.remove(0);
             } else {
                 self.sessions.sweeps.queue[0] = sweep;
@@ -146,7 +148,7 @@ impl StateMachine {
     }
 
     /// Continues a sweep. Returns whether it is complete.
-    pub(crate) fn sweep_on<S: EventSink>(
+    pub(crate) fn run_sweep<S: EventSink>(
         &mut self,
         sweep: &mut Sweep,
         slice: u32,
@@ -154,7 +156,12 @@ impl StateMachine {
         out: &mut Outbox<'_, S>,
     ) -> bool {
         let mut left = slice;
-        if self.sessions.census.most(sweep.session, &sweep.which) == 0 {
+        if self
+            .sessions
+            .order_counts
+            .upper_bound(sweep.session, &sweep.filter)
+            == 0
+        {
             return true;
         }
         loop {
@@ -179,7 +186,12 @@ impl StateMachine {
             if self.is_swept_by(slot, sweep) {
                 self.cancel_live(slot, sweep.reason, out);
                 cost = cancel_cost;
-                if self.sessions.census.most(sweep.session, &sweep.which) == 0 {
+                if self
+                    .sessions
+                    .order_counts
+                    .upper_bound(sweep.session, &sweep.filter)
+                    == 0
+                {
                     return true;
                 }
             }
@@ -194,13 +206,13 @@ impl StateMachine {
 
     fn is_swept_by(&self, slot: u32, sweep: &Sweep) -> bool {
         match sweep.is_withdrawal() {
-            true => self.has_no_older_form(slot),
-            false => self.is_meant(slot, &sweep.which),
+            true => self.is_feature_only(slot),
+            false => self.matches_filter(slot, &sweep.filter),
         }
     }
 
-    /// Cancels an order which is about to get a new order reference, if a sweep has yet to reach it. With the new
-    /// reference it would escape the sweep. Returns whether it was cancelled.
+    /// Cancels an order that is about to get a new order reference, if a sweep has yet to reach it.
+    /// With the new reference it would escape the sweep. Returns whether it was cancelled.
     #[cold]
     pub(crate) fn is_swept<S: EventSink>(&mut self, slot: u32, out: &mut Outbox<'_, S>) -> bool {
         let session = owner_session(self.pool.order(slot).owner);

@@ -1,7 +1,7 @@
 //! Starts a new timeline after a recovery that may have lost acknowledged records (docs/decisions/0054).
 //!
-//! **Invariant:** between the fork and this record nothing is sent and no number is given out. Orders, positions, trading states
-//! and user reference numbers do not change.
+//! **Invariant:** between the fork and this record nothing is sent and no number is assigned.
+//! Orders, positions, trading states and user reference numbers do not change.
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
@@ -11,7 +11,7 @@ use lockstep_record::session_name::TIMELINE_MAX;
 use lockstep_record::{FIRST_NUMBER_MAX, Record, SessionName};
 
 impl StateMachine {
-    /// The term has just begun, so no session is connected.
+    /// Starts the timeline. The term has just begun, so no session is connected.
     pub(crate) fn start_timeline<S: EventSink>(
         &mut self,
         _: &Record<'_>,
@@ -50,8 +50,9 @@ impl StateMachine {
     }
 }
 
-/// The number before the first one of a new timeline. `first` comes from the wall clock. If the log is past it already, the clock
-/// was wrong at some time, and a wide random gap takes its place.
+/// The number that precedes the first one of a new timeline. `first` comes from the wall clock. If
+/// the log is already past it, the clock was wrong at some point, and a wide random gap is used
+/// instead.
 fn last_before(first: u64, last: u64, timeline: u32) -> u64 {
     if first > last.saturating_add(1) {
         first - 1

@@ -2,7 +2,7 @@
 
 use crate::book::pool::NewOrder;
 use crate::rules::admission::Admitted;
-use crate::rules::collar::Left;
+use crate::rules::collar::Remainder;
 use crate::rules::execution::{Aggressor, Outcome};
 use crate::rules::outbox::Outbox;
 use crate::state::extension::Extension;
@@ -15,7 +15,7 @@ use lockstep_record::FirmId;
 use lockstep_record::event::{CancelReason, Canceled, Event, EventSink};
 
 impl StateMachine {
-    /// Lets an order trade. What is left rests in the book or is cancelled.
+    /// Matches an order, then rests or cancels the remainder.
     #[inline(always)]
     pub(crate) fn trade_and_rest<S: EventSink>(
         &mut self,
@@ -26,16 +26,16 @@ impl StateMachine {
         self.touch(order.instrument);
         if !order.admitted.takes {
             let whole = Outcome::untraded(order);
-            return self.come_to_rest(order, whole, CancelReason::ImmediateOrCancel, detail, out);
+            return self.rest_remainder(order, whole, CancelReason::ImmediateOrCancel, detail, out);
         }
         if order.admitted.post_only && self.would_take(order) {
-            return self.meet_post_only(order, detail, out);
+            return self.handle_post_only(order, detail, out);
         }
         if self.instruments.get(order.instrument).collared {
             return self.trade_in_collar(order, detail, out);
         }
         let outcome = self.execute(order, detail, out);
-        self.come_to_rest(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
+        self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
     }
 
     #[cold]
@@ -47,17 +47,17 @@ impl StateMachine {
     ) {
         let (outcome, left) = self.execute_in_collar(order, detail, out);
         match left {
-            Left::Usual => {
-                self.come_to_rest(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
+            Remainder::Normal => {
+                self.rest_remainder(order, outcome, CancelReason::ImmediateOrCancel, detail, out);
             }
-            Left::Canceled(reason) => {
+            Remainder::Canceled(reason) => {
                 if self.active.is_guarded && reason == CancelReason::MarketCollar {
                     self.count_order_event(Guarded::CollarCancels, order, order.admitted.limit);
                 }
-                self.cancel_entering(order, outcome.left, reason, out);
+                self.cancel_remainder(order, outcome.left, reason, out);
             }
-            Left::Called => {
-                self.come_to_rest(order, outcome, CancelReason::MarketCollar, detail, out);
+            Remainder::Auction => {
+                self.rest_remainder(order, outcome, CancelReason::MarketCollar, detail, out);
                 if self.active.is_guarded {
                     self.count_order_event(
                         Guarded::VolatilityAuctions,
@@ -70,9 +70,9 @@ impl StateMachine {
         }
     }
 
-    /// Puts the rest of an order into the book, or cancels it if it may not rest.
+    /// Rests the remainder of an order, or cancels it if it may not rest.
     #[inline(always)]
-    pub(crate) fn come_to_rest<S: EventSink>(
+    pub(crate) fn rest_remainder<S: EventSink>(
         &mut self,
         order: &Aggressor,
         outcome: Outcome,
@@ -90,10 +90,10 @@ impl StateMachine {
             return;
         }
         if limited {
-            return self.cancel_entering(order, left, CancelReason::WorkLimit, out);
+            return self.cancel_remainder(order, left, CancelReason::WorkLimit, out);
         }
         let Some(tick) = order.admitted.rests_at else {
-            return self.cancel_entering(order, left, reason, out);
+            return self.cancel_remainder(order, left, reason, out);
         };
         let shown = match order.admitted.max_floor {
             // In an auction a reserve order takes part with its whole quantity.
@@ -111,8 +111,9 @@ impl StateMachine {
             .instruments
             .book_mut(order.instrument, order.admitted.book);
         if self.pool.lacks_level(book, order.admitted.lane(), tick) {
-            // Only a stop can find no price level here. For all other orders this was checked at entry.
-            return self.cancel_entering(order, left, CancelReason::System, out);
+            // Only a triggered stop can run out of price levels here. All other orders were checked
+            // at entry.
+            return self.cancel_remainder(order, left, CancelReason::System, out);
         }
         let slot = self.pool.rest(book, order.admitted.side, tick, &new);
         self.details[slot as usize] = *detail;
@@ -122,7 +123,7 @@ impl StateMachine {
             self.extend(slot, order, left - shown);
         }
         if self.extensions.first.is_kept {
-            self.keep_first_quantity(slot);
+            self.record_initial_quantity(slot);
         }
         if self.risk.tracking {
             let counted = self.counted_at_rest(slot, order, detail.firm(), tick);
@@ -130,7 +131,8 @@ impl StateMachine {
         }
     }
 
-    /// How an order that has just come to rest counts against limits. Uses the known price instead of searching for it.
+    /// The contribution of a newly resting order to the risk totals. Uses the known price instead
+    /// of looking it up.
     #[inline(always)]
     fn counted_at_rest(&self, slot: u32, order: &Aggressor, firm: FirmId, tick: u32) -> Counted {
         if !order.admitted.takes || order.admitted.peg {
@@ -169,9 +171,9 @@ impl StateMachine {
         self.extensions.link(detail.extension, order.instrument);
     }
 
-    /// Cancels the rest of an accepted order which may not rest.
+    /// Cancels the remainder of an accepted order that may not rest.
     #[inline(never)]
-    pub(crate) fn cancel_entering<S: EventSink>(
+    pub(crate) fn cancel_remainder<S: EventSink>(
         &mut self,
         order: &Aggressor,
         quantity: u32,

@@ -1,9 +1,9 @@
-//! Changes an instrument's trading state, and does what follows from it: auctions and cancels.
+//! Changes an instrument's trading state, and runs the resulting auctions and cancels.
 //!
-//! `docs/matching.md`, "Trading states", says which orders each state allows.
+//! `docs/matching.md`, "Trading states", lists the orders that each state allows.
 
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::{DAY_MS, RANDOM_END_MS_MAX};
 use crate::state::trading_state::TradingState;
@@ -66,8 +66,8 @@ impl StateMachine {
         }
     }
 
-    /// Changes the trading state and does what follows from it. Before continuous trading, and when an auction ends in
-    /// a close, the book is uncrossed. Then orders which could trade only in this auction are cancelled.
+    /// Changes the trading state. Before continuous trading, and when an auction ends in a close,
+    /// the book is uncrossed. Then the unfilled auction-only orders are cancelled.
     pub(crate) fn enter_state<S: EventSink>(
         &mut self,
         id: InstrumentId,
@@ -81,7 +81,8 @@ impl StateMachine {
         let ends_call = to == Trading || (to == Closed && from.is_auction());
         let mut uncrosses = ends_call && self.day.open && self.is_crossed(id, from);
         if uncrosses && out.after_outage {
-            // Nobody could cancel or add an order during the outage, so the operator decides what comes next.
+            // Participants could not cancel or enter orders during the outage, so halt and let the
+            // operator decide.
             uncrosses = false;
             to = Halted;
             if from == to {
@@ -89,14 +90,14 @@ impl StateMachine {
             }
         }
         if uncrosses || to.accumulates() {
-            self.unfold_reserves(id);
+            self.expose_reserves(id);
         }
         if uncrosses {
             self.uncross(id, from, out);
         }
         self.cancel_auction_only(id, from, to, out);
         if !to.accumulates() && (uncrosses || from.accumulates()) {
-            self.fold_reserves(id, out);
+            self.hide_reserves(id, out);
         }
         self.instruments.get_mut(id).state = to;
         out.control(&Control::InstrumentState {
@@ -105,15 +106,16 @@ impl StateMachine {
         });
         self.begin_call(id, to, out);
         if to == Trading {
-            // Stops that the uncrossing triggered act after this, and pegged orders trade: also with hidden orders that came
-            // during an auction, if the quote is the same as before it.
+            // Stops that the uncrossing triggered activate next. Pegged orders are matched again
+            // even if the quote is unchanged, because hidden orders may have arrived during the
+            // auction.
             self.pegs.unsettle(id.0);
             self.touched.add(id.0);
         }
     }
 
-    /// Cancels the orders for auctions only: those for the auction that ends, or all when the instrument closes.
-    /// Displayed bids come first, then displayed asks, then hidden ones; best price first, then the oldest.
+    /// Cancels the auction-only orders of the auction that ends, or all of them when the instrument
+    /// closes: displayed bids, displayed asks, then hidden orders, each in price-time order.
     fn cancel_auction_only<S: EventSink>(
         &mut self,
         id: InstrumentId,
@@ -130,25 +132,25 @@ impl StateMachine {
         };
         if matches!(to, Trading | Closed) {
             let reason = unfilled(to == Trading || from.is_auction());
-            self.cancel_book(id, BookMark::Call, reason, out);
+            self.cancel_book(id, BookKind::Call, reason, out);
         }
         if to == Closed || (to == Trading && from == ClosingAuction) {
             let reason = unfilled(from == ClosingAuction);
-            self.cancel_book(id, BookMark::Close, reason, out);
+            self.cancel_book(id, BookKind::Close, reason, out);
         }
     }
 
     pub(crate) fn cancel_book<S: EventSink>(
         &mut self,
         id: InstrumentId,
-        mark: BookMark,
+        book_kind: BookKind,
         reason: CancelReason,
         out: &mut Outbox<'_, S>,
     ) {
         for lane in 0..crate::book::pool::LANES {
             while let Some((level, _)) =
                 self.pool
-                    .next_level(self.instruments.book(id, mark), lane, None)
+                    .next_level(self.instruments.book(id, book_kind), lane, None)
             {
                 let first = self.pool.level(level).head;
                 debug_assert!(first != NONE);

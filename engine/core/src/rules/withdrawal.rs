@@ -1,49 +1,52 @@
-//! Cancels the orders that have no older form, after the feature that knows their kind was taken back.
+//! Cancels *feature-only* orders, which cannot exist without their feature, after that feature is
+//! reverted.
 //!
-//! Only `professional_customers` has such orders. Some are cancelled with the record that takes the feature back, the others in
-//! slices after the records that follow, because all live orders must be visited (`sweep.rs`). Between days, when nothing can
-//! be reported, they stay until the next day opens.
+//! Only `professional_customers` has such orders. The record that reverts the feature cancels the
+//! first slice, and the following records cancel the rest, because all live orders must be visited
+//! (`sweep.rs`). Between days, when nothing can be reported, the orders stay until the next day
+//! opens.
 
 use crate::rules::outbox::Outbox;
 use crate::state::machine::StateMachine;
 use crate::state::registry::{Feature, PROFESSIONAL_CUSTOMERS};
-use crate::state::sweep::{Sweep, Which};
+use crate::state::sweep::{OrderFilter, Sweep};
 use crate::table::NONE;
 use lockstep_record::SessionId;
 use lockstep_record::event::{CancelReason, EventSink};
 
-/// The customer type that only the feature knows.
+/// The customer type that requires the feature `professional_customers`.
 pub(crate) const PROFESSIONAL: u8 = b'P';
 
 impl Feature {
-    /// Returns whether there are orders that only this feature knows.
-    pub fn has_own_orders(&self) -> bool {
+    /// Returns whether some orders can exist only while this feature is active.
+    pub fn has_feature_only_orders(&self) -> bool {
         self.number == PROFESSIONAL_CUSTOMERS
     }
 }
 
 impl StateMachine {
-    pub(crate) fn has_no_older_form(&self, slot: u32) -> bool {
+    pub(crate) fn is_feature_only(&self, slot: u32) -> bool {
         self.details[slot as usize].customer_type == PROFESSIONAL
     }
 
-    /// Begins to cancel these orders if the feature is not active, by session, oldest order reference first.
+    /// Starts cancelling the feature-only orders if their feature is inactive, by session, oldest
+    /// order reference first.
     #[cold]
     pub(crate) fn withdraw_orders<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
-        let has_any = self.extensions.has_featured;
+        let has_any = self.extensions.has_feature_only_orders;
         if self.features.professional_customers || !self.day.open || !has_any {
             return;
         }
-        self.extensions.has_featured = false;
+        self.extensions.has_feature_only_orders = false;
         self.sessions.sweeps.end_withdrawal();
         let mut sweep = Sweep {
             session: SessionId::NONE,
-            which: Which::ALL,
+            filter: OrderFilter::ALL,
             reason: CancelReason::Withdrawn,
             last_reference: self.last_reference,
             slot: NONE,
         };
-        if !self.sweep_on(&mut sweep, self.features.sweep_first, 1, out) {
+        if !self.run_sweep(&mut sweep, self.features.sweep_first, 1, out) {
             self.sessions.sweeps.add(sweep);
         }
     }

@@ -1,5 +1,5 @@
-//! Which features are active, since when, what guards them, and which changes wait for their time. The values are in
-//! `Features`.
+//! Which features are active and since when, their guards, and their planned changes. The values
+//! are in `Features`.
 
 use crate::state::features::Features;
 use crate::state::guard::{Exceeded, Guards};
@@ -9,7 +9,7 @@ use alloc::vec::Vec;
 use lockstep_record::{InstrumentId, Sequence, Timestamp};
 use sha2::{Digest as _, Sha256};
 
-/// Stands for a change that takes effect when the next day opens.
+/// Sentinel time of a change that takes effect when the next day opens.
 pub const WITH_THE_DAY: Timestamp = Timestamp(0);
 
 const NEVER: Timestamp = Timestamp(u64::MAX);
@@ -21,19 +21,19 @@ pub struct Since {
     pub timestamp: Timestamp,
 }
 
-/// What is in force again when the last change of a feature is taken back.
+/// What a revert of a feature's last change restores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub enum Earlier {
     /// The feature was not active before.
     #[default]
     Inactive,
     Value(u64),
-    /// The last change was taken back already. Nothing is known of the ones before it.
+    /// The last change has already been reverted. Earlier values are not stored.
     Restored,
 }
 
 impl Earlier {
-    /// The venue's value before the last change. `None` if that change was reverted already.
+    /// The venue's value before the last change. `None` if that change has already been reverted.
     pub fn value(self, feature: &Feature) -> Option<u64> {
         match self {
             Self::Inactive => Some(feature.default),
@@ -47,16 +47,16 @@ impl Earlier {
 pub struct Active {
     pub since: Since,
     pub guards: Guards,
-    /// True if the feature keeps its value for ever. Then it has no guards.
+    /// True if the value is permanent. A final feature has no guards.
     pub is_final: bool,
     pub earlier: Earlier,
     /// An activation set this value, and no value of the feature has changed since, for the venue or for an instrument.
     pub is_latest: bool,
 }
 
-/// The value of a feature for one instrument.
+/// A per-instrument override of a feature's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct OwnValue {
+pub struct Override {
     pub feature: &'static Feature,
     pub instrument: InstrumentId,
     pub value: u64,
@@ -67,13 +67,13 @@ pub struct OwnValue {
     pub is_latest: bool,
 }
 
-/// Highest number of such values in a venue.
-pub const OWN_VALUES_MAX: usize = 1_024;
+/// Maximum number of overrides in a venue.
+pub const OVERRIDES_MAX: usize = 1_024;
 
-/// A change that waits for its time.
+/// A change that is planned for a later time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Planned {
-    /// `None`: the feature is taken back.
+    /// `None` reverts the feature.
     pub value: Option<u64>,
     /// [`WITH_THE_DAY`], or a time.
     pub at: Timestamp,
@@ -83,32 +83,33 @@ pub struct Planned {
 }
 
 impl Planned {
-    /// Whether it takes effect no later than a change that is planned for `at`. When the day opens is not known, so an opening
-    /// and a time have no order.
+    /// Whether it takes effect no later than a change planned for `at`. The time of the day open is
+    /// unknown, so a change at the open and a change at a fixed time are unordered.
     pub(crate) fn is_due_by(&self, at: Option<Timestamp>) -> bool {
         at.is_some_and(|at| (self.at == WITH_THE_DAY) == (at == WITH_THE_DAY) && self.at <= at)
     }
 }
 
-/// What is known of one feature besides its value.
+/// The state of one feature, apart from its value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FeatureState {
     pub active: Option<Active>,
     pub planned: Option<Planned>,
 }
 
-/// The state of each feature, by its place in the registry.
+/// The state of each feature, by its index in the registry.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub(crate) struct ActiveFeatures {
-    /// Boxed: with its guards it takes many kilobytes, and a start moves the state machine through a dozen stack frames.
+    /// Boxed because the guards take many kilobytes, and startup moves the state machine through a
+    /// dozen stack frames.
     all: Box<[FeatureState; REGISTRY.len()]>,
-    /// Values of instruments, by feature and instrument. No plain order searches them.
-    own: Vec<OwnValue>,
+    /// Overrides, sorted by feature and instrument. The fast path does not search them.
+    own: Vec<Override>,
     /// When the next change is due. Calculated from the changes.
     pub next: Timestamp,
     /// Whether any active feature has guards.
     pub is_guarded: bool,
-    /// Acted on, and cleared, when the present record is complete.
+    /// Handled and cleared when the current record is complete.
     pub exceeded: Exceeded,
     #[cfg(feature = "future")]
     pub orders: u32,
@@ -154,7 +155,8 @@ impl ActiveFeatures {
         self.all[feature.number as usize - 1].active.as_mut()
     }
 
-    /// Call this before any value of the feature changes: no earlier change is the latest one then.
+    /// Marks all earlier changes as no longer the latest. Call it before any value of the feature
+    /// changes.
     pub fn supersede(&mut self, feature: &Feature) {
         if let Some(active) = self.active_mut(feature) {
             active.is_latest = false;
@@ -170,38 +172,44 @@ impl ActiveFeatures {
         all.filter(|(_, state)| **state != FeatureState::default())
     }
 
-    pub fn own_values(&self) -> &[OwnValue] {
+    pub fn own_values(&self) -> &[Override] {
         &self.own
     }
 
-    fn place(&self, feature: &Feature, instrument: InstrumentId) -> Result<usize, usize> {
-        let key = |own: &OwnValue| (own.feature.number, own.instrument);
+    fn search(&self, feature: &Feature, instrument: InstrumentId) -> Result<usize, usize> {
+        let key = |own: &Override| (own.feature.number, own.instrument);
         self.own
             .binary_search_by_key(&(feature.number, instrument), key)
     }
 
-    /// An instrument's own value of a feature.
-    pub fn own(&self, feature: &Feature, instrument: InstrumentId) -> Option<&OwnValue> {
-        self.place(feature, instrument).ok().map(|at| &self.own[at])
+    /// An instrument's override of a feature.
+    pub fn own(&self, feature: &Feature, instrument: InstrumentId) -> Option<&Override> {
+        self.search(feature, instrument)
+            .ok()
+            .map(|at| &self.own[at])
     }
 
-    /// Sets an instrument's own value. Returns whether there was room.
-    pub fn set_own(&mut self, own: OwnValue) -> bool {
-        match self.place(own.feature, own.instrument) {
+    /// Sets an override. Returns false if `OVERRIDES_MAX` is reached.
+    pub fn set_override(&mut self, own: Override) -> bool {
+        match self.search(own.feature, own.instrument) {
             Ok(at) => self.own[at] = own,
-            Err(_) if self.own.len() == OWN_VALUES_MAX => return false,
+            Err(_) if self.own.len() == OVERRIDES_MAX => return false,
             Err(at) => self.own.insert(at, own),
         }
         true
     }
 
-    pub fn remove_own(&mut self, feature: &Feature, instrument: InstrumentId) -> Option<OwnValue> {
-        let at = self.place(feature, instrument).ok()?;
+    pub fn remove_override(
+        &mut self,
+        feature: &Feature,
+        instrument: InstrumentId,
+    ) -> Option<Override> {
+        let at = self.search(feature, instrument).ok()?;
         Some(self.own.remove(at))
     }
 
-    /// Removes the values of instruments for which `stays` is false.
-    pub fn retain_own(&mut self, stays: impl FnMut(&OwnValue) -> bool) {
+    /// Removes the overrides for which `stays` returns false.
+    pub fn retain_overrides(&mut self, stays: impl FnMut(&Override) -> bool) {
         self.own.retain(stays);
     }
 
@@ -215,25 +223,27 @@ impl ActiveFeatures {
         active.any(|(other, _)| needs(other)) || self.own.iter().any(|own| needs(own.feature))
     }
 
-    /// Calculates up to which quantity and price an order needs no search for its instrument's own value.
-    pub fn pass(&self, features: &mut Features) {
+    /// Computes the fast-path limits: the quantity and price up to which an order needs no override
+    /// lookup.
+    pub fn set_fast_limits(&self, features: &mut Features) {
         let least = |number: u32, of_venue: u64| {
             let own = self.own.iter().filter(|own| own.feature.number == number);
             own.map(|own| own.value).fold(of_venue, u64::min)
         };
-        features.quantity_passes = least(QUANTITY_MAX, u64::from(features.quantity_max)) as u32;
-        features.price_passes = least(PRICE_MAX, features.price_max);
+        features.fast_quantity_max = least(QUANTITY_MAX, u64::from(features.quantity_max)) as u32;
+        features.fast_price_max = least(PRICE_MAX, features.price_max);
     }
 
-    /// The time of the next change, if one waits for a time.
+    /// The time of the next change that is planned for a fixed time.
     pub fn next_change(&self) -> Option<Timestamp> {
         (self.next != NEVER).then_some(self.next)
     }
 
-    /// Names the set of active features with their values, and of planned changes; 0 if there is neither. The first 8
-    /// bytes of SHA-256 over 28 bytes for each feature, by number: `u32 number · u64 value · u64 planned value · u64 its
-    /// time`, all ones where there is none, little-endian. Bit 31 of the number marks a final feature. Then the same for
-    /// each value of an instrument: `u32 number with bit 30 · u64 value · u64 instrument · u64 all ones`.
+    /// A hash of the active features with their values, and of the planned changes; 0 if there are
+    /// none. It is the first 8 bytes of SHA-256 over 28 bytes per feature, by number: `u32 number ·
+    /// u64 value · u64 planned value · u64 planned time`, little-endian, all ones where absent. Bit
+    /// 31 of the number marks a final feature. Each override follows as `u32 number with bit 30 ·
+    /// u64 value · u64 instrument · u64 all ones`.
     pub fn set_version(&self, features: &Features) -> u64 {
         let mut hash = Sha256::new();
         let mut is_empty = true;

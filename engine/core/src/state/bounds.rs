@@ -1,5 +1,5 @@
-//! The venue's bounds, which are in the log and can cause rejects, and the capacity of this process, which is not in
-//! the log.
+//! The venue's capacity limits, which are in the log and can cause rejects, and the capacity of
+//! this process, which is not in the log.
 
 use crate::book::{LEVELS_MAX, ORDERS_MAX};
 use crate::state::registry::{Feature, REGISTRY};
@@ -14,7 +14,8 @@ pub const SESSIONS_MAX: u32 = (1 << 24) - 1;
 /// Highest firm id: an order stores it in 16 bits.
 pub const FIRMS_MAX: u32 = 65_535;
 
-/// What this process can hold, and what its program has. The node refuses a log that needs more.
+/// The maximum table sizes of this process, and the features of its binary. The node refuses a log
+/// that needs more.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Capacity {
     /// Live orders in all books.
@@ -30,12 +31,13 @@ pub struct Capacity {
     pub trades_max: u32,
     /// Market-maker protections over all sessions.
     pub protections_max: u32,
-    /// Number of the last feature that the program has. Only the simulator lowers it, for nodes of earlier releases.
+    /// Number of the last feature that the binary supports. Only the simulator lowers it, to model
+    /// earlier releases.
     pub features_max: u32,
 }
 
 impl Default for Capacity {
-    /// Nothing is allocated for the capacity: memory is allocated for the log's bounds.
+    /// The capacity itself allocates nothing: memory is allocated for the log's [`Bounds`].
     fn default() -> Self {
         Self {
             open_orders_max: 1 << 26,
@@ -52,14 +54,14 @@ impl Default for Capacity {
 }
 
 impl Capacity {
-    /// The feature with this number and name, if the program has it.
+    /// The feature with this number and name, if the binary supports it.
     pub(crate) fn feature(&self, number: u32, name: &[u8]) -> Option<&'static Feature> {
         let feature = Feature::of_number(number).filter(|_| number <= self.features_max);
         feature.filter(|feature| feature.name.as_bytes() == name)
     }
 }
 
-/// The log's bounds; all 0 before the first `SetBounds`.
+/// The venue's capacity limits, as set in the log; all 0 before the first `SetBounds`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Bounds {
     pub open_orders_max: u32,
@@ -80,7 +82,7 @@ impl Bounds {
         }
     }
 
-    /// Each bound with its name, its highest possible value and what the process can hold.
+    /// Each limit as (name, value, hard maximum, capacity of the process).
     fn rows(&self, capacity: &Capacity) -> [(&'static str, u32, u32, u32); 5] {
         [
             (
@@ -111,8 +113,8 @@ impl Bounds {
         ]
     }
 
-    /// Returns whether these bounds may follow `before`: none may be 0, above its highest possible value, or lower than
-    /// before.
+    /// Returns whether these limits may replace `before`: none may be 0, above its hard maximum, or
+    /// lower than before.
     pub(crate) fn may_follow(&self, before: &Self) -> bool {
         let any = Capacity::default();
         let now = self.rows(&any);
@@ -122,7 +124,7 @@ impl Bounds {
             .all(|(now, then)| (1..=now.2).contains(&now.1) && now.1 >= then.1)
     }
 
-    /// The first bound that a process of this capacity cannot hold: (name, wanted, possible).
+    /// The first limit that exceeds the capacity of the process, as (name, value, capacity).
     pub(crate) fn beyond(&self, capacity: &Capacity) -> Option<(&'static str, u32, u32)> {
         let row = self.rows(capacity).into_iter().find(|row| row.1 > row.3)?;
         Some((row.0, row.1, row.3))

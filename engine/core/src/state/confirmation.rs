@@ -1,10 +1,10 @@
-//! Whether a change of the rules needs a second operator, and the change that waits for one.
+//! Whether a rule change needs a second operator, and the change that awaits confirmation.
 
 use crate::state::active::Since;
 use lockstep_record::{RECORD_LENGTH_MAX, Record};
 
-/// Longest record that can wait: any record. A later feature may have a long value, and then a program without that feature
-/// must keep the record too.
+/// Maximum length of a pending record: that of any record. A later feature may have a long value,
+/// and a binary without that feature must store its record too.
 pub const RECORD_MAX: usize = RECORD_LENGTH_MAX;
 
 /// Memory for a record, aligned as in the log.
@@ -21,16 +21,20 @@ pub struct Asked {
 }
 
 impl Asked {
-    /// `None`: the bytes are no record, or too many.
+    /// Returns `None` unless `bytes` is exactly one record of at most `RECORD_MAX` bytes.
     pub fn new(bytes: &[u8], since: Since) -> Option<Self> {
-        let mut asked = Self {
+        let mut pending = Self {
             bytes: Bytes([0; RECORD_MAX]),
             length: bytes.len(),
             since,
         };
-        asked.bytes.0.get_mut(..bytes.len())?.copy_from_slice(bytes);
-        let is_record = asked.parse().is_some_and(|(_, rest)| rest.is_empty());
-        is_record.then_some(asked)
+        pending
+            .bytes
+            .0
+            .get_mut(..bytes.len())?
+            .copy_from_slice(bytes);
+        let is_record = pending.parse().is_some_and(|(_, rest)| rest.is_empty());
+        is_record.then_some(pending)
     }
 
     fn parse(&self) -> Option<(Record<'_>, &[u8])> {
@@ -40,7 +44,7 @@ impl Asked {
     pub fn record(&self) -> Record<'_> {
         match self.parse() {
             Some((record, _)) => record,
-            None => unreachable!("it was a record when it was taken"),
+            None => unreachable!("the record was validated on construction"),
         }
     }
 }
@@ -48,5 +52,5 @@ impl Asked {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Confirmation {
     pub is_needed: bool,
-    pub asked: Option<Asked>,
+    pub pending: Option<Asked>,
 }

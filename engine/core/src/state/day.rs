@@ -1,14 +1,14 @@
 //! The trading day, and the conversion of times of day in schedules to timestamps.
 //!
-//! The node that opens a day knows the venue's time zone and calendar. The log holds the result, so that a replay needs
-//! neither.
+//! The node that opens a day applies the venue's time zone and calendar. The log holds the result,
+//! so that a replay needs neither.
 
 use crate::state::schedule::DAY_MS;
 use lockstep_record::Timestamp;
 
 const NS_PER_MS: u64 = 1_000_000;
 
-/// Index of the first scheduled time which an early close moves.
+/// Index of the first scheduled time that an early close moves.
 const CLOSING: usize = 3;
 
 /// The times of the trading day `date`.
@@ -22,7 +22,7 @@ pub(crate) struct DayTimes {
     pub evening_from: u64,
     /// Times of day from this one on are on the evening before the date; all ones = none.
     pub evening_ms: u32,
-    /// The closing auction and the close are earlier by this time.
+    /// How much earlier the closing auction and the close take place.
     pub early_ms: u32,
 }
 

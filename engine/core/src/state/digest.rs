@@ -1,8 +1,8 @@
 //! The digest: a running checksum of every field of every event and control, in order.
 //!
-//! Replicas compare it to find out whether they differ. It is not safe against deliberate manipulation. The words of an
-//! event are multiplied in pairs with keys for their positions, so that only one multiplication for each event waits
-//! for the previous event.
+//! Replicas compare it to detect divergence. It is not cryptographic. The words of an event are
+//! multiplied in pairs with per-position keys, so that only one multiplication per event depends on
+//! the previous event.
 
 use lockstep_record::event::{
     Accepted, ConnectionEnd, Control, Delivery, Event, OrderTerms, Replaced, UserRef,
@@ -12,7 +12,7 @@ use lockstep_record::{ConnectionEpoch, Gateway, SessionId};
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Digest(pub u64);
 
-/// Keys of the positions: odd words without structure (hexadecimal digits of pi).
+/// Per-position keys: odd words from the hexadecimal digits of pi.
 const KEYS: [u64; 16] = [
     0x243F_6A88_85A3_08D3,
     0x1319_8A2E_0370_7345,
@@ -88,7 +88,7 @@ impl Digest {
 
     #[inline(always)]
     pub fn event(&mut self, to: &Delivery, event: &Event<'_>) {
-        let place = mix(
+        let address = mix(
             u64::from(to.session.0) << 40 ^ to.number.0 ^ KEYS[15],
             to.time_ns ^ KEYS[14],
         );
@@ -120,7 +120,7 @@ impl Digest {
             ),
             rare => rare_event(rare),
         };
-        self.absorb(kind, folded ^ place);
+        self.absorb(kind, folded ^ address);
     }
 
     pub fn control(&mut self, control: &Control) {

@@ -1,10 +1,10 @@
-//! Additional data of live orders that have a hidden reserve or an expiry time, and the order in which they expire.
+//! Extra data of live orders that have a hidden reserve or an expiry time, and their expiry heap.
 //!
-//! It is stored apart from the orders, so that plain orders need no memory for it. There is room for a quarter of the
-//! orders that the bounds allow. Nothing here allocates after `grow`.
+//! It is stored apart from the orders, so that plain orders need no memory for it. The capacity is
+//! a quarter of `open_orders_max`. This module does not allocate after `grow`.
 
-use crate::state::first_quantity::FirstQuantities;
-use crate::table::{NONE, grown};
+use crate::state::initial_quantity::InitialQuantities;
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_random::{mix, share};
 use lockstep_record::{InstrumentId, Timestamp};
@@ -12,17 +12,17 @@ use lockstep_record::{InstrumentId, Timestamp};
 /// Additional data of an order with a reserve or a deadline.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Extension {
-    /// When the order expires; 0 = never by itself.
+    /// When the order expires; 0 = no expiry time.
     pub deadline: Timestamp,
     /// OUCH ExpireTime in seconds; 0 = the deadline was given as a date and time.
     pub expire_time: u32,
-    /// OUCH MaxFloor: most shares that are displayed at a time; 0 = all.
+    /// OUCH MaxFloor: the maximum displayed quantity; 0 = fully displayed.
     pub max_floor: u32,
-    /// OUCH RandomReserves: highest difference between a new display and `max_floor`; 0 = none.
+    /// OUCH RandomReserves: the maximum deviation of a refresh from `max_floor`; 0 = none.
     pub random: u32,
-    /// How often the order has displayed new shares.
+    /// Number of random refreshes so far.
     pub refreshed: u32,
-    /// Open shares that are not displayed.
+    /// Open quantity that is not displayed.
     pub reserve: u32,
     /// The price at which a waiting stop or a pegged order counts against limits, in 1/10,000; 0 for other orders.
     pub valuation: u32,
@@ -55,8 +55,8 @@ impl Extension {
         prev: NONE,
     };
 
-    /// Shares that the order would display at its `round`-th refreshment from now, counted from 1, if the reserve is
-    /// large enough.
+    /// The displayed quantity after the `round`-th refresh from now, counted from 1, if the reserve
+    /// is large enough.
     pub fn next_size(&self, draw: &Draw, round: u32) -> u32 {
         if self.random == 0 {
             return self.max_floor;
@@ -70,8 +70,8 @@ impl Extension {
         least.saturating_add(lots.saturating_mul(draw.lot_size))
     }
 
-    /// Returns whether the display size and its random part fit together.
-    pub fn displays_well(&self) -> bool {
+    /// Returns whether the random deviation is smaller than the display quantity.
+    pub fn has_valid_display(&self) -> bool {
         self.random == 0 || self.random < self.max_floor
     }
 
@@ -81,8 +81,8 @@ impl Extension {
     }
 }
 
-/// What the size of a reserve order's next display is calculated from: the day's seed, the order and the number of its
-/// displays. So every node calculates the same, and so does a search that looks ahead.
+/// The inputs of a reserve order's random refresh size: the day's seed and the order, combined with
+/// the refresh count. Every node computes the same size, and so does the minimum-quantity scan.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Draw {
     pub seed: u64,
@@ -119,10 +119,11 @@ pub(crate) struct Extensions {
     /// First and last reserve order of each instrument, by instrument id.
     reserves: Vec<(u32, u32)>,
     /// A field that all live orders have while a feature is active.
-    pub first: FirstQuantities,
-    /// Whether an order of a kind that only a feature knows has come since the last withdrawal (`rules/withdrawal.rs`). If
-    /// not, no search for them is needed. It decides when such a search begins, so it is part of the image.
-    pub has_featured: bool,
+    pub first: InitialQuantities,
+    /// Whether a feature-only order has been entered since the last withdrawal
+    /// (`rules/withdrawal.rs`). If not, no sweep for them is needed. It decides whether such a
+    /// sweep starts, so it is part of the image.
+    pub has_feature_only_orders: bool,
 }
 
 impl Extensions {
@@ -133,33 +134,33 @@ impl Extensions {
             deadlines: Vec::new(),
             live: 0,
             reserves: Vec::new(),
-            first: FirstQuantities::new(),
-            has_featured: false,
+            first: InitialQuantities::new(),
+            has_feature_only_orders: false,
         }
     }
 
-    /// Number of orders which may have an extension, if the bounds allow `open_orders_max` orders.
-    pub const fn room(open_orders_max: u32) -> u32 {
+    /// The number of extensions for a given `open_orders_max`.
+    pub const fn slots_max(open_orders_max: u32) -> u32 {
         open_orders_max.div_ceil(4)
     }
 
     pub fn grow(&mut self, open_orders_max: u32, instruments_max: u32) {
-        grown(
+        grow_table(
             &mut self.reserves,
             instruments_max as usize + 1,
             (NONE, NONE),
         );
         self.first.grow(open_orders_max);
         let from = self.table.len() as u32;
-        let room = Self::room(open_orders_max);
-        grown(&mut self.table, room as usize, Extension::NONE);
-        for index in (from..room).rev() {
+        let slots_max = Self::slots_max(open_orders_max);
+        grow_table(&mut self.table, slots_max as usize, Extension::NONE);
+        for index in (from..slots_max).rev() {
             self.table[index as usize].at = self.free;
             self.free = index;
         }
         self.deadlines
-            .reserve_exact(room as usize - self.deadlines.len());
-        // Writes to the memory that later entries will use, so that no later write waits for it.
+            .reserve_exact(slots_max as usize - self.deadlines.len());
+        // Pre-fault the memory, so that no later push takes a page fault.
         let length = self.deadlines.len();
         let unused = Deadline {
             deadline: Timestamp(0),
@@ -167,7 +168,7 @@ impl Extensions {
             slot: NONE,
             extension: NONE,
         };
-        self.deadlines.resize(room as usize, unused);
+        self.deadlines.resize(slots_max as usize, unused);
         self.deadlines.truncate(length);
     }
 
@@ -198,7 +199,7 @@ impl Extensions {
         self.live
     }
 
-    /// Gives an order an extension. The caller has checked that there is room.
+    /// Gives an order an extension. The caller has checked that one is free.
     pub fn add(&mut self, extension: Extension, reference: u64, slot: u32) -> u32 {
         let index = self.free;
         self.free = self.table[index as usize].at;
@@ -216,12 +217,12 @@ impl Extensions {
                 slot,
                 extension: index,
             });
-            self.rise(self.deadlines.len() - 1);
+            self.sift_up(self.deadlines.len() - 1);
         }
         index
     }
 
-    /// Removes the extension of an order which is no longer live.
+    /// Removes the extension of an order that is no longer live.
     pub fn remove(&mut self, index: u32) -> Extension {
         let extension = self.table[index as usize];
         if extension.instrument != 0 {
@@ -232,8 +233,8 @@ impl Extensions {
             let at = extension.at as usize;
             self.deadlines.swap_remove(at);
             if at < self.deadlines.len() {
-                self.sink(at);
-                self.rise(at);
+                self.sift_down(at);
+                self.sift_up(at);
             }
         }
         self.table[index as usize] = Extension {
@@ -290,19 +291,19 @@ impl Extensions {
         }
     }
 
-    /// Moves shares of an order into its reserve, which must be empty.
+    /// Moves quantity into an order's reserve, which must be empty.
     pub fn hold_back(&mut self, index: u32, reserve: u32) {
         let extension = &mut self.table[index as usize];
         debug_assert!(extension.reserve == 0 && extension.max_floor != 0);
         extension.reserve = reserve;
     }
 
-    /// Lowers a reserve to `reserve` shares.
+    /// Reduces a reserve to `reserve`.
     pub fn set_reserve(&mut self, index: u32, reserve: u32) {
         self.table[index as usize].reserve = reserve;
     }
 
-    /// Displays the next shares of a reserve. Returns how many; 0 if none are left.
+    /// Takes the next display quantity out of a reserve and returns it; 0 if the reserve is empty.
     pub fn refresh(&mut self, index: u32, draw: &Draw) -> u32 {
         let extension = &mut self.table[index as usize];
         let size = extension.next_size(draw, 1);
@@ -322,25 +323,25 @@ impl Extensions {
             .map(|first| (first.deadline, first.slot))
     }
 
-    fn place(&mut self, at: usize, entry: Deadline) {
+    fn set_entry(&mut self, at: usize, entry: Deadline) {
         self.deadlines[at] = entry;
         self.table[entry.extension as usize].at = at as u32;
     }
 
-    fn rise(&mut self, mut at: usize) {
+    fn sift_up(&mut self, mut at: usize) {
         let entry = self.deadlines[at];
         while at != 0 {
             let parent = (at - 1) / 2;
             if self.deadlines[parent] < entry {
                 break;
             }
-            self.place(at, self.deadlines[parent]);
+            self.set_entry(at, self.deadlines[parent]);
             at = parent;
         }
-        self.place(at, entry);
+        self.set_entry(at, entry);
     }
 
-    fn sink(&mut self, mut at: usize) {
+    fn sift_down(&mut self, mut at: usize) {
         let entry = self.deadlines[at];
         loop {
             let left = at * 2 + 1;
@@ -354,17 +355,17 @@ impl Extensions {
             if entry < below {
                 break;
             }
-            self.place(at, below);
+            self.set_entry(at, below);
             at = child;
         }
-        self.place(at, entry);
+        self.set_entry(at, entry);
     }
 
     /// Checks the heap, the positions in it and the totals.
     pub fn check(&self) -> Result<(), &'static str> {
         for (at, entry) in self.deadlines.iter().enumerate() {
             if at != 0 && self.deadlines[(at - 1) / 2] > *entry {
-                return Err("a deadline lies above an earlier one");
+                return Err("the expiry heap is out of order");
             }
             let extension = self.get(entry.extension);
             if extension.at as usize != at || extension.deadline != entry.deadline {

@@ -1,6 +1,6 @@
 //! Firms: a table of their codes by id.
 
-use crate::table::grown;
+use crate::table::grow_table;
 use alloc::vec::Vec;
 use lockstep_record::FirmId;
 
@@ -18,7 +18,7 @@ impl Firms {
     }
 
     pub fn grow(&mut self, firms_max: u32) {
-        grown(&mut self.codes, firms_max as usize + 1, BLANK_FIRM);
+        grow_table(&mut self.codes, firms_max as usize + 1, BLANK_FIRM);
     }
 
     pub fn in_bounds(&self, id: FirmId) -> bool {

@@ -5,9 +5,9 @@
 
 use lockstep_record::{PartTag, Record, Timestamp};
 
-/// Highest number of guards of one feature.
+/// Maximum number of guards per feature.
 pub const GUARDS_MAX: usize = 4;
-/// Highest number of firms that a guard can require, and that it counts separately in one window.
+/// Maximum number of firms that a guard can require, and that it counts separately in one window.
 pub const GUARD_FIRMS_MAX: usize = 8;
 
 /// What a guard counts.
@@ -18,9 +18,9 @@ pub enum Guarded {
     Rejects = b'R',
     /// Orders cancelled because they would have traded beyond a collar.
     CollarCancels = b'C',
-    /// Auctions that a collar called.
+    /// Volatility auctions that a collar triggered.
     VolatilityAuctions = b'V',
-    /// Orders that traded at more than one price, so through the best one.
+    /// Orders that traded through the best price, that is, at more than one price.
     TradesThrough = b'T',
 }
 
@@ -56,7 +56,7 @@ pub struct Guard {
     pub firms: u8,
     /// The guard expires this many ns after it takes effect.
     pub lifetime: u64,
-    /// It reports the excess and leaves the value in force.
+    /// If true, the guard only reports a breach and leaves the value in force.
     pub warn_only: bool,
     /// When it took effect; 0 while its change is only planned.
     pub since: Timestamp,
@@ -87,7 +87,7 @@ impl Guard {
         }
     }
 
-    /// The value of the part.
+    /// Encodes the guard as the value of a record part.
     pub fn bytes(&self) -> [u8; Self::LENGTH] {
         let mut bytes = [0; Self::LENGTH];
         bytes[..8].copy_from_slice(&self.window.to_le_bytes());
@@ -99,7 +99,7 @@ impl Guard {
         bytes
     }
 
-    /// Reads the part of a record. `None`: it is no legal guard.
+    /// Decodes the value of a record part. `None` if it is not a valid guard.
     pub fn read(value: &[u8]) -> Option<Self> {
         let ([window, rest, lifetime], &[warn_only @ (0 | 1)]) = value.as_chunks::<8>() else {
             return None;
@@ -143,7 +143,8 @@ impl Guard {
             (self.start, self.by_firm) = (now, Default::default());
         }
         let was_exceeded = self.is_exceeded();
-        // Slots fill in order. Further firms share one, always the same: they count less, never more.
+        // Slots fill in order. Each further firm shares a fixed slot, which can undercount but
+        // never overcount.
         let mut slots = self.by_firm.iter();
         let at = slots.position(|slot| slot.firm == firm || slot.firm == 0);
         let slot = &mut self.by_firm[at.unwrap_or(firm as usize % GUARD_FIRMS_MAX)];
@@ -155,7 +156,7 @@ impl Guard {
     }
 }
 
-/// The features whose guards the present record has exceeded, as bits by their place in the registry.
+/// The features whose guards the current record has exceeded, as bit sets by registry index.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Exceeded {
     pub any: u32,
@@ -210,13 +211,13 @@ impl Guards {
         Self(self.0.map(|guard| Some(Guard { since, ..guard? })))
     }
 
-    /// Returns whether both have the same bounds, whatever was counted so far.
+    /// Returns whether both have the same parameters, ignoring their counters.
     pub(crate) fn has_bounds_of(&self, other: &Self) -> bool {
         let others = other.iter().map(Guard::bytes);
         self.iter().map(Guard::bytes).eq(others)
     }
 
-    /// Adds a guard from an image. Returns whether there was room.
+    /// Adds a guard from an image. Returns false if `GUARDS_MAX` is reached.
     pub(crate) fn add(&mut self, guard: Guard) -> bool {
         let free = self.0.iter_mut().find(|guard| guard.is_none());
         free.map(|free| *free = Some(guard)).is_some()

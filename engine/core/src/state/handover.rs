@@ -1,4 +1,4 @@
-//! What the leader of a group leaves to the next one. It influences no order.
+//! State that a leader hands over to its successor. It does not influence matching.
 
 use lockstep_record::{Term, Timestamp};
 

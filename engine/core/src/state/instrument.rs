@@ -1,35 +1,35 @@
 //! Instruments: a table by id, and a lookup by symbol.
 
+use crate::book::allocation::Allocation;
 use crate::book::pool::{Book, Order};
-use crate::book::share::Allocation;
 use crate::state::schedule::Phase;
 use crate::state::statistics::Statistics;
 use crate::state::trading_state::TradingState;
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use core::mem::offset_of;
 use lockstep_prefetch::prefetch;
 use lockstep_record::InstrumentId;
 
-/// Which book of an instrument an order is in. Orders for auctions only have books of their own, whose ids are the
-/// instrument's id plus this mark.
+/// Which of an instrument's books an order is in. Auction-only orders have separate books, whose
+/// ids are the instrument id plus this value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u32)]
-pub(crate) enum BookMark {
-    /// The instrument's own book.
-    Own = 0,
-    /// Orders only for the present auction or the next one.
+pub(crate) enum BookKind {
+    /// The continuous book.
+    Continuous = 0,
+    /// Auction-only orders for the current or the next auction.
     Call = 1 << 20,
-    /// Orders only for the closing auction.
+    /// On-close orders.
     Close = 2 << 20,
 }
 
-const MARKS: u32 = 3 << 20;
+const KIND_MASK: u32 = 3 << 20;
 
-const _: () = assert!(crate::state::bounds::INSTRUMENTS_MAX < BookMark::Call as u32);
+const _: () = assert!(crate::state::bounds::INSTRUMENTS_MAX < BookKind::Call as u32);
 
-impl BookMark {
-    pub const ALL: [Self; 3] = [Self::Own, Self::Call, Self::Close];
+impl BookKind {
+    pub const ALL: [Self; 3] = [Self::Continuous, Self::Call, Self::Close];
 
     pub const fn book_id(self, instrument: u32) -> u32 {
         instrument | self as u32
@@ -40,16 +40,16 @@ impl Order {
     /// The instrument of a live order, whichever of its books it is in.
     #[inline(always)]
     pub fn instrument(&self) -> InstrumentId {
-        InstrumentId(self.book() & !MARKS)
+        InstrumentId(self.book() & !KIND_MASK)
     }
 
     /// Which of its instrument's books a live order is in.
     #[inline(always)]
-    pub fn mark(&self) -> BookMark {
-        match self.book() & MARKS {
-            0 => BookMark::Own,
-            mark if mark == BookMark::Call as u32 => BookMark::Call,
-            _ => BookMark::Close,
+    pub fn book_kind(&self) -> BookKind {
+        match self.book() & KIND_MASK {
+            0 => BookKind::Continuous,
+            book_kind if book_kind == BookKind::Call as u32 => BookKind::Call,
+            _ => BookKind::Close,
         }
     }
 }
@@ -70,7 +70,7 @@ pub(crate) struct Instrument {
     pub collared: bool,
     /// True if it has a tick table (`tick.rs`).
     pub banded: bool,
-    /// True if it was removed from trading. It is forgotten when the next day opens.
+    /// True if it was removed from trading. It is deleted when the next day opens.
     pub retired: bool,
     pub allocation: Allocation,
     pub statistics: Statistics,
@@ -133,8 +133,8 @@ impl Instruments {
 
     pub fn grow(&mut self, instruments_max: u32) {
         let from = self.table.len();
-        grown(&mut self.table, instruments_max as usize + 1, UNDEFINED);
-        grown(
+        grow_table(&mut self.table, instruments_max as usize + 1, UNDEFINED);
+        grow_table(
             &mut self.phases,
             instruments_max as usize + 1,
             Phase::new(0),
@@ -145,7 +145,7 @@ impl Instruments {
         }
         let slots = (instruments_max as usize * 2 + 2).next_power_of_two();
         self.symbols.clear();
-        grown(
+        grow_table(
             &mut self.symbols,
             slots,
             SymbolEntry {
@@ -167,8 +167,7 @@ impl Instruments {
         ((product >> 64) as u64 ^ product as u64) as usize & self.symbols.len().wrapping_sub(1)
     }
 
-    /// Prefetches the line where the search for a symbol begins. Returns the place of that line; see
-    /// `apply/look_ahead.rs`.
+    /// Prefetches the home slot of a symbol and returns its index; see `apply/look_ahead.rs`.
     #[inline(always)]
     pub fn warm_symbol(&self, symbol: [u8; 8]) -> u32 {
         let home = self.home(u64::from_le_bytes(symbol));
@@ -176,16 +175,16 @@ impl Instruments {
         home as u32
     }
 
-    /// The instrument in this place of the symbol table. It may have another symbol.
+    /// The instrument in this slot of the symbol table. It may have another symbol.
     #[inline(always)]
-    pub fn glance(&self, home: u32) -> InstrumentId {
+    pub fn peek(&self, home: u32) -> InstrumentId {
         let entry = self.symbols.get(home as usize);
         InstrumentId(entry.map_or(NONE, |entry| entry.instrument))
     }
 
     /// The instrument with this id, or another one if the id is not valid. `None` if there are no instruments.
     #[inline(always)]
-    pub fn glance_at(&self, id: InstrumentId) -> Option<&Instrument> {
+    pub fn get_clamped(&self, id: InstrumentId) -> Option<&Instrument> {
         let last = self.table.len().saturating_sub(1);
         self.table.get((id.0 as usize).min(last))
     }
@@ -193,7 +192,7 @@ impl Instruments {
     /// Prefetches the lines with an instrument's best prices and with one ladder of its own book.
     #[inline(always)]
     pub fn warm(&self, id: InstrumentId, lane: usize) {
-        if let Some(instrument) = self.glance_at(id) {
+        if let Some(instrument) = self.get_clamped(id) {
             instrument.book.warm(lane);
         }
     }
@@ -259,28 +258,28 @@ impl Instruments {
     }
 
     #[inline(always)]
-    pub fn book(&self, id: InstrumentId, mark: BookMark) -> &Book {
-        match mark {
-            BookMark::Own => &self.table[id.0 as usize].book,
-            BookMark::Call => &self.phases[id.0 as usize].call,
-            BookMark::Close => &self.phases[id.0 as usize].close,
+    pub fn book(&self, id: InstrumentId, book_kind: BookKind) -> &Book {
+        match book_kind {
+            BookKind::Continuous => &self.table[id.0 as usize].book,
+            BookKind::Call => &self.phases[id.0 as usize].call,
+            BookKind::Close => &self.phases[id.0 as usize].close,
         }
     }
 
     #[inline(always)]
-    pub fn book_mut(&mut self, id: InstrumentId, mark: BookMark) -> &mut Book {
-        match mark {
-            BookMark::Own => &mut self.table[id.0 as usize].book,
-            BookMark::Call => &mut self.phases[id.0 as usize].call,
-            BookMark::Close => &mut self.phases[id.0 as usize].close,
+    pub fn book_mut(&mut self, id: InstrumentId, book_kind: BookKind) -> &mut Book {
+        match book_kind {
+            BookKind::Continuous => &mut self.table[id.0 as usize].book,
+            BookKind::Call => &mut self.phases[id.0 as usize].call,
+            BookKind::Close => &mut self.phases[id.0 as usize].close,
         }
     }
 
     /// Returns whether all books of an instrument are empty.
     pub fn is_empty(&self, id: InstrumentId) -> bool {
-        BookMark::ALL
+        BookKind::ALL
             .iter()
-            .all(|&mark| self.book(id, mark).is_empty())
+            .all(|&book_kind| self.book(id, book_kind).is_empty())
     }
 
     /// Defines an instrument or changes it in place. No other instrument may have the symbol.
@@ -311,7 +310,7 @@ impl Instruments {
         self.phases[id.0 as usize] = Phase::new(id.0);
     }
 
-    /// Builds the symbol table again, so that it needs no marks for removed entries.
+    /// Rebuilds the symbol table, so that it needs no tombstones.
     pub fn rebuild_symbols(&mut self) {
         self.symbols.fill(SymbolEntry {
             symbol: 0,

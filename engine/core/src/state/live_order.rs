@@ -1,20 +1,21 @@
-//! Questions about one live order: its open shares, its price, and how it counts against limits.
+//! Queries about one live order: its open quantity, its price, and its contribution to the risk
+//! totals.
 
 use crate::book::take::Limit;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
-use crate::state::peg::{Following, Peg, Turn};
+use crate::state::peg::{Peg, PegInputs, PricedPeg};
 use crate::state::registry::PRICE_CEILING;
 use crate::state::risk::Counted;
 use crate::state::session::owner_session;
-use crate::state::sweep::Which;
+use crate::state::sweep::OrderFilter;
 use crate::table::NONE;
 use lockstep_record::InstrumentId;
 use lockstep_record::Price;
 use lockstep_record::Side;
 
 impl StateMachine {
-    /// Open shares of a live order, including its reserve.
+    /// Open quantity of a live order, including its reserve.
     #[inline(always)]
     pub(crate) fn open_of(&self, slot: u32) -> u32 {
         let extension = self.details[slot as usize].extension;
@@ -27,7 +28,7 @@ impl StateMachine {
         if order.is_held() {
             return self.limit_of(slot);
         }
-        if order.mark() != BookMark::Own && self.pool.is_at_market(order) {
+        if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
             return Price::MARKET.0;
         }
         let tick_size = self.instruments.get(order.instrument()).tick_size;
@@ -56,17 +57,17 @@ impl StateMachine {
         })
     }
 
-    /// How a live order counts against limits. An order without an extension neither waits nor is pegged.
+    /// A live order's contribution to the risk totals. An order without an extension is never held.
     #[inline(always)]
     pub(crate) fn counted(&self, slot: u32) -> Counted {
         let (order, detail) = (self.pool.order(slot), &self.details[slot as usize]);
         let instrument = order.instrument();
-        let price = if detail.extension == NONE && order.mark() == BookMark::Own {
+        let price = if detail.extension == NONE && order.book_kind() == BookKind::Continuous {
             let tick_size = self.instruments.get(instrument).tick_size;
             u64::from(self.pool.tick(order)) * u64::from(tick_size)
         } else if order.is_held() {
             u64::from(self.extensions.get(detail.extension).valuation)
-        } else if order.mark() != BookMark::Own && self.pool.is_at_market(order) {
+        } else if order.book_kind() != BookKind::Continuous && self.pool.is_at_market(order) {
             0
         } else {
             self.price_of(slot)
@@ -80,27 +81,28 @@ impl StateMachine {
         }
     }
 
-    pub(crate) fn is_meant(&self, slot: u32, which: &Which) -> bool {
+    pub(crate) fn matches_filter(&self, slot: u32, filter: &OrderFilter) -> bool {
         let detail = &self.details[slot as usize];
         let instrument = self.pool.order(slot).instrument();
-        which.firm.is_none_or(|wanted| wanted == detail.firm())
-            && which.instrument.is_none_or(|wanted| wanted == instrument)
-            && which.side.is_none_or(|wanted| wanted == detail.side)
-            && which
+        filter.firm.is_none_or(|wanted| wanted == detail.firm())
+            && filter.instrument.is_none_or(|wanted| wanted == instrument)
+            && filter.side.is_none_or(|wanted| wanted == detail.side)
+            && filter
                 .group_id
                 .is_none_or(|wanted| wanted == detail.group_id)
     }
 
-    /// What the prices of one side's pegged orders follow now.
-    pub(crate) fn following(&self, id: InstrumentId, side: Side) -> Following {
+    /// The current inputs for pricing one side's pegged orders.
+    pub(crate) fn peg_inputs(&self, id: InstrumentId, side: Side) -> PegInputs {
         let instrument = self.instruments.get(id);
         let tick_max = (PRICE_CEILING / u64::from(instrument.tick_size)) as u32;
-        Following::new(side, instrument.quote(), tick_max)
+        PegInputs::new(side, instrument.quote(), tick_max)
     }
 
-    /// The present price of a pegged order, in ticks.
+    /// The current price of a pegged order, in ticks.
     pub(crate) fn peg_tick(&self, id: InstrumentId, side: Side, peg: &Peg) -> Option<u32> {
-        self.following(id, side).price(peg, self.peg_limit(id, peg))
+        self.peg_inputs(id, side)
+            .price(peg, self.peg_limit(id, peg))
     }
 
     /// The pegged order with which an order of `side` would trade first, up to `limit`.
@@ -110,9 +112,9 @@ impl StateMachine {
         id: InstrumentId,
         side: Side,
         limit: Limit,
-    ) -> Option<Turn> {
+    ) -> Option<PricedPeg> {
         let against = side.opposite();
-        let first = self.pegs.first(id.0, &self.following(id, against))?;
+        let first = self.pegs.first(id.0, &self.peg_inputs(id, against))?;
         limit.allows(side, first.tick).then_some(first)
     }
 

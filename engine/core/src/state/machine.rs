@@ -3,7 +3,6 @@
 use crate::book::pool::OrderPool;
 use crate::state::active::ActiveFeatures;
 use crate::state::bounds::{Bounds, Capacity};
-use crate::state::census::Census;
 use crate::state::confirmation::Confirmation;
 use crate::state::day::{Day, DayTimes};
 use crate::state::digest::Digest;
@@ -14,6 +13,7 @@ use crate::state::handover::Handover;
 use crate::state::instrument::Instruments;
 use crate::state::member::Members;
 use crate::state::order::{Detail, FREE_DETAIL};
+use crate::state::order_counts::OrderCounts;
 use crate::state::peg::Pegs;
 use crate::state::risk::Risk;
 use crate::state::session::Sessions;
@@ -22,13 +22,13 @@ use crate::state::tick::TickTables;
 use crate::state::timers::Timers;
 use crate::state::touched::Touched;
 use crate::state::work::Work;
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_random::Random;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 
 impl StateMachine {
-    /// Allocates the memory for new bounds and writes to all of it. No other function allocates.
+    /// Allocates and pre-faults the memory for new capacity limits. No other function allocates.
     pub(crate) fn grow(&mut self, bounds: &Bounds) {
         self.bounds = *bounds;
         self.firms.grow(bounds.firms_max);
@@ -37,38 +37,38 @@ impl StateMachine {
         self.instruments.grow(bounds.instruments_max);
         self.ticks.grow(bounds.instruments_max);
         self.risk.grow(bounds.sessions_max, bounds.firms_max);
-        // Key of the hash. It is the same on every node, and no client could know or choose it.
+        // The hash seed is the same on every node, and a client can neither know nor choose it.
         let seed = self.position.timestamp.0;
         self.pool
             .grow(bounds.open_orders_max, bounds.price_levels_max, seed);
         self.extensions
             .grow(bounds.open_orders_max, bounds.instruments_max);
         self.timers.grow(bounds.instruments_max);
-        let room = Extensions::room(bounds.open_orders_max);
-        self.stops.grow(room, bounds.instruments_max, seed);
-        self.pegs.grow(room, bounds.instruments_max, seed);
+        let slots_max = Extensions::slots_max(bounds.open_orders_max);
+        self.stops.grow(slots_max, bounds.instruments_max, seed);
+        self.pegs.grow(slots_max, bounds.instruments_max, seed);
         self.touched.grow(bounds.instruments_max);
-        grown(
+        grow_table(
             &mut self.details,
             bounds.open_orders_max as usize + 1,
             FREE_DETAIL,
         );
-        self.sessions.census = self.census();
+        self.sessions.order_counts = self.order_counts();
     }
 
     /// Counts the live orders of all sessions again.
-    pub(crate) fn census(&self) -> Census {
-        let mut census = Census::new();
-        census.grow(self.bounds.open_orders_max);
+    pub(crate) fn order_counts(&self) -> OrderCounts {
+        let mut order_counts = OrderCounts::new();
+        order_counts.grow(self.bounds.open_orders_max);
         for id in self.sessions.defined() {
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
                 let detail = &self.details[slot as usize];
-                census.enter(id, self.pool.order(slot).instrument(), detail);
+                order_counts.enter(id, self.pool.order(slot).instrument(), detail);
                 slot = detail.next;
             }
         }
-        census
+        order_counts
     }
 }
 
@@ -84,12 +84,12 @@ pub(crate) struct Position {
 /// Counts of records that had no other effect.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Counters {
-    /// Records of a session or connection which does not exist (any more).
+    /// Records of a session or connection that does not exist or no longer exists.
     pub stale: u64,
-    /// Definitions and operators' commands that are out of bounds or contradict the state, and records of unknown kind
-    /// whose policy is to reject.
+    /// Operator commands that are out of range or contradict the state, and records of unknown kind
+    /// with the reject policy.
     pub refused: u64,
-    /// Requests of clients which the rules ignore without an answer.
+    /// Client requests that the rules ignore without a response.
     pub silent: u64,
 }
 
@@ -115,8 +115,9 @@ pub struct StateMachine {
     pub(crate) extensions: Extensions,
     /// The next timed change of each instrument.
     pub(crate) timers: Timers,
-    /// The same on every node, because it depends only on the log: each `DayOpen` adds the timestamp of its batch, which
-    /// no client can choose or know in advance. Whoever reads the log can calculate the numbers.
+    /// The same on every node, because it depends only on the log: each `DayOpen` mixes in the
+    /// timestamp of its batch, which a client can neither choose nor predict. Anyone with access to
+    /// the log can compute the numbers.
     pub(crate) random: Random,
     pub(crate) stops: Stops,
     pub(crate) pegs: Pegs,
@@ -125,11 +126,12 @@ pub struct StateMachine {
     pub(crate) work: Work,
     pub(crate) risk: Risk,
     pub(crate) ticks: TickTables,
-    /// Seed for the sizes of random displays. It comes from the record that opens the day.
+    /// Seed for the random refresh sizes of reserve orders. It comes from the record that opens the
+    /// day.
     pub(crate) random_seed: u64,
-    /// The last order reference that was given to an order.
+    /// The last order reference assigned.
     pub(crate) last_reference: u64,
-    /// The last match number that was given to a trade.
+    /// The last match number assigned.
     pub(crate) last_match: u64,
     pub(crate) counters: Counters,
     pub(crate) digest: Digest,

@@ -1,28 +1,30 @@
-//! The members of the group, and what each has reported of its program. A node that runs alone has none.
+//! The cluster's nodes, and the capabilities that each has reported for its binary. Empty for a
+//! standalone node.
 //!
-//! A feature is activated only when all members have it. This is judged by the log alone, so every node and every replay
-//! comes to the same result.
+//! A feature is activated only when all nodes support it. The check uses only the log, so every
+//! node and every replay reaches the same result.
 
 use crate::state::active::Since;
 use crate::state::bounds::Capacity;
 use crate::state::registry::{Feature, REGISTRY};
 use lockstep_record::command::{ActivateFeature, ReportMember, SetMembers};
 
-/// Voters, those that leave, and learners.
+/// Maximum number of nodes: voters, outgoing voters and learners.
 pub const MEMBERS_MAX: usize = 21;
-/// Numbers of features for which a report has room.
+/// Maximum number of features in a report.
 pub const FEATURES_MAX: usize = 256;
 
 const _: () = assert!(REGISTRY.len() <= FEATURES_MAX);
 
-/// A member of the group.
+/// A node of the cluster.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Member {
-    /// What it said last. Only its node is set before it has said anything.
+    /// Its latest report. Before the first one, only the node id is set.
     pub report: ReportMember,
     /// The record with this report; 0 = none yet.
     pub since: Since,
-    /// Features that an operator activates without this member, as bits by number.
+    /// Features from whose activation check an operator has exempted this node, as a bit set by
+    /// feature number.
     pub without: [u32; FEATURES_MAX / 32],
 }
 
@@ -37,7 +39,7 @@ impl Member {
         })
     }
 
-    /// A member whose report is not in the log yet.
+    /// A node whose report is not in the log yet.
     pub const fn reporting(report: ReportMember) -> Self {
         Self {
             report,
@@ -49,45 +51,45 @@ impl Member {
         }
     }
 
-    /// Whether its program has the feature, and means the same by it.
+    /// Whether its binary supports the feature, with the same definition.
     pub fn has(&self, feature: &Feature) -> bool {
-        self.has_marked(feature.number, feature.mark())
+        self.has_fingerprint(feature.number, feature.fingerprint())
     }
 
-    pub(crate) fn has_marked(&self, number: u32, mark: u8) -> bool {
-        let place = (number as usize).checked_sub(1);
-        place.and_then(|place| self.report.features.get(place)) == Some(&mark)
+    pub(crate) fn has_fingerprint(&self, number: u32, fingerprint: u8) -> bool {
+        let index = (number as usize).checked_sub(1);
+        index.and_then(|index| self.report.features.get(index)) == Some(&fingerprint)
     }
 
     pub fn is_excepted(&self, feature: &Feature) -> bool {
-        let (word, bit) = feature.place_in_words();
+        let (word, bit) = feature.word_and_bit();
         self.without[word] & bit != 0
     }
 
-    pub(crate) fn set_excepted(&mut self, feature: &Feature, is_excepted: bool) {
-        let (word, bit) = feature.place_in_words();
+    pub(crate) fn set_exempt(&mut self, feature: &Feature, is_excepted: bool) {
+        let (word, bit) = feature.word_and_bit();
         let word = &mut self.without[word];
         *word = (*word & !bit) | (u32::from(is_excepted) * bit);
     }
 }
 
 impl Feature {
-    fn place(&self) -> usize {
+    fn index(&self) -> usize {
         self.number as usize - 1
     }
 
-    fn place_in_words(&self) -> (usize, u32) {
-        (self.place() / 32, 1 << (self.place() % 32))
+    fn word_and_bit(&self) -> (usize, u32) {
+        (self.index() / 32, 1 << (self.index() % 32))
     }
 
-    fn mark(&self) -> u8 {
-        mark(self.name.as_bytes(), &self.activation(self.default))
+    fn fingerprint(&self) -> u8 {
+        fingerprint(self.name.as_bytes(), &self.activation(self.default))
     }
 }
 
-/// A checksum of what a feature is, in one byte and never 0, from the record that activates it. Two programs that mean
-/// different things by one number would trade by different rules.
-pub(crate) fn mark(name: &[u8], body: &ActivateFeature) -> u8 {
+/// A one-byte, nonzero fingerprint of a feature's definition, computed from its activation record.
+/// Two binaries that define one feature number differently would trade by different rules.
+pub(crate) fn fingerprint(name: &[u8], body: &ActivateFeature) -> u8 {
     let words = [body.lowest, body.highest, body.default_value];
     let words = words.iter().flat_map(|word| word.to_le_bytes());
     let bytes = name.iter().copied().chain([body.value_type]).chain(words);
@@ -98,22 +100,22 @@ pub(crate) fn mark(name: &[u8], body: &ActivateFeature) -> u8 {
     ((hash >> 32) as u8).max(1)
 }
 
-/// The features of a program, as a member reports them.
+/// The feature fingerprints of this binary, as a node reports them.
 pub fn known_features(capacity: &Capacity) -> [u8; FEATURES_MAX] {
     let mut known = [0; FEATURES_MAX];
     for feature in REGISTRY
         .iter()
         .filter(|f| f.number <= capacity.features_max)
     {
-        known[feature.place()] = feature.mark();
+        known[feature.index()] = feature.fingerprint();
     }
     known
 }
 
-/// See the module.
+/// The cluster membership, as recorded in the log.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Members {
-    /// The first `count`, by node.
+    /// The first `count` entries are in use, sorted by node id.
     all: [Member; MEMBERS_MAX],
     count: usize,
 }
@@ -136,7 +138,7 @@ impl Members {
         self.all_mut().iter_mut().find(|m| m.report.node == node)
     }
 
-    /// Members that stay keep their reports.
+    /// Replaces the membership. Remaining nodes keep their reports.
     pub fn set(&mut self, body: &SetMembers) {
         let before = *self;
         *self = Self::NONE;
@@ -150,7 +152,8 @@ impl Members {
         self.all_mut().sort_unstable_by_key(|m| m.report.node);
     }
 
-    /// There is room for all that a record can name. The caller keeps the order.
+    /// Appends a node. The array holds as many nodes as a record can list. The caller maintains the
+    /// sort order.
     pub fn push(&mut self, member: Member) {
         self.all[self.count] = member;
         self.count += 1;
@@ -161,13 +164,13 @@ impl Members {
 mod tests {
     use super::*;
 
-    /// Story: a flag was used again for something else, and one server of eight still did what it had meant before
+    /// Scenario: a flag was repurposed, and one of eight servers still ran its old behaviour
     /// (Knight Capital, 2012).
     #[test]
-    fn a_program_that_means_something_else_by_a_number_does_not_have_the_feature() {
+    fn feature_with_different_definition_is_unsupported() {
         let feature = &REGISTRY[0];
         let mut member = Member::new(1);
-        assert!(!member.has(feature), "it has said nothing");
+        assert!(!member.has(feature), "it has not reported yet");
         member.report.features = known_features(&Capacity::default());
         assert!(REGISTRY.iter().all(|feature| member.has(feature)));
         let others = [
@@ -190,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn members_that_stay_keep_their_reports() {
+    fn remaining_nodes_keep_their_reports() {
         let mut body = SetMembers::of_voters([3, 1, 2, 0, 0, 0, 0]);
         let mut members = Members::NONE;
         members.set(&body);

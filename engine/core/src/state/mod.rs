@@ -4,21 +4,21 @@
 
 pub(crate) mod active;
 pub(crate) mod bounds;
-pub(crate) mod census;
 pub(crate) mod confirmation;
 pub(crate) mod day;
 pub(crate) mod digest;
 pub(crate) mod extension;
 pub(crate) mod features;
 pub(crate) mod firm;
-pub(crate) mod first_quantity;
 pub(crate) mod guard;
 pub(crate) mod handover;
+pub(crate) mod initial_quantity;
 pub(crate) mod instrument;
 pub(crate) mod live_order;
 pub(crate) mod machine;
 pub(crate) mod member;
 pub(crate) mod order;
+pub(crate) mod order_counts;
 pub(crate) mod peg;
 pub(crate) mod registry;
 pub(crate) mod risk;

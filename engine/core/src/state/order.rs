@@ -3,7 +3,7 @@
 use crate::table::NONE;
 use lockstep_record::FirmId;
 
-/// The rarely used half of a live order, in the same slot as the other half.
+/// The cold half of a live order. It has the same slot index as the hot half in the pool.
 #[derive(Clone, Copy, Debug)]
 #[repr(C)]
 pub(crate) struct Detail {
@@ -17,14 +17,14 @@ pub(crate) struct Detail {
     pub firm: u16,
     /// OUCH GroupID; 0 = none.
     pub group_id: u16,
-    /// Which options the client gave that a replacement inherits: `KEPT_*`.
+    /// Bit set (`KEPT_*`) of the inheritable options that the client specified.
     pub kept: u8,
-    /// The letter in OUCH: `B`, `S`, `T` or `E`.
+    /// OUCH side: `B`, `S`, `T` or `E`.
     pub side: u8,
     pub time_in_force: u8,
     pub display: u8,
     pub capacity: u8,
-    /// The letter in OUCH: `N`, or that of the auction for which the order is.
+    /// OUCH cross type: `N`, or the code of the order's auction.
     pub cross_type: u8,
     pub customer_type: u8,
     pub trade_now: u8,
@@ -70,8 +70,8 @@ pub(crate) const KEPT_POST_ONLY: u8 = 16;
 
 pub(crate) const KEPT_SELF_TRADE: u8 = 32;
 
-/// The order shows its firm to the other side of a trade. It stays set if the feature `attribution` is taken back, and
-/// then means nothing, as for a program without the feature.
+/// The order discloses its firm to the counterparty. If the feature `attribution` is reverted, the
+/// bit stays set and is ignored, as in a binary without the feature.
 pub(crate) const KEPT_ATTRIBUTED: u8 = 64;
 
 impl Detail {

@@ -1,12 +1,13 @@
 //! Pegged orders: the price that each one follows, and their priority within an instrument.
 //!
-//! A pegged order is not in the book. Its price is calculated from the displayed quote when it is needed, so a move of
-//! the quote changes no order. Two rankings (`ranking.rs`) find the best one: by offset, for orders whose offset
-//! decides their price, and by limit, for orders that their limit holds back. Nothing here allocates after `grow`.
+//! A pegged order is held outside the book. Its price is computed on demand from the displayed
+//! quote, so a quote change modifies no order. Two rankings (`ranking.rs`) find the best one: by
+//! offset, for orders whose offset determines their price, and by limit, for orders that are capped
+//! by their limit. This module does not allocate after `grow`.
 
 use crate::book::ladder::TICK_MAX;
 use crate::book::ranking::Rankings;
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 use lockstep_record::Side;
@@ -19,7 +20,7 @@ pub(crate) enum PegKind {
     Primary = b'R',
     /// The best displayed price of the other side.
     Market = b'P',
-    /// The middle of both prices.
+    /// The midpoint of the two.
     Midpoint = b'M',
 }
 
@@ -61,11 +62,11 @@ pub(crate) struct Peg {
     pub price: u64,
 }
 
-/// A bid's tick, or an offer's tick with a minus sign. Of two orders of one side, the one with the higher *eagerness*
-/// has the better price. So the same code serves both sides.
-type Eagerness = i32;
+/// A bid's tick, or the negated tick of an offer. On either side a higher value is a better price,
+/// so the same code serves both sides.
+type Aggressiveness = i32;
 
-const fn eagerness(side: Side, tick: u32) -> Eagerness {
+const fn aggressiveness(side: Side, tick: u32) -> Aggressiveness {
     // No overflow: ticks are below 2^31.
     match side {
         Side::Buy => tick as i32,
@@ -75,24 +76,24 @@ const fn eagerness(side: Side, tick: u32) -> Eagerness {
 
 /// The values from which the prices of one side's pegged orders are calculated.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Following {
+pub(crate) struct PegInputs {
     side: Side,
     /// The price that each kind follows, if there is one.
-    follows: [Option<Eagerness>; KINDS],
+    follows: [Option<Aggressiveness>; KINDS],
     /// The best price allowed: one tick away from the other side's quote, and within the legal prices.
-    most: Eagerness,
+    most: Aggressiveness,
     /// The worst legal price.
-    least: Eagerness,
+    least: Aggressiveness,
 }
 
-impl Following {
+impl PegInputs {
     pub fn new(side: Side, quote: Quote, tick_max: u32) -> Self {
         let (own, other) = match side {
             Side::Buy => (quote.bid, quote.ask),
             Side::Sell => (quote.ask, quote.bid),
         };
         let middle = own.zip(other).map(|(own, other)| {
-            // A middle between two ticks becomes the tick which is farther from the other side.
+            // A midpoint between two ticks is rounded away from the opposite side.
             let up = u64::from(side == Side::Sell);
             ((u64::from(own) + u64::from(other) + up) / 2) as u32
         });
@@ -101,22 +102,23 @@ impl Following {
             Side::Buy => (tick_max, 1),
             Side::Sell => (1, tick_max),
         };
-        let apart = other.map_or(i32::MAX, |tick| eagerness(side, tick) - 1);
+        let apart = other.map_or(i32::MAX, |tick| aggressiveness(side, tick) - 1);
         Self {
             side,
-            follows: [own, other, middle].map(|tick| tick.map(|tick| eagerness(side, tick))),
-            most: apart.min(eagerness(side, best)),
-            least: eagerness(side, worst),
+            follows: [own, other, middle].map(|tick| tick.map(|tick| aggressiveness(side, tick))),
+            most: apart.min(aggressiveness(side, best)),
+            least: aggressiveness(side, worst),
         }
     }
 
-    /// The tick for this eagerness. `None` if it is not a legal price.
+    /// The tick for this aggressiveness. `None` if it is not a valid price.
     fn tick(&self, wanted: i64) -> Option<u32> {
         let held = wanted.min(i64::from(self.most)) as i32;
         (wanted >= i64::from(self.least) && held >= self.least).then(|| held.unsigned_abs())
     }
 
-    /// The present price of a pegged order with this limit, in ticks. `None` if it has none now.
+    /// The current price of a pegged order with this limit, in ticks. `None` if it has no price
+    /// now.
     pub fn price(&self, peg: &Peg, limit: Option<u32>) -> Option<u32> {
         let terms = Terms::new(self.side, peg.offset, limit);
         let follows = self.follows[peg.kind.index()]?;
@@ -125,11 +127,11 @@ impl Following {
     }
 }
 
-/// Offset and limit of a pegged order, as eagerness.
+/// Offset and limit of a pegged order, as aggressiveness.
 #[derive(Clone, Copy, Debug)]
 struct Terms {
     offset: i32,
-    limit: Eagerness,
+    limit: Aggressiveness,
 }
 
 impl Terms {
@@ -139,13 +141,13 @@ impl Terms {
                 Side::Buy => offset,
                 Side::Sell => offset.saturating_neg(),
             },
-            limit: limit.map_or(i32::MAX, |tick| eagerness(side, tick)),
+            limit: limit.map_or(i32::MAX, |tick| aggressiveness(side, tick)),
         }
     }
 
-    /// The highest price that the order can follow before its limit holds it back. If this saturates, no price to
-    /// follow can be higher.
-    fn reach(&self) -> Eagerness {
+    /// The highest price that the order can follow before its limit caps it. If this saturates, no
+    /// price to follow can be higher.
+    fn reach(&self) -> Aggressiveness {
         self.limit.saturating_sub(self.offset)
     }
 }
@@ -174,24 +176,24 @@ const FREE: Node = Node {
 
 /// The rankings of one instrument: by side and kind, by offset and by limit.
 #[derive(Clone, Copy, Debug)]
-struct Places {
+struct Roots {
     by_offset: [[u32; KINDS]; 2],
     by_limit: [[u32; KINDS]; 2],
     live: u32,
-    /// The quote at which no pegged order could trade with another order any more. `None` if not known.
+    /// The last quote at which no pegged order crossed another order. `None` if unknown.
     settled: Option<Quote>,
 }
 
-const EMPTY: Places = Places {
+const EMPTY: Roots = Roots {
     by_offset: [[NONE; KINDS]; 2],
     by_limit: [[NONE; KINDS]; 2],
     live: 0,
     settled: None,
 };
 
-/// A pegged order and its present price.
+/// A pegged order and its current price.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Turn {
+pub(crate) struct PricedPeg {
     pub slot: u32,
     pub reference: u64,
     pub tick: u32,
@@ -200,7 +202,7 @@ pub(crate) struct Turn {
 /// Walks over the pegged orders of one side, best first. Holds the next order of each ranking.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct PegWalk {
-    following: Following,
+    peg_inputs: PegInputs,
     by_offset: [u32; KINDS],
     by_limit: [u32; KINDS],
 }
@@ -210,12 +212,12 @@ pub(crate) struct PegWalk {
 pub(crate) struct Pegs {
     /// By index of the order's extension.
     nodes: Vec<Node>,
-    /// The value of a node is the highest price that the order can follow before its limit holds it back.
+    /// The value of a node is the highest price that the order can follow before its limit caps it.
     by_offset: Rankings,
     /// The value of a node is the complement of the value in `by_offset`.
     by_limit: Rankings,
     /// By instrument id.
-    places: Vec<Places>,
+    trees: Vec<Roots>,
     live: u32,
 }
 
@@ -225,17 +227,17 @@ impl Pegs {
             nodes: Vec::new(),
             by_offset: Rankings::new(),
             by_limit: Rankings::new(),
-            places: Vec::new(),
+            trees: Vec::new(),
             live: 0,
         }
     }
 
-    /// Makes room for one pegged order for each extension.
+    /// Grows the capacity to one pegged order per extension.
     pub fn grow(&mut self, extensions: u32, instruments_max: u32, seed: u64) {
-        grown(&mut self.nodes, extensions as usize, FREE);
+        grow_table(&mut self.nodes, extensions as usize, FREE);
         self.by_offset.grow(extensions, seed);
         self.by_limit.grow(extensions, seed);
-        grown(&mut self.places, instruments_max as usize + 1, EMPTY);
+        grow_table(&mut self.trees, instruments_max as usize + 1, EMPTY);
     }
 
     #[inline(always)]
@@ -249,7 +251,7 @@ impl Pegs {
 
     #[inline(always)]
     pub fn any_of(&self, instrument: u32) -> bool {
-        self.places[instrument as usize].live != 0
+        self.trees[instrument as usize].live != 0
     }
 
     /// Returns whether the order with this extension is pegged.
@@ -295,43 +297,43 @@ impl Pegs {
             ..
         } = self.nodes[index as usize];
         let terms = Terms::new(side, peg.offset, limit);
-        let places = &mut self.places[instrument as usize];
-        places.live += 1;
-        // This was true of the other orders.
-        places.settled = None;
+        let trees = &mut self.trees[instrument as usize];
+        trees.live += 1;
+        // The cached quote does not cover the new order.
+        trees.settled = None;
         let (side, kind) = (side as usize, peg.kind.index());
         // The best order has the lowest rank.
         let (by_offset, by_limit) = (!terms.offset, !terms.limit);
         let reach = terms.reach();
-        let root = &mut places.by_offset[side][kind];
+        let root = &mut trees.by_offset[side][kind];
         self.by_offset.enter(root, index, by_offset, reach);
-        let root = &mut places.by_limit[side][kind];
+        let root = &mut trees.by_limit[side][kind];
         self.by_limit.enter(root, index, by_limit, !reach);
     }
 
     pub fn remove(&mut self, index: u32) -> Peg {
         let node = self.nodes[index as usize];
-        let places = &mut self.places[node.instrument as usize];
-        places.live -= 1;
+        let trees = &mut self.trees[node.instrument as usize];
+        trees.live -= 1;
         let (side, kind) = (node.side as usize, node.peg.kind.index());
-        let root = &mut places.by_offset[side][kind];
+        let root = &mut trees.by_offset[side][kind];
         self.by_offset.leave(root, index);
-        let root = &mut places.by_limit[side][kind];
+        let root = &mut trees.by_limit[side][kind];
         self.by_limit.leave(root, index);
         self.nodes[index as usize] = FREE;
         self.live -= 1;
         node.peg
     }
 
-    /// Begins a walk over the pegged orders of one side at the prices that follow from `following`.
-    pub fn walk(&self, instrument: u32, following: Following) -> PegWalk {
-        let places = &self.places[instrument as usize];
+    /// Begins a walk over the pegged orders of one side at the prices that follow from `peg_inputs`.
+    pub fn walk(&self, instrument: u32, peg_inputs: PegInputs) -> PegWalk {
+        let trees = &self.trees[instrument as usize];
         let mut walk = PegWalk {
-            following,
-            by_offset: places.by_offset[following.side as usize],
-            by_limit: places.by_limit[following.side as usize],
+            peg_inputs,
+            by_offset: trees.by_offset[peg_inputs.side as usize],
+            by_limit: trees.by_limit[peg_inputs.side as usize],
         };
-        for (kind, follows) in following.follows.into_iter().enumerate() {
+        for (kind, follows) in peg_inputs.follows.into_iter().enumerate() {
             let [offset, limit] = [&mut walk.by_offset[kind], &mut walk.by_limit[kind]];
             match follows {
                 None => (*offset, *limit) = (NONE, NONE),
@@ -344,10 +346,10 @@ impl Pegs {
         walk
     }
 
-    /// The best pegged order which the walk has not passed: the one with the best price, then the oldest.
+    /// The best pegged order that the walk has not passed, in price-time priority.
     fn peek(&self, walk: &PegWalk) -> Option<(i64, Reverse<u64>, usize, bool)> {
         let mut best = None;
-        for (kind, follows) in walk.following.follows.into_iter().enumerate() {
+        for (kind, follows) in walk.peg_inputs.follows.into_iter().enumerate() {
             let Some(follows) = follows else { continue };
             let (offset, limit) = (walk.by_offset[kind], walk.by_limit[kind]);
             if offset != NONE {
@@ -365,10 +367,10 @@ impl Pegs {
     }
 
     /// The next order of a walk. `None` if no other order has a price.
-    pub fn next(&self, walk: &mut PegWalk) -> Option<Turn> {
+    pub fn next(&self, walk: &mut PegWalk) -> Option<PricedPeg> {
         let (wanted, Reverse(reference), kind, held_back) = self.peek(walk)?;
-        let tick = walk.following.tick(wanted)?;
-        let follows = walk.following.follows[kind]?;
+        let tick = walk.peg_inputs.tick(wanted)?;
+        let follows = walk.peg_inputs.follows[kind]?;
         let at = if held_back {
             let at = walk.by_limit[kind];
             walk.by_limit[kind] = self.by_limit.next(at, -follows);
@@ -378,7 +380,7 @@ impl Pegs {
             walk.by_offset[kind] = self.by_offset.next(at, follows);
             at
         };
-        Some(Turn {
+        Some(PricedPeg {
             slot: self.nodes[at as usize].slot,
             reference,
             tick,
@@ -386,39 +388,40 @@ impl Pegs {
     }
 
     /// The pegged order of a side that trades first.
-    pub fn first(&self, instrument: u32, following: &Following) -> Option<Turn> {
-        let walk = self.walk(instrument, *following);
+    pub fn first(&self, instrument: u32, peg_inputs: &PegInputs) -> Option<PricedPeg> {
+        let walk = self.walk(instrument, *peg_inputs);
         let (wanted, Reverse(reference), kind, held_back) = self.peek(&walk)?;
         let at = if held_back {
             walk.by_limit[kind]
         } else {
             walk.by_offset[kind]
         };
-        Some(Turn {
+        Some(PricedPeg {
             slot: self.nodes[at as usize].slot,
             reference,
-            tick: following.tick(wanted)?,
+            tick: peg_inputs.tick(wanted)?,
         })
     }
 
     /// Returns whether at this quote no pegged order of the instrument could trade with another order.
     pub fn is_settled(&self, instrument: u32, quote: Quote) -> bool {
-        self.places[instrument as usize].settled == Some(quote)
+        self.trees[instrument as usize].settled == Some(quote)
     }
 
-    /// Forgets this, because orders came to rest without trading.
+    /// Invalidates the settled quote, because orders may have rested without being matched against
+    /// the pegged orders.
     pub fn unsettle(&mut self, instrument: u32) {
-        self.places[instrument as usize].settled = None;
+        self.trees[instrument as usize].settled = None;
     }
 
     pub fn settle(&mut self, instrument: u32, quote: Quote) {
-        self.places[instrument as usize].settled = Some(quote);
+        self.trees[instrument as usize].settled = Some(quote);
     }
 
-    /// Checks the rankings. The error says what is wrong.
+    /// Checks the rankings. The error describes the violated invariant.
     pub fn check(&self) -> Result<(), &'static str> {
         let mut live = 0;
-        for places in &self.places {
+        for trees in &self.trees {
             let of = |rankings: &Rankings, roots: &[[u32; KINDS]; 2]| {
                 let mut count = 0;
                 for &root in roots.iter().flatten() {
@@ -426,8 +429,8 @@ impl Pegs {
                 }
                 Ok::<u32, &'static str>(count)
             };
-            let by_offset = of(&self.by_offset, &places.by_offset)?;
-            if (by_offset, by_offset) != (places.live, of(&self.by_limit, &places.by_limit)?) {
+            let by_offset = of(&self.by_offset, &trees.by_offset)?;
+            if (by_offset, by_offset) != (trees.live, of(&self.by_limit, &trees.by_limit)?) {
                 return Err("the rankings of pegged orders and their count disagree");
             }
             live += by_offset;

@@ -1,18 +1,19 @@
 //! The registry: all features of matching that this binary has.
 //!
-//! An entry never changes once it is released, and numbers and names are never used again: the log refers to them for
-//! ever. So a wider range is a new feature. `tests/features.rs` has the released entries and fails if one changes.
+//! An entry never changes once it is released, and numbers and names are never reused, because the
+//! log refers to them permanently. A wider range is therefore a new feature. `tests/features.rs`
+//! fails if a released entry changes.
 
 use crate::state::features::Features;
 use lockstep_record::command::{ActivateFeature, ArchivedActivateFeature};
 use lockstep_record::{Body, InstrumentId, PartTag};
 
-/// Highest limit price that any order ever had, in 1/10,000. It is OUCH's, and no feature raises it.
+/// Hard maximum of a limit price, in 1/10,000. It comes from OUCH, and no feature raises it.
 pub const PRICE_CEILING: u64 = 1_999_999_900;
-/// Most shares that any order ever had. It is OUCH's, and no feature raises it.
+/// Hard maximum of an order's quantity. It comes from OUCH, and no feature raises it.
 pub const QUANTITY_CEILING: u32 = 999_999;
 
-/// What the value of a feature is.
+/// The type of a feature's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum FeatureType {
@@ -20,16 +21,16 @@ pub enum FeatureType {
     Flag = b'F',
     /// A whole number.
     Number = b'N',
-    /// A price in 1/10,000. People see and type decimals.
+    /// A price in 1/10,000, displayed and entered as a decimal.
     Price = b'P',
 }
 
-/// One way in which a venue can change how it matches.
+/// A matching rule that a venue can change at run time.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Feature {
     pub number: u32,
     pub name: &'static str,
-    /// What it changes, in one line.
+    /// A one-line description. It is written to the log with each activation.
     pub text: &'static str,
     pub value_type: FeatureType,
     pub lowest: u64,
@@ -42,7 +43,7 @@ pub struct Feature {
     pub needs: u32,
     /// True if live orders get a new field. Then the feature is active 200 ms after its activation at the earliest.
     pub migrates: bool,
-    /// True if an instrument can have a value of its own.
+    /// True if an instrument can override the value.
     pub per_instrument: bool,
 }
 
@@ -73,8 +74,8 @@ pub(crate) const PROFESSIONAL_CUSTOMERS: u32 = 9;
 pub(crate) const ATTRIBUTION: u32 = 10;
 pub(crate) const WORK_MAX: u32 = 11;
 
-/// The values of features up to this number are among the rules that every image has. Those of later ones are only in the
-/// list of active features.
+/// Features up to this number have a fixed field in every image. Later ones appear only in the list
+/// of active features.
 pub(crate) const LAST_IN_RULES: u32 = LOOKS_MAX;
 
 /// All features, by number.
@@ -230,7 +231,8 @@ impl Feature {
         self.activation_for(InstrumentId(0), value)
     }
 
-    /// The body of the record that gives an instrument a value of its own. 0 = the whole venue.
+    /// The body of the record that sets an override for an instrument; instrument 0 = the whole
+    /// venue.
     pub fn activation_for(&self, instrument: InstrumentId, value: u64) -> ActivateFeature {
         ActivateFeature {
             value,
@@ -242,12 +244,12 @@ impl Feature {
             value_type: self.value_type as u8,
             scope: if self.per_instrument { b'I' } else { b'V' },
             migrates: u8::from(self.migrates),
-            withdraws: u8::from(self.has_own_orders()),
+            withdraws: u8::from(self.has_feature_only_orders()),
             needs: self.needs,
         }
     }
 
-    /// The parts of this record, which describe the feature for people.
+    /// The human-readable parts of the activation record.
     pub fn activation_parts(&self) -> [(PartTag, &'static [u8]); 3] {
         [
             (PartTag::FEATURE_NAME, self.name.as_bytes()),
@@ -256,7 +258,7 @@ impl Feature {
         ]
     }
 
-    /// Returns whether a record with this feature's name means the same by it.
+    /// Returns whether a record with this feature's name has the same definition.
     pub(crate) fn is_described_by(&self, body: &ArchivedActivateFeature) -> bool {
         let own = self.activation(body.value.to_native());
         let other = ActivateFeature::from_archived(body);
@@ -268,7 +270,7 @@ impl Feature {
 }
 
 impl Features {
-    /// The present value of a feature.
+    /// The current value of a feature.
     pub fn value(&self, feature: &Feature) -> u64 {
         match feature.number {
             QUANTITY_MAX => u64::from(self.quantity_max),

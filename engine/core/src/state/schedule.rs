@@ -3,7 +3,7 @@
 use crate::book::TICK_MAX;
 use crate::book::pool::Book;
 use crate::state::day::DayTimes;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::trading_state::TradingState;
 use lockstep_record::command::ArchivedSetSchedule;
 use lockstep_record::{PartTag, Record, Timestamp};
@@ -78,11 +78,11 @@ impl Schedule {
         schedule.is_legal().then_some(schedule)
     }
 
-    /// Returns whether the times follow each other within a trading day and are within their bounds.
+    /// Returns whether the times are in range and ascending within a trading day.
     pub fn is_legal(&self) -> bool {
         let times = || self.times_ms.into_iter().filter(|&time| time != NEVER);
-        // A trading day may begin in the evening. Then the times go past midnight, so once a time may be lower than the
-        // one before it.
+        // A trading day may begin in the evening and run past midnight, so the times may wrap
+        // around once.
         let next = times().skip(1).chain(times().take(1));
         let begins = times()
             .zip(next)
@@ -117,7 +117,8 @@ impl AuctionRules {
         indication_interval_ms: 0,
     };
 
-    /// Reads the rules from an instrument's definition. `None` if a part cannot be read or is out of its bounds.
+    /// Reads the rules from an instrument's definition. `None` if a part is malformed or out of
+    /// range.
     pub(crate) fn of(record: &Record<'_>) -> Option<Self> {
         let number = |tag| match record.parts().find(tag) {
             None => Some(0),
@@ -155,28 +156,28 @@ impl AuctionRules {
     }
 }
 
-/// The rarely used half of an instrument: its state within the day.
+/// The cold half of an instrument: its schedule and auction state within the day.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Phase {
     pub schedule: Schedule,
     /// Index of the next scheduled state of this day; 5 = none is left.
     pub next_scheduled: u8,
-    /// When the call phase ends; 0 = not by itself.
+    /// When the call phase ends; 0 = no end time.
     pub call_ends: Timestamp,
     /// The state after the call phase.
     pub next_state: TradingState,
-    /// Shortest duration of the call phase, in ms; all ones = it has no end of its own.
+    /// Minimum duration of the call phase, in ms; all ones = no end time.
     pub call_ms: u32,
     /// The auction that was interrupted by the end of the last day; pre-open = none.
-    pub cut_short: TradingState,
+    pub interrupted: TradingState,
     /// When the next indication is due; 0 = none.
     pub indicates: Timestamp,
     pub rules: AuctionRules,
     /// Reference price in 1/10,000; 0 = none.
     pub reference_price: u32,
-    /// Orders only for the present auction or the next one.
+    /// Auction-only orders for the current or the next auction.
     pub call: Book,
-    /// Orders only for the closing auction.
+    /// On-close orders.
     pub close: Book,
 }
 
@@ -188,16 +189,16 @@ impl Phase {
             call_ends: Timestamp(0),
             next_state: TradingState::Trading,
             call_ms: NEVER,
-            cut_short: TradingState::PreOpen,
+            interrupted: TradingState::PreOpen,
             indicates: Timestamp(0),
             rules: AuctionRules::NONE,
             reference_price: 0,
-            call: Book::new(BookMark::Call.book_id(id)),
-            close: Book::new(BookMark::Close.book_id(id)),
+            call: Book::new(BookKind::Call.book_id(id)),
+            close: Book::new(BookKind::Close.book_id(id)),
         }
     }
 
-    /// Returns whether definitions and the passing of a day can lead to these values.
+    /// Returns whether these values are reachable through definitions and the daily schedule.
     pub fn is_legal(&self) -> bool {
         let at = usize::from(self.next_scheduled);
         let next = self.schedule.times_ms.get(at);
@@ -205,7 +206,7 @@ impl Phase {
             && at <= SCHEDULED.len()
             && next.is_none_or(|&time| time != NEVER)
             && (self.call_ms <= DAY_MS || self.call_ms == NEVER)
-            && (self.cut_short == TradingState::PreOpen || self.cut_short.is_auction())
+            && (self.interrupted == TradingState::PreOpen || self.interrupted.is_auction())
             && self.rules.is_legal()
             && self.reference_price <= TICK_MAX
     }

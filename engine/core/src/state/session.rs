@@ -2,11 +2,11 @@
 //!
 //! They are in tables by session id, so that the hot path needs no hash lookup.
 
-use crate::state::census::Census;
 use crate::state::order::Detail;
+use crate::state::order_counts::OrderCounts;
 use crate::state::risk::EntryState;
 use crate::state::sweep::Sweeps;
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
@@ -55,13 +55,13 @@ pub(crate) struct Session {
     pub cancel_on_disconnect: bool,
     /// True if the definition permits it to enter and replace orders.
     pub order_entry: bool,
-    /// What the operator's commands permit.
+    /// The order entry state that the operator has set.
     pub entry: EntryState,
     /// True if its requests are counted for a throttle.
     pub throttled: bool,
     /// True if its connection ended with a leader or a day, and it has not logged in again.
-    pub away: bool,
-    /// Its protocol level: 0, or 1 if it is told with whom its orders trade.
+    pub awaits_reconnect: bool,
+    /// Its protocol level: 0, or 1 if its executions carry the counterparty.
     pub level: u8,
     pub permitted: [FirmId; PERMITTED_FIRMS_MAX],
     pub user: [u8; 6],
@@ -72,9 +72,9 @@ pub(crate) struct Session {
     pub has_new_user: bool,
     /// The timeline of its last login. On another one, its client's message numbers may belong to a session that has ended.
     pub timeline: u32,
-    /// If it is away: when it loses its orders; [`NEVER`] = it has no deadline yet; 0 = at the deadline of
-    /// [`Grace`](crate::state::risk::Grace), which is earlier than all others.
-    pub back_by: Timestamp,
+    /// While it awaits reconnection, when it loses its orders: [`NEVER`] = no deadline yet; 0 = at
+    /// the deadline of [`Grace`](crate::state::risk::Grace), which is the earliest one.
+    pub reconnect_by: Timestamp,
 }
 
 /// The deadline of a session that has none. The next term start or DayOpen gives it one.
@@ -105,14 +105,14 @@ pub(crate) const UNDEFINED: Session = Session {
     order_entry: false,
     entry: EntryState::Enabled,
     throttled: false,
-    away: false,
+    awaits_reconnect: false,
     level: 0,
     permitted: [FirmId(0); PERMITTED_FIRMS_MAX],
     user: [b' '; 6],
     other_user_until: 0,
     has_new_user: false,
     timeline: 0,
-    back_by: Timestamp(0),
+    reconnect_by: Timestamp(0),
 };
 
 impl Session {
@@ -141,10 +141,10 @@ pub(crate) struct Sessions {
     table: Vec<Session>,
     /// Last user reference number of each owner (session and channel) except for channel 0; 0 = none yet today.
     numbers: Vec<u32>,
-    /// Cancels of many orders that are in progress.
+    /// Incremental mass cancels in progress.
     pub sweeps: Sweeps,
     /// Counts the orders in the sessions' lists.
-    pub census: Census,
+    pub order_counts: OrderCounts,
     /// Number of sessions with a protocol level above 0.
     with_level: u32,
 }
@@ -161,7 +161,7 @@ pub(crate) fn owner_session(owner: u32) -> SessionId {
     SessionId(owner >> 8)
 }
 
-/// The name by which the client knows an order.
+/// The client's reference for an order: its user reference number and channel.
 #[inline(always)]
 pub(crate) fn owner_ref(owner: u32, number: u32) -> UserRef {
     UserRef {
@@ -176,7 +176,7 @@ impl Sessions {
             table: Vec::new(),
             numbers: Vec::new(),
             sweeps: Sweeps::new(),
-            census: Census::new(),
+            order_counts: OrderCounts::new(),
             with_level: 0,
         }
     }
@@ -194,7 +194,7 @@ impl Sessions {
         self.with_level -= u32::from(before != 0);
     }
 
-    /// Takes all sessions back to the protocol level 0.
+    /// Resets all sessions to protocol level 0.
     pub fn end_levels(&mut self) {
         self.table.iter_mut().for_each(|session| session.level = 0);
         self.with_level = 0;
@@ -202,8 +202,8 @@ impl Sessions {
 
     pub fn grow(&mut self, sessions_max: u32) {
         let length = sessions_max as usize + 1;
-        grown(&mut self.table, length, UNDEFINED);
-        grown(&mut self.numbers, length * CHANNELS, 0);
+        grow_table(&mut self.table, length, UNDEFINED);
+        grow_table(&mut self.numbers, length * CHANNELS, 0);
     }
 
     /// Prefetches a session's first cache line; see `apply/look_ahead.rs`.
@@ -214,7 +214,7 @@ impl Sessions {
 
     /// The firm and the last order of a session. The id need not be valid; see `apply/look_ahead.rs`.
     #[inline(always)]
-    pub fn glance(&self, id: SessionId) -> (FirmId, u32) {
+    pub fn peek(&self, id: SessionId) -> (FirmId, u32) {
         let last = self.table.len().saturating_sub(1);
         let session = self.table.get((id.0 as usize).min(last));
         session.map_or((FirmId(0), NONE), |session| {
@@ -230,7 +230,7 @@ impl Sessions {
             .filter(|session| session.defined)
     }
 
-    /// A session. The caller has checked that the id is within the bounds.
+    /// A session. The caller has checked that the id is in range.
     #[inline(always)]
     pub fn get(&self, id: SessionId) -> &Session {
         &self.table[id.0 as usize]
@@ -241,7 +241,7 @@ impl Sessions {
         &mut self.table[id.0 as usize]
     }
 
-    /// Returns whether an id is within the bounds.
+    /// Returns whether an id is in range.
     pub fn in_bounds(&self, id: SessionId) -> bool {
         id != SessionId::NONE && (id.0 as usize) < self.table.len()
     }
@@ -311,21 +311,23 @@ impl Sessions {
         }
     }
 
-    /// Marks every connected session as away until `until`. This is also the deadline of sessions that are away and
-    /// have none. The others keep theirs. `earliest`: see [`Self::earliest_deadline`].
-    pub fn leave_all(&mut self, earliest: Timestamp, until: Timestamp) -> Timestamp {
+    /// Disconnects every connected session with the deadline `until`, which also applies to
+    /// sessions that await reconnection without a deadline. Takes and returns the earliest
+    /// deadline: see [`Self::earliest_deadline`].
+    pub fn disconnect_all(&mut self, earliest: Timestamp, until: Timestamp) -> Timestamp {
         self.expand_deadlines(earliest);
         for session in &mut self.table {
-            if session.connected || (session.away && session.back_by == NEVER) {
+            if session.connected || (session.awaits_reconnect && session.reconnect_by == NEVER) {
                 session.connected = false;
-                session.away = true;
-                session.back_by = until;
+                session.awaits_reconnect = true;
+                session.reconnect_by = until;
             }
         }
         self.earliest_deadline()
     }
 
-    /// Sets the deadline of a session that is away. Takes and returns the earliest one, like [`Self::leave_all`].
+    /// Sets the deadline of a session that awaits reconnection. Takes and returns the earliest one,
+    /// like [`Self::disconnect_all`].
     pub fn set_deadline(
         &mut self,
         id: SessionId,
@@ -333,28 +335,32 @@ impl Sessions {
         earliest: Timestamp,
     ) -> Timestamp {
         self.expand_deadlines(earliest);
-        self.get_mut(id).back_by = deadline;
+        self.get_mut(id).reconnect_by = deadline;
         self.earliest_deadline()
     }
 
-    /// Undoes [`Self::earliest_deadline`]: every session that is away gets its deadline in `back_by`.
+    /// Undoes [`Self::earliest_deadline`]: every session that awaits reconnection gets its deadline
+    /// in `reconnect_by`.
     fn expand_deadlines(&mut self, earliest: Timestamp) {
         let has_earliest = earliest != Timestamp(0);
         for session in &mut self.table {
-            if session.away && session.back_by == Timestamp(0) {
-                session.back_by = if has_earliest { earliest } else { NEVER };
+            if session.awaits_reconnect && session.reconnect_by == Timestamp(0) {
+                session.reconnect_by = if has_earliest { earliest } else { NEVER };
             }
         }
     }
 
-    /// Finds the earliest deadline of the sessions that are away, and sets `back_by` of those that have it to 0. Returns
-    /// 0 if there is no deadline.
+    /// Returns the earliest reconnection deadline, or 0 if there is none, and sets `reconnect_by` to 0
+    /// in the sessions that have this deadline.
     pub fn earliest_deadline(&mut self) -> Timestamp {
-        let away = self.table.iter().filter(|session| session.away);
-        let earliest = away.map(|session| session.back_by).min().unwrap_or(NEVER);
+        let absent = self.table.iter().filter(|session| session.awaits_reconnect);
+        let earliest = absent
+            .map(|session| session.reconnect_by)
+            .min()
+            .unwrap_or(NEVER);
         for session in &mut self.table {
-            if session.back_by == earliest {
-                session.back_by = Timestamp(0);
+            if session.reconnect_by == earliest {
+                session.reconnect_by = Timestamp(0);
             }
         }
         match earliest {
@@ -381,7 +387,7 @@ impl Sessions {
         let detail = &mut details[slot as usize];
         detail.prev = last;
         detail.next = NONE;
-        self.census.enter(id, instrument, detail);
+        self.order_counts.enter(id, instrument, detail);
     }
 
     /// Returns whether orders of these owners belong to one party, for self-trade prevention.
@@ -402,10 +408,10 @@ impl Sessions {
         slot: u32,
     ) {
         let detail = &details[slot as usize];
-        self.census.leave(id, instrument, detail);
+        self.order_counts.leave(id, instrument, detail);
         let Detail { next, prev, .. } = *detail;
         if self.sweeps.any() {
-            self.sweeps.pass(slot, next);
+            self.sweeps.skip(slot, next);
         }
         let session = &mut self.table[id.0 as usize];
         session.open_orders -= 1;
@@ -420,6 +426,6 @@ impl Sessions {
 /// whether there is a neighbour.
 #[inline(always)]
 fn neighbour(details: &mut [Detail], slot: u32) -> &mut Detail {
-    let unread = details.len() - 1;
-    &mut details[(slot as usize).min(unread)]
+    let dummy = details.len() - 1;
+    &mut details[(slot as usize).min(dummy)]
 }

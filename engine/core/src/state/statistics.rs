@@ -14,7 +14,7 @@ pub struct Statistics {
     pub previous_close_price: u32,
     /// Number of trades on this day.
     pub trade_count: u32,
-    /// Shares traded on the day.
+    /// Quantity traded on this day.
     pub volume: u64,
 }
 

@@ -1,22 +1,22 @@
-//! Stop orders that wait for their trigger. It finds the stops that a trade triggers, in the right order.
+//! Held stop orders, indexed to find the stops that a trade triggers, in trigger order.
 //!
-//! Every operation takes one walk down a tree, however many stops wait. Nothing here allocates after `grow`, and the
-//! shape of the tree cannot influence an outcome.
+//! Every operation takes one descent of a tree, however many stops are held. This module does not
+//! allocate after `grow`, and the shape of the tree cannot influence an outcome.
 //!
 //! # How it works
 //! Each side of an instrument has one tree, ordered by *reach*. For sell stops the reach of a price is the price
 //! itself; for buy stops it is the distance from `TICK_MAX`. So on both sides a stop triggers when the reach of a trade
 //! is at or below its own, the highest trigger is next, and a trailing stop moves up. The tree is a treap by *extreme*,
-//! the best reach that a stop has followed. A trade that is better than many extremes raises all of them with one mark
-//! on a subtree, which later visits pass down.
+//! the best reach that a stop has followed. A trade that is better than many extremes raises them
+//! all with one lazy update of a subtree, which later visits push down.
 
 use crate::book::ladder::TICK_MAX;
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_record::Side;
 
 /// The extreme of a stop that does not trail. It is above every reach.
-const STILL: u32 = u32::MAX;
+const NOT_TRAILING: u32 = u32::MAX;
 
 /// The reach of a price: on both sides it falls while trades come nearer to triggering a stop.
 #[inline(always)]
@@ -32,9 +32,9 @@ pub(crate) fn reach(side: Side, price: u32) -> u32 {
 /// When a stop triggers, expressed as reach.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Trigger {
-    /// The best reach that it has followed; `STILL` if it does not trail.
+    /// The best reach that it has followed; `NOT_TRAILING` if it does not trail.
     pub extreme: u32,
-    /// For a trailing stop, the distance between its trigger and its extreme. For others unused (`STILL`).
+    /// For a trailing stop, the distance between its trigger and its extreme. For others unused (`NOT_TRAILING`).
     pub offset: u32,
     /// The trigger of a stop that does not trail.
     pub fixed: u32,
@@ -43,8 +43,8 @@ pub(crate) struct Trigger {
 impl Trigger {
     pub fn fixed(side: Side, price: u32) -> Self {
         Self {
-            extreme: STILL,
-            offset: STILL,
+            extreme: NOT_TRAILING,
+            offset: NOT_TRAILING,
             fixed: reach(side, price),
         }
     }
@@ -62,7 +62,7 @@ impl Trigger {
     }
 
     pub fn is_trailing(&self) -> bool {
-        self.extreme != STILL
+        self.extreme != NOT_TRAILING
     }
 
     /// The reach at or below which a trade triggers the stop.
@@ -90,7 +90,7 @@ impl Trigger {
         let formed = if self.is_trailing() {
             self.fixed == 0 && self.offset <= TICK_MAX
         } else {
-            self.offset == STILL
+            self.offset == NOT_TRAILING
         };
         formed && self.level() <= TICK_MAX
     }
@@ -120,14 +120,15 @@ struct Node {
     parent: u32,
     priority: u32,
     trigger: Trigger,
-    /// An extreme that all stops below this node have reached, but which is not yet written to them; 0 = none.
-    untold: u32,
+    /// Lazy update: an extreme that applies to all descendants but is not yet written to them; 0 =
+    /// none.
+    lazy_extreme: u32,
     /// In this subtree: the node that triggers next, and the reach at which it does.
     next: u32,
     next_level: u32,
     /// In this subtree: the trailing node that would be next if all had the same extreme.
     closest: u32,
-    /// True if it was triggered. Then it is in the list of stops that act next, and not in the tree.
+    /// True if it was triggered. It is then in the activation queue and not in the tree.
     triggered: bool,
     waiting: Waiting,
 }
@@ -138,11 +139,11 @@ const FREE: Node = Node {
     parent: NONE,
     priority: 0,
     trigger: Trigger {
-        extreme: STILL,
-        offset: STILL,
+        extreme: NOT_TRAILING,
+        offset: NOT_TRAILING,
         fixed: 0,
     },
-    untold: 0,
+    lazy_extreme: 0,
     next: NONE,
     next_level: 0,
     closest: NONE,
@@ -160,7 +161,7 @@ const FREE: Node = Node {
 struct Trees {
     /// The root of each side's tree.
     roots: [u32; 2],
-    /// The first triggered stop which has not acted yet.
+    /// The first triggered stop that is not yet activated.
     first: u32,
     last: u32,
 }
@@ -188,25 +189,25 @@ impl Stops {
         }
     }
 
-    /// Makes room for one stop for each extension. `seed` influences only the shape of the trees.
+    /// Grows the capacity to one stop per extension. `seed` influences only the shape of the trees.
     pub fn grow(&mut self, extensions: u32, instruments_max: u32, seed: u64) {
-        grown(&mut self.nodes, extensions as usize, FREE);
+        grow_table(&mut self.nodes, extensions as usize, FREE);
         let none = Trees {
             roots: [NONE; 2],
             first: NONE,
             last: NONE,
         };
-        grown(&mut self.trees, instruments_max as usize + 1, none);
+        grow_table(&mut self.trees, instruments_max as usize + 1, none);
         self.seed = seed;
     }
 
-    /// Returns whether any stop waits, or was triggered and has not acted.
+    /// Returns whether any stop is waiting, or triggered and not yet activated.
     #[inline(always)]
     pub fn any(&self) -> bool {
         self.waiting != 0
     }
 
-    /// Number of stops that wait, or were triggered and have not acted.
+    /// Number of stops that are waiting, or triggered and not yet activated.
     pub fn count(&self) -> u32 {
         self.waiting
     }
@@ -237,14 +238,14 @@ impl Stops {
         (&mut node.waiting, &mut node.trigger)
     }
 
-    /// The present trigger, including an extreme that is not yet written to the node.
+    /// The current trigger, including pending lazy updates.
     pub fn trigger(&self, index: u32) -> Trigger {
         let node = &self.nodes[index as usize];
         let mut trigger = node.trigger;
         let mut above = if node.triggered { NONE } else { node.parent };
         while above != NONE {
             // Extremes only rise, so the highest one is the last.
-            trigger.extreme = trigger.extreme.max(self.nodes[above as usize].untold);
+            trigger.extreme = trigger.extreme.max(self.nodes[above as usize].lazy_extreme);
             above = self.nodes[above as usize].parent;
         }
         trigger
@@ -259,7 +260,7 @@ impl Stops {
             waiting,
             ..FREE
         };
-        self.pull(index);
+        self.pull_up(index);
         self.waiting += 1;
         let root = self.root(instrument, waiting.side);
         let (below, above) = self.split(root, trigger.extreme);
@@ -282,7 +283,7 @@ impl Stops {
     }
 
     fn take_out(&mut self, index: u32, instrument: u32) {
-        self.tell(index);
+        self.push_down(index);
         let Node {
             left,
             right,
@@ -302,7 +303,7 @@ impl Stops {
         self.set_parent(merged, parent);
         let mut above = parent;
         while above != NONE {
-            self.pull(above);
+            self.pull_up(above);
             above = self.nodes[above as usize].parent;
         }
     }
@@ -341,7 +342,8 @@ impl Stops {
 
     /// Triggers one waiting stop.
     pub fn pull_trigger(&mut self, index: u32, instrument: u32) {
-        // An unwritten extreme does not matter any more for triggering, but the image contains it.
+        // A pending lazy update no longer matters for triggering, but the image contains the
+        // extreme.
         let trigger = self.trigger(index);
         self.take_out(index, instrument);
         self.nodes[index as usize].trigger = trigger;
@@ -359,13 +361,13 @@ impl Stops {
         self.set_root(instrument, side, root);
     }
 
-    /// The triggered stop of an instrument which acts next.
+    /// The triggered stop of an instrument that activates next.
     pub fn first_triggered(&self, instrument: u32) -> Option<u32> {
         let first = self.trees[instrument as usize].first;
         (first != NONE).then_some(first)
     }
 
-    /// Returns whether a stop was triggered and has not acted.
+    /// Returns whether a stop is triggered and not yet activated.
     pub fn is_triggered(&self, index: u32) -> bool {
         self.nodes[index as usize].triggered
     }
@@ -383,7 +385,8 @@ impl Stops {
         })
     }
 
-    /// Adds a stop to the end of the triggered ones. It is in no tree, so the fields for its children hold the links.
+    /// Appends a stop to the activation queue. It is in no tree, so its child fields serve as list
+    /// links.
     fn link(&mut self, index: u32, instrument: u32) {
         let trees = &mut self.trees[instrument as usize];
         let last = trees.last;
@@ -430,41 +433,41 @@ impl Stops {
         }
     }
 
-    /// Raises the extreme of a whole subtree. No stop in it may be `STILL`.
+    /// Raises the extreme of a whole subtree. No stop in it may be `NOT_TRAILING`.
     fn raise(&mut self, index: u32, extreme: u32) {
         let node = &mut self.nodes[index as usize];
         node.trigger.extreme = extreme;
-        node.untold = extreme;
-        self.pull(index);
+        node.lazy_extreme = extreme;
+        self.pull_up(index);
     }
 
-    /// Passes an unwritten extreme on to the children.
-    fn tell(&mut self, index: u32) {
+    /// Pushes a lazy update down to the children.
+    fn push_down(&mut self, index: u32) {
         let Node {
             left,
             right,
-            untold,
+            lazy_extreme,
             ..
         } = self.nodes[index as usize];
-        if untold == 0 {
+        if lazy_extreme == 0 {
             return;
         }
-        self.nodes[index as usize].untold = 0;
+        self.nodes[index as usize].lazy_extreme = 0;
         for child in [left, right] {
             if child != NONE {
-                self.raise(child, untold);
+                self.raise(child, lazy_extreme);
             }
         }
     }
 
     /// Returns whether one stop triggers before another at the same level or distance.
-    fn sooner(&self, one: u32, other: u32) -> bool {
+    fn is_older(&self, one: u32, other: u32) -> bool {
         let reference = |index: u32| self.nodes[index as usize].waiting.reference;
         reference(one) < reference(other)
     }
 
-    /// Calculates again what a node stores about its subtree.
-    fn pull(&mut self, index: u32) {
+    /// Recomputes a node's subtree aggregates.
+    fn pull_up(&mut self, index: u32) {
         let node = self.nodes[index as usize];
         let (mut next, mut next_level) = (index, node.trigger.level());
         let mut closest = index;
@@ -474,20 +477,20 @@ impl Stops {
             }
             let below = &self.nodes[child as usize];
             let level = below.next_level;
-            if level > next_level || (level == next_level && self.sooner(below.next, next)) {
+            if level > next_level || (level == next_level && self.is_older(below.next, next)) {
                 (next, next_level) = (below.next, level);
             }
             let offset = |index: u32| self.nodes[index as usize].trigger.offset;
             let (theirs, ours) = (offset(below.closest), offset(closest));
-            if theirs < ours || (theirs == ours && self.sooner(below.closest, closest)) {
+            if theirs < ours || (theirs == ours && self.is_older(below.closest, closest)) {
                 closest = below.closest;
             }
         }
-        if node.untold != 0 {
+        if node.lazy_extreme != 0 {
             // The children do not have the new extreme yet.
             next = closest;
             let offset = self.nodes[closest as usize].trigger.offset;
-            next_level = node.untold.saturating_sub(offset);
+            next_level = node.lazy_extreme.saturating_sub(offset);
         }
         let node = &mut self.nodes[index as usize];
         (node.next, node.next_level, node.closest) = (next, next_level, closest);
@@ -498,7 +501,7 @@ impl Stops {
         if index == NONE {
             return (NONE, NONE);
         }
-        self.tell(index);
+        self.push_down(index);
         let Node {
             left,
             right,
@@ -516,7 +519,7 @@ impl Stops {
             self.set_parent(above, index);
             (below, index)
         };
-        self.pull(index);
+        self.pull_up(index);
         cut
     }
 
@@ -527,23 +530,23 @@ impl Stops {
         }
         let priority = |index: u32| self.nodes[index as usize].priority;
         let top = if priority(one) >= priority(other) {
-            self.tell(one);
+            self.push_down(one);
             let right = self.merge(self.nodes[one as usize].right, other);
             self.nodes[one as usize].right = right;
             self.set_parent(right, one);
             one
         } else {
-            self.tell(other);
+            self.push_down(other);
             let left = self.merge(one, self.nodes[other as usize].left);
             self.nodes[other as usize].left = left;
             self.set_parent(left, other);
             other
         };
-        self.pull(top);
+        self.pull_up(top);
         top
     }
 
-    /// Checks trees and lists. Returns how many stops they hold, or what is wrong.
+    /// Checks the trees and queues. Returns the number of stops, or the violated invariant.
     pub fn check(&self) -> Result<u32, &'static str> {
         let (mut held, mut triggered) = (0, 0);
         for (instrument, trees) in (0..).zip(&self.trees) {
@@ -573,16 +576,16 @@ impl Stops {
         index: u32,
         parent: u32,
         side: Side,
-        untold: u32,
+        lazy_extreme: u32,
     ) -> Result<u32, &'static str> {
         if index == NONE {
             return Ok(0);
         }
         let node = &self.nodes[index as usize];
         if node.parent != parent || node.triggered || node.waiting.side != side {
-            return Err("a waiting stop hangs in the wrong place");
+            return Err("a waiting stop has the wrong parent, state or side");
         }
-        let told = untold.max(node.untold);
+        let pending = lazy_extreme.max(node.lazy_extreme);
         let own = self.trigger(index).extreme;
         for (child, is_left) in [(node.left, true), (node.right, false)] {
             if child == NONE {
@@ -590,22 +593,22 @@ impl Stops {
             }
             let extreme = self.trigger(child).extreme;
             if (is_left && extreme > own) || (!is_left && extreme < own) {
-                return Err("waiting stops are not by extreme");
+                return Err("waiting stops are not sorted by extreme");
             }
             let below = &self.nodes[child as usize];
             if below.priority > node.priority {
-                return Err("a waiting stop lies above one of higher priority");
+                return Err("the stop treap violates the heap order");
             }
-            let level = match told {
+            let level = match pending {
                 0 => below.next_level,
-                _ => told.saturating_sub(self.nodes[below.closest as usize].trigger.offset),
+                _ => pending.saturating_sub(self.nodes[below.closest as usize].trigger.offset),
             };
-            if untold == 0 && level > node.next_level {
+            if lazy_extreme == 0 && level > node.next_level {
                 return Err("a waiting stop would trigger too late");
             }
         }
-        let left = self.check_tree(node.left, index, side, told)?;
-        Ok(1 + left + self.check_tree(node.right, index, side, told)?)
+        let left = self.check_tree(node.left, index, side, pending)?;
+        Ok(1 + left + self.check_tree(node.right, index, side, pending)?)
     }
 }
 

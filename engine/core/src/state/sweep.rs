@@ -1,22 +1,22 @@
-//! Cancels of many orders that are in progress, oldest first. `rules/sweep.rs` continues them.
+//! Sweeps (incremental mass cancels) in progress, oldest first. `rules/sweep.rs` advances them.
 
 use crate::state::features::Features;
 use alloc::vec::Vec;
 use lockstep_record::event::CancelReason;
 use lockstep_record::{FirmId, InstrumentId, SessionId};
 
-/// Selects the orders of a session that a mass cancel concerns; `None` = any.
+/// Selects the orders of a session for a mass cancel; `None` matches any value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Which {
+pub(crate) struct OrderFilter {
     pub firm: Option<FirmId>,
     pub instrument: Option<InstrumentId>,
-    /// The exact letter: `S` selects neither `T` nor `E`.
+    /// The exact OUCH side: `S` selects neither `T` nor `E`.
     pub side: Option<u8>,
     /// 0 = orders without a group.
     pub group_id: Option<u16>,
 }
 
-impl Which {
+impl OrderFilter {
     pub const ALL: Self = Self {
         firm: None,
         instrument: None,
@@ -27,9 +27,9 @@ impl Which {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Sweep {
-    /// Its session. A withdrawal visits all sessions, one after another: the present one.
+    /// Its session. For a withdrawal, which visits all sessions in turn, the current one.
     pub session: SessionId,
-    pub which: Which,
+    pub filter: OrderFilter,
     /// `Withdrawn`: the sweep is a withdrawal (`rules/withdrawal.rs`).
     pub reason: CancelReason,
     /// Orders with a higher reference came later and are not selected.
@@ -39,7 +39,7 @@ pub(crate) struct Sweep {
 }
 
 impl Sweep {
-    /// Returns whether the sweep visits the orders of all sessions, and cancels those that only a feature knew.
+    /// Returns whether the sweep cancels the feature-only orders of all sessions.
     pub fn is_withdrawal(&self) -> bool {
         self.reason == CancelReason::Withdrawn
     }
@@ -49,7 +49,7 @@ impl Sweep {
 #[derive(Debug)]
 pub(crate) struct Sweeps {
     pub queue: Vec<Sweep>,
-    /// Order references and slots of the selected orders, while a cancel searches for a few orders.
+    /// Scratch space for `cancel_few`: order references and slots of the selected orders.
     pub few: Vec<(u64, u32)>,
 }
 
@@ -62,9 +62,9 @@ impl Sweeps {
     }
 
     pub fn grow(&mut self, features: &Features) {
-        // There is always room for a withdrawal.
-        let room = features.sweeps_max as usize + 1 - self.queue.len();
-        self.queue.reserve_exact(room);
+        // One extra slot is reserved for a withdrawal.
+        let additional = features.sweeps_max as usize + 1 - self.queue.len();
+        self.queue.reserve_exact(additional);
         self.few.reserve_exact(features.sweep_first as usize);
     }
 
@@ -78,7 +78,7 @@ impl Sweeps {
     }
 
     /// Returns whether a session may begin another sweep.
-    pub fn has_room(&self, session: SessionId, features: &Features) -> bool {
+    pub fn has_capacity(&self, session: SessionId, features: &Features) -> bool {
         let of_sessions = self.queue.iter().filter(|sweep| !sweep.is_withdrawal());
         let own = of_sessions.clone().filter(|sweep| sweep.session == session);
         of_sessions.count() < features.sweeps_max as usize
@@ -96,7 +96,7 @@ impl Sweeps {
 
     /// Must be called when an order leaves its session's list: a sweep that would visit it next continues at `next`.
     #[cold]
-    pub fn pass(&mut self, slot: u32, next: u32) {
+    pub fn skip(&mut self, slot: u32, next: u32) {
         for sweep in self.queue.iter_mut().filter(|sweep| sweep.slot == slot) {
             sweep.slot = next;
         }

@@ -4,7 +4,7 @@
 //! band, and is the unit of the order book. A price that does not fit its band is rejected at entry, so the book needs
 //! no bands. A new table does not affect resting orders.
 
-use crate::table::grown;
+use crate::table::grow_table;
 use alloc::vec::Vec;
 use lockstep_record::{InstrumentId, PartTag, Record};
 
@@ -68,7 +68,8 @@ impl TickTable {
     /// The nearest allowed price that is not above (`down`) or not below `price`, a multiple of the smallest tick; 0 if
     /// there is none.
     pub fn nearest(&self, mut price: u64, smallest: u64, down: bool) -> u64 {
-        // Each turn fits the price to its band or leaves the band, so there are at most two for each band.
+        // Each iteration rounds the price within its band or leaves the band, so there are at most
+        // two per band.
         while !self.allows(price) {
             let is_here = |band: &&TickBand| price >= u64::from(band.from_price);
             let Some(band) = self.bands().iter().rfind(is_here) else {
@@ -100,7 +101,7 @@ impl TickTables {
 
     pub fn grow(&mut self, instruments_max: u32) {
         let length = instruments_max as usize + 1;
-        grown(&mut self.tables, length, TickTable::default());
+        grow_table(&mut self.tables, length, TickTable::default());
     }
 
     pub fn get(&self, id: InstrumentId) -> &TickTable {
@@ -116,9 +117,9 @@ impl TickTables {
 mod tests {
     use super::*;
 
-    /// Compared with a search, tick by tick.
+    /// Compares with a tick-by-tick search.
     #[test]
-    fn the_nearest_price_is_the_first_that_is_allowed() {
+    fn nearest_matches_linear_search() {
         let mut table = TickTable::default();
         for (at, (from_price, tick_size)) in
             [(105, 10), (1_012, 25), (1_500, 100)].iter().enumerate()

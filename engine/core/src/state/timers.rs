@@ -1,32 +1,31 @@
 //! The next timed change of each instrument, in one heap for all instruments.
 
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_record::{InstrumentId, Timestamp};
 
-/// The next time of each instrument in a heap: the earliest first, then the lowest id. The heap also knows the place of
-/// each instrument in it.
+/// An indexed min-heap of each instrument's next timer, ordered by time and then by id.
 #[derive(Debug)]
 pub(crate) struct Timers {
     heap: Vec<(Timestamp, u32)>,
     /// By instrument id: its index in the heap, or `NONE`.
-    places: Vec<u32>,
+    heap_index: Vec<u32>,
 }
 
 impl Timers {
     pub fn new() -> Self {
         Self {
             heap: Vec::new(),
-            places: Vec::new(),
+            heap_index: Vec::new(),
         }
     }
 
     pub fn grow(&mut self, instruments_max: u32) {
         let length = instruments_max as usize + 1;
-        grown(&mut self.places, length, NONE);
+        grow_table(&mut self.heap_index, length, NONE);
         let used = self.heap.len();
         self.heap.reserve_exact(length - used);
-        // Writes to the memory that later times will use, so that no later write waits for it.
+        // Pre-fault the memory, so that no later push takes a page fault.
         self.heap.resize(length, (Timestamp(0), 0));
         self.heap.truncate(used);
     }
@@ -39,47 +38,47 @@ impl Timers {
 
     /// Sets an instrument's next time; `None` removes it.
     pub fn set(&mut self, id: InstrumentId, time: Option<Timestamp>) {
-        let at = self.places[id.0 as usize];
+        let at = self.heap_index[id.0 as usize];
         match (at, time) {
             (NONE, None) => {}
             (NONE, Some(time)) => {
                 self.heap.push((time, id.0));
-                self.rise(self.heap.len() - 1);
+                self.sift_up(self.heap.len() - 1);
             }
             (at, Some(time)) => {
                 self.heap[at as usize].0 = time;
-                self.settle(at as usize);
+                self.sift(at as usize);
             }
             (at, None) => {
-                self.places[id.0 as usize] = NONE;
+                self.heap_index[id.0 as usize] = NONE;
                 self.heap.swap_remove(at as usize);
                 if (at as usize) < self.heap.len() {
-                    self.settle(at as usize);
+                    self.sift(at as usize);
                 }
             }
         }
     }
 
-    fn settle(&mut self, at: usize) {
-        self.sink(at);
-        self.rise(at);
+    fn sift(&mut self, at: usize) {
+        self.sift_down(at);
+        self.sift_up(at);
     }
 
-    fn place(&mut self, at: usize, entry: (Timestamp, u32)) {
+    fn set_entry(&mut self, at: usize, entry: (Timestamp, u32)) {
         self.heap[at] = entry;
-        self.places[entry.1 as usize] = at as u32;
+        self.heap_index[entry.1 as usize] = at as u32;
     }
 
-    fn rise(&mut self, mut at: usize) {
+    fn sift_up(&mut self, mut at: usize) {
         let entry = self.heap[at];
         while at != 0 && entry < self.heap[(at - 1) / 2] {
-            self.place(at, self.heap[(at - 1) / 2]);
+            self.set_entry(at, self.heap[(at - 1) / 2]);
             at = (at - 1) / 2;
         }
-        self.place(at, entry);
+        self.set_entry(at, entry);
     }
 
-    fn sink(&mut self, mut at: usize) {
+    fn sift_down(&mut self, mut at: usize) {
         let entry = self.heap[at];
         loop {
             let children = [at * 2 + 1, at * 2 + 2];
@@ -88,34 +87,34 @@ impl Timers {
                 .filter_map(|child| Some((*self.heap.get(child)?, child)));
             match below.min() {
                 Some((first, child)) if first < entry => {
-                    self.place(at, first);
+                    self.set_entry(at, first);
                     at = child;
                 }
                 _ => break,
             }
         }
-        self.place(at, entry);
+        self.set_entry(at, entry);
     }
 
-    /// Checks the heap and the stored places.
+    /// Checks the heap order and the stored indices.
     pub fn check(&self) -> Result<(), &'static str> {
         for (at, entry) in self.heap.iter().enumerate() {
             if at != 0 && self.heap[(at - 1) / 2] > *entry {
-                return Err("an instrument's time lies above an earlier one");
+                return Err("the timer heap is out of order");
             }
-            if self.places[entry.1 as usize] as usize != at {
-                return Err("an instrument's time is not where it should be");
+            if self.heap_index[entry.1 as usize] as usize != at {
+                return Err("an instrument's heap index is wrong");
             }
         }
-        let placed = self.places.iter().filter(|&&at| at != NONE).count();
-        if placed != self.heap.len() {
-            return Err("times and instruments disagree on their number");
+        let indexed = self.heap_index.iter().filter(|&&at| at != NONE).count();
+        if indexed != self.heap.len() {
+            return Err("the timer heap and its index differ in size");
         }
         Ok(())
     }
 
     pub fn of(&self, id: InstrumentId) -> Option<Timestamp> {
-        let at = self.places[id.0 as usize];
+        let at = self.heap_index[id.0 as usize];
         (at != NONE).then(|| self.heap[at as usize].0)
     }
 }

@@ -1,7 +1,7 @@
 //! The instruments that `rules/settle.rs` must process. They stay here from one record to the next only if the
 //! work limit was reached.
 
-use crate::table::grown;
+use crate::table::grow_table;
 use alloc::vec::Vec;
 
 /// Instruments whose orders have changed, each once, by id.
@@ -20,7 +20,7 @@ impl Touched {
     }
 
     pub fn grow(&mut self, instruments_max: u32) {
-        grown(&mut self.marked, instruments_max as usize + 1, false);
+        grow_table(&mut self.marked, instruments_max as usize + 1, false);
         self.ids.reserve_exact(instruments_max as usize + 1);
     }
 

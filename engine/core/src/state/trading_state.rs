@@ -4,7 +4,7 @@ use TradingState::{
     Closed, ClosingAuction, Halted, OpeningAuction, PreOpen, Trading, VolatilityAuction,
 };
 
-/// Trading state of an instrument. The value is the letter in `SetInstrumentState`.
+/// Trading state of an instrument. The value is the code in `SetInstrumentState`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(u8)]
 pub enum TradingState {
@@ -87,7 +87,7 @@ mod tests {
 
     /// Compares with the table in `docs/matching.md`, "Trading states": rows from, columns to, in the order of `ALL`.
     #[test]
-    fn the_transitions_are_the_tables() {
+    fn transitions_match_the_documented_table() {
         const ALL: [TradingState; 7] = [
             Closed,
             PreOpen,

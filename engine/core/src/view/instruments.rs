@@ -1,6 +1,6 @@
 //! Views of instruments: definition, trading state, auction and statistics.
 
-use crate::book::share::Allocation;
+use crate::book::allocation::Allocation;
 use crate::state::machine::StateMachine;
 use crate::state::schedule::{AuctionRules, Schedule};
 use crate::state::statistics::Statistics;
@@ -15,17 +15,17 @@ pub struct InstrumentView {
     /// In 1/10,000.
     pub tick_size: u32,
     pub lot_size: u32,
-    /// True if it was removed from trading. It is forgotten when the next day opens.
+    /// True if it was removed from trading. It is deleted when the next day opens.
     pub retired: bool,
     pub state: TradingState,
     pub allocation: Allocation,
 }
 
-/// The present trading state of an instrument and its auction.
+/// The current trading state of an instrument and its auction.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct AuctionView {
     pub state: TradingState,
-    /// When the call phase ends, including its random part; 0 = not by itself.
+    /// When the call phase ends, including its random part; 0 = no end time.
     pub call_ends: Timestamp,
     /// 0 = none.
     pub reference_price: Price,
@@ -37,11 +37,11 @@ pub struct AuctionView {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct OutcomeView {
     pub price: Price,
-    /// Shares that would trade.
+    /// Quantity that would trade.
     pub quantity: u64,
-    /// Shares at this price or better which find no counterpart.
+    /// Unmatched quantity at this price or better.
     pub imbalance: u64,
-    /// Side of these shares: `B`, `S`; `N` = there are none.
+    /// Side of the imbalance: `B`, `S`, or `N` for none.
     pub imbalance_side: u8,
 }
 

@@ -2,20 +2,20 @@
 //!
 //! Nothing here runs on the hot path or changes the state.
 
+mod dry_run;
 mod instruments;
 pub(crate) mod invariants;
 mod orders;
 mod risk;
-mod trial;
 mod venue;
 
-pub use crate::book::share::Allocation;
+pub use crate::book::allocation::Allocation;
 pub use crate::state::risk::EntryState;
 pub use crate::state::schedule::{AuctionRules, Schedule};
 pub use crate::state::statistics::Statistics;
 pub use crate::state::trading_state::TradingState;
+pub use dry_run::OrderTrial;
 pub use instruments::{AuctionView, InstrumentView, OutcomeView};
 pub use orders::{DepthView, LevelView, OrderView};
 pub use risk::{PositionView, ProtectionView, ThrottleView, TradeSideView, TradeView};
-pub use trial::OrderTrial;
 pub use venue::{DayView, FirmView, SessionView};

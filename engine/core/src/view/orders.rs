@@ -2,7 +2,7 @@
 
 use crate::book::TICK_MAX;
 use crate::book::pool::lane;
-use crate::state::instrument::BookMark;
+use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::event::UserRef;
@@ -12,7 +12,7 @@ use lockstep_record::{FirmId, InstrumentId, OrderReference, Price, SessionId, Si
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct LevelView {
     pub price: Price,
-    /// Open shares.
+    /// Open quantity.
     pub quantity: u64,
     pub order_count: u32,
 }
@@ -21,7 +21,7 @@ pub struct LevelView {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct DepthView {
     pub price: Price,
-    /// Open shares.
+    /// Open quantity.
     pub quantity: u64,
     /// Number of orders. `None` if there are more than the limit.
     pub order_count: Option<u32>,
@@ -33,31 +33,31 @@ pub struct OrderView {
     pub user_ref: UserRef,
     pub instrument: InstrumentId,
     pub reference: OrderReference,
-    /// The letter in OUCH: `B`, `S`, `T` or `E`.
+    /// OUCH side: `B`, `S`, `T` or `E`.
     pub side: u8,
     /// 200,000: a market order that waits for an auction.
     pub price: Price,
-    /// Open shares, including those that are not displayed.
+    /// Open quantity, including the reserve.
     pub open: u32,
-    /// Open shares that can trade now; the rest is its reserve.
+    /// Open quantity that can trade now; the rest is the reserve.
     pub shown: u32,
-    /// Shares that the market may see. It is 0 for a hidden order, an order for an auction only, a market order and a
-    /// stop that waits. For a reserve order it is at most its display size, also during an auction in which its whole
-    /// quantity takes part.
+    /// Quantity that is visible to the market: 0 for hidden, auction-only and market orders and for
+    /// waiting stops. For a reserve order it is at most the display size, even during an auction in
+    /// which its full quantity takes part.
     pub displayed: u32,
-    /// Most shares that it displays at a time; 0 = all.
+    /// Maximum displayed quantity; 0 = fully displayed.
     pub max_floor: u32,
-    /// Shares that have traded, over its chain of replacements.
+    /// Executed quantity, cumulative over the replace chain.
     pub executed: u32,
     pub time_in_force: u8,
     pub display: u8,
-    /// The letter in OUCH: `N`, or that of the auction for which the order is.
+    /// OUCH cross type: `N`, or the code of the order's auction.
     pub cross_type: u8,
     pub firm: FirmId,
     pub client_order_id: [u8; 14],
-    /// When it expires; 0 = never by itself.
+    /// When it expires; 0 = no expiry time.
     pub deadline: Timestamp,
-    /// The present trigger price, if it is a stop that waits.
+    /// The current trigger price, if it is a waiting stop.
     pub trigger: Option<Price>,
 }
 
@@ -78,7 +78,7 @@ impl StateMachine {
         })
     }
 
-    /// Displayed price levels of one side which are worse than a price, best first (`None`: all levels). There need not
+    /// Displayed price levels of one side that are worse than a price, best first (`None`: all levels). There need not
     /// be a level at that price. At most `orders_max` orders are visited to count them: the list ends before a level
     /// that would need more, but has at least one level.
     pub fn depth_behind(
@@ -141,8 +141,8 @@ impl StateMachine {
             .then(|| self.instruments.get(id));
         let ladders = defined.into_iter().flat_map(move |instrument| {
             let id = InstrumentId(instrument.book.id);
-            BookMark::ALL.into_iter().flat_map(move |mark| {
-                let book = self.instruments.book(id, mark);
+            BookKind::ALL.into_iter().flat_map(move |book_kind| {
+                let book = self.instruments.book(id, book_kind);
                 [false, true].map(|hidden| (book, lane(side, hidden)))
             })
         });
@@ -163,18 +163,18 @@ impl StateMachine {
 
     fn pegged_orders(&self, id: InstrumentId, side: Side) -> impl Iterator<Item = OrderView> + '_ {
         let pegged = self.instruments.is_defined(id) && self.pegs.any_of(id.0);
-        let mut walk = pegged.then(|| self.pegs.walk(id.0, self.following(id, side)));
+        let mut walk = pegged.then(|| self.pegs.walk(id.0, self.peg_inputs(id, side)));
         core::iter::from_fn(move || {
-            let turn = self.pegs.next(walk.as_mut()?)?;
+            let priced = self.pegs.next(walk.as_mut()?)?;
             let tick_size = u64::from(self.instruments.get(id).tick_size);
             Some(OrderView {
-                price: Price(u64::from(turn.tick) * tick_size),
-                ..self.order_view(turn.slot)
+                price: Price(u64::from(priced.tick) * tick_size),
+                ..self.order_view(priced.slot)
             })
         })
     }
 
-    /// The live order with this name, which its session chose.
+    /// The live order of a session with this user reference.
     pub fn open_order(&self, id: SessionId, user_ref: UserRef) -> Option<OrderView> {
         self.sessions.find(id)?;
         let owner = crate::state::session::owner(id, user_ref.index);
@@ -255,7 +255,7 @@ impl StateMachine {
 
     fn displayed_of(&self, slot: u32, max_floor: u32) -> u32 {
         let order = self.pool.order(slot);
-        if order.is_hidden() || order.is_held() || order.mark() != BookMark::Own {
+        if order.is_hidden() || order.is_held() || order.book_kind() != BookKind::Continuous {
             return 0;
         }
         let accumulates = self.instruments.get(order.instrument()).state.accumulates();

@@ -11,22 +11,22 @@ use lockstep_record::event::Refusal;
 use lockstep_record::event::UserRef;
 use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId, Side, Timestamp};
 
-/// A firm's position in an instrument, in shares.
+/// A firm's position in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct PositionView {
     pub firm: FirmId,
     pub instrument: InstrumentId,
     /// A negative value is a short position.
     pub net: i128,
-    /// Shares bought today, without broken trades.
+    /// Quantity bought today, excluding broken trades.
     pub bought: u64,
     pub sold: u64,
-    /// Open shares of live buy orders.
+    /// Open quantity of live buy orders.
     pub open_buy: u64,
     pub open_sell: u64,
 }
 
-/// A session's throttle, and how much of it is used in the present window.
+/// A session's throttle, and how much of it is used in the current window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ThrottleView {
     /// Length of the window in ns.
@@ -36,7 +36,7 @@ pub struct ThrottleView {
     pub start: Timestamp,
 }
 
-/// A market-maker protection, and what it has counted in the present window.
+/// A market-maker protection, and what it has counted in the current window.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct ProtectionView {
     /// `None`: all orders of the session.
@@ -85,19 +85,21 @@ impl StateMachine {
         defined.then(|| self.risk.firm(id).account.limits)
     }
 
-    /// The totals of a session's live orders as they are kept. `None` while no limits or positions are in use.
+    /// The tracked totals of a session's live orders. `None` while no limits or positions are in
+    /// use.
     pub fn session_counted(&self, id: SessionId) -> Option<Exposure> {
         let counted = self.risk.tracking && self.sessions.find(id).is_some();
         counted.then(|| self.risk.session(id).exposure)
     }
 
-    /// The totals of a firm's live orders as they are kept. `None` while no limits or positions are in use.
+    /// The tracked totals of a firm's live orders. `None` while no limits or positions are in use.
     pub fn firm_counted(&self, id: FirmId) -> Option<Exposure> {
         let counted = self.risk.tracking && self.firms.is_defined(id);
         counted.then(|| self.risk.firm(id).account.exposure)
     }
 
-    /// How long sessions may stay away after a change of leader, in ns; 0 = without end.
+    /// How long sessions have to reconnect after a leader change, in ns; 0 = until the next day
+    /// opens.
     pub fn grace_period(&self) -> u64 {
         self.risk.grace.period
     }
@@ -118,7 +120,7 @@ impl StateMachine {
         sum
     }
 
-    fn exposure_of(&self, id: SessionId, meant: impl Fn(FirmId) -> bool) -> Exposure {
+    fn exposure_of(&self, id: SessionId, selected: impl Fn(FirmId) -> bool) -> Exposure {
         let mut sum = Exposure::default();
         let mut slot = self
             .sessions
@@ -126,7 +128,7 @@ impl StateMachine {
             .map_or(NONE, |session| session.first_order);
         while slot != NONE {
             let order = self.counted(slot);
-            if meant(order.firm) {
+            if selected(order.firm) {
                 sum.open_orders += 1;
                 sum.open_notional += notional(order.price, self.open_of(slot));
             }

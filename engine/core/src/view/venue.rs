@@ -1,6 +1,6 @@
 //! Views of the day, firms and sessions.
 
-use crate::state::active::{FeatureState, OwnValue};
+use crate::state::active::{FeatureState, Override};
 use crate::state::bounds::Bounds;
 use crate::state::features::Features;
 use crate::state::handover::Handover;
@@ -28,7 +28,7 @@ pub struct DayView {
 pub struct FirmView {
     pub firm: FirmId,
     pub code: [u8; 4],
-    /// What the operator permits the firm to enter.
+    /// The order entry state that the operator has set for the firm.
     pub entry: EntryState,
 }
 
@@ -43,14 +43,14 @@ pub struct SessionView {
     pub next_outbound: StreamNumber,
     pub open_orders: u32,
     pub order_entry: bool,
-    /// What the operator permits the session to enter.
+    /// The order entry state that the operator has set for the session.
     pub entry: EntryState,
     pub cancel_on_disconnect: bool,
     /// Sessions of one group do not trade with each other; 0 = the session is a group of its own.
     pub self_trade_group: u32,
     /// Self-trade prevention mode: `N`, `O`, `B`, `D`; 0 = none.
     pub self_trade_mode: u8,
-    /// Which fields it is sent: 0, or 1 with the firm of the other side of a trade.
+    /// 0, or 1 if its executions carry the counterparty's firm.
     pub protocol_level: u8,
 }
 
@@ -68,8 +68,8 @@ impl StateMachine {
         *self.active.get(feature)
     }
 
-    /// The values that instruments have of their own, by feature and instrument.
-    pub fn own_values(&self) -> &[OwnValue] {
+    /// The per-instrument overrides, sorted by feature and instrument.
+    pub fn own_values(&self) -> &[Override] {
         self.active.own_values()
     }
 
@@ -77,7 +77,7 @@ impl StateMachine {
         self.counters
     }
 
-    /// What the last leader that served clients has left to the next one.
+    /// The handover state of the last leader that served clients.
     pub fn handover(&self) -> Handover {
         self.handover
     }
@@ -95,12 +95,12 @@ impl StateMachine {
         self.pool.live()
     }
 
-    /// Bytes of memory for each order that the bounds allow, including its index entry and its part of the counters,
-    /// without price levels.
+    /// Bytes of memory per order of capacity, including its index entry and its share of the order
+    /// counts, but not price levels.
     pub const fn bytes_per_order() -> usize {
         crate::book::OrderBook::bytes_per_order()
             + size_of::<crate::state::order::Detail>()
-            + crate::state::census::Census::BYTES_PER_ORDER
+            + crate::state::order_counts::OrderCounts::BYTES_PER_ORDER
     }
 
     pub fn day(&self) -> DayView {
@@ -139,13 +139,13 @@ impl StateMachine {
         })
     }
 
-    /// What the operator permits the whole venue to enter.
+    /// The order entry state that the operator has set for the whole venue.
     pub fn venue_entry(&self) -> EntryState {
         self.risk.entry
     }
 
-    /// Returns whether the node itself refuses new orders because of too little disk space. This is independent of the
-    /// operator's commands.
+    /// Returns whether the node itself rejects new orders because disk space is low. This is
+    /// independent of operator commands.
     pub fn is_cancel_only(&self) -> bool {
         self.risk.node_entry != EntryState::Enabled
     }

@@ -1,10 +1,10 @@
-//! Consistency checks of one ladder, for tests and the simulator. They read all of it.
+//! Consistency checks of one ladder, for tests and the simulator. They read the whole ladder.
 
 use super::trie::NODE_SLOTS;
 use super::*;
 
 impl LevelPool {
-    /// Checks one ladder. Returns its number of occupied levels, or what is wrong.
+    /// Checks one ladder. Returns its number of occupied levels, or the violated invariant.
     pub fn check(&self, best: &Best, ladder: &Ladder) -> Result<u32, &'static str> {
         let first = self.first(ladder);
         if (first.key, first.level) != (best.key, best.level) {
@@ -15,21 +15,21 @@ impl LevelPool {
             if base == NONE {
                 continue;
             }
-            if self.leaves[leaf as usize].base != base || place(base) != at {
-                return Err("a leaf is not in its place");
+            if self.leaves[leaf as usize].base != base || cache_slot(base) != at {
+                return Err("a leaf is in the wrong cache slot");
             }
-            if self.find_hung(ladder, base) != NONE {
-                return Err("a leaf is in its place and in the trie");
+            if self.find_in_trie(ladder, base) != NONE {
+                return Err("a leaf is both cached and in the trie");
             }
             occupied += self.check_leaf(leaf)?;
         }
-        let hung = self.first_hung_from(ladder, 0);
-        let hung_base = self
+        let in_trie = self.first_in_trie_from(ladder, 0);
+        let trie_min_base = self
             .leaves
-            .get(hung as usize)
+            .get(in_trie as usize)
             .map_or(NONE, |leaf| leaf.base);
-        if hung_base != ladder.hung_base {
-            return Err("a ladder does not know the lowest base of its trie");
+        if trie_min_base != ladder.trie_min_base {
+            return Err("a ladder's stored minimum is not the lowest base of its trie");
         }
         if ladder.root == NONE {
             return Ok(occupied);
@@ -67,7 +67,7 @@ impl LevelPool {
                 inner.begin()
             };
             if !node.covers(base) || node.digit(base) != digit {
-                return Err("a child hangs in the wrong slot");
+                return Err("a child is in the wrong slot");
             }
             occupied += self.check_child(below)?;
         }

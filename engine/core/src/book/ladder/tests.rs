@@ -1,4 +1,4 @@
-//! Compares a ladder, its places and its trie with an ordered set.
+//! Compares a ladder, including its cache slots and its trie, with an ordered set.
 
 use super::*;
 use alloc::collections::BTreeSet;
@@ -26,7 +26,7 @@ fn vacate(pool: &mut LevelPool, (best, ladder): &mut Lane, key: u32) {
 fn key() -> impl Strategy<Value = u32> {
     prop_oneof![
         0..200u32,
-        // Several leaves for each place, so that they displace each other.
+        // Several leaves per cache slot, so that they evict each other.
         0..1_500u32,
         (0..40u32).prop_map(|i| i * 1024),
         (0..40u32).prop_map(|i| i * 65_536 + 3),
@@ -38,7 +38,7 @@ fn key() -> impl Strategy<Value = u32> {
 proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Compares the trie with an ordered set after every step: same members, same best, same order. The pool never
+    /// Compares the trie with an ordered set after every step: same keys, same best, same order. The pool never
     /// holds more leaves and nodes than levels.
     #[test]
     fn agrees_with_an_ordered_set(keys in proptest::collection::vec(key(), 1..300)) {
@@ -73,7 +73,7 @@ proptest! {
             vacate(&mut pool, &mut lane, key);
         }
         prop_assert!(lane.1.root == NONE && lane.0.is_none());
-        prop_assert!(lane.1.bases == [NONE; PLACES]);
+        prop_assert!(lane.1.bases == [NONE; CACHE_SLOTS]);
         // Everything is back on the free lists.
         let free = |mut at: u32, next: &dyn Fn(u32) -> u32| {
             let mut count = 0;
@@ -101,10 +101,10 @@ fn best_is_the_highest_bid_and_the_lowest_ask() {
     }
 }
 
-/// Story: a single price 112 ticks or more better than the others made the book arrange all leaves near the best price
-/// again, each time it came and each time it went.
+/// Regression: an isolated price 112 or more ticks better than the rest rearranged all leaves near
+/// the best price, on every insertion and every removal.
 #[test]
-fn a_lone_price_that_comes_and_goes_moves_no_other_leaf() {
+fn isolated_price_moves_no_other_leaf() {
     for ahead in (1..500).chain([1_000, 10_000, 99_999]) {
         let mut pool = LevelPool::new();
         pool.grow(201);
@@ -118,9 +118,14 @@ fn a_lone_price_that_comes_and_goes_moves_no_other_leaf() {
             assert_eq!(lane.0.key, Key(100_000 - ahead));
             vacate(&mut pool, &mut lane, 100_000 - ahead);
             assert_eq!(lane.0.key, Key(100_000));
-            leaves.push((lane.1.bases, lane.1.root, lane.1.hung_base, pool.free_node));
+            leaves.push((
+                lane.1.bases,
+                lane.1.root,
+                lane.1.trie_min_base,
+                pool.free_node,
+            ));
         }
-        // The first time, one leaf may have given its place to the better price.
+        // The first insertion may evict one leaf from its cache slot.
         assert_eq!(leaves[1], leaves[0], "{ahead} ticks in front");
         assert_eq!(leaves[2], leaves[0], "{ahead} ticks in front");
     }

@@ -60,8 +60,8 @@ impl Node {
 
 impl LevelPool {
     /// The leaf of `base` in the trie, or `NONE`.
-    pub(super) fn find_hung(&self, ladder: &Ladder, base: u32) -> u32 {
-        if base < ladder.hung_base {
+    pub(super) fn find_in_trie(&self, ladder: &Ladder, base: u32) -> u32 {
+        if base < ladder.trie_min_base {
             return NONE;
         }
         let mut child = ladder.root;
@@ -86,11 +86,11 @@ impl LevelPool {
     }
 
     /// The leaf of the trie with the lowest base from `base` on, or `NONE`.
-    pub(super) fn first_hung_from(&self, ladder: &Ladder, base: u32) -> u32 {
+    pub(super) fn first_in_trie_from(&self, ladder: &Ladder, base: u32) -> u32 {
         // The nearest subtree in which every base is higher than `base`.
         let mut after = NONE;
         let mut child = ladder.root;
-        if base <= ladder.hung_base {
+        if base <= ladder.trie_min_base {
             return self.first_below(child);
         }
         while child & LEAF == 0 {
@@ -113,8 +113,8 @@ impl LevelPool {
 
     /// Puts a leaf into the trie.
     #[inline(never)]
-    pub(super) fn hang(&mut self, ladder: &mut Ladder, base: u32, leaf: u32) {
-        ladder.hung_base = ladder.hung_base.min(base);
+    pub(super) fn trie_insert(&mut self, ladder: &mut Ladder, base: u32, leaf: u32) {
+        ladder.trie_min_base = ladder.trie_min_base.min(base);
         let mut parent = NONE;
         let mut child = ladder.root;
         while child != NONE {
@@ -139,7 +139,7 @@ impl LevelPool {
         self.set_child(ladder, parent, base, leaf | LEAF);
     }
 
-    /// Makes a node at the highest digit in which the two bases differ.
+    /// Allocates a node at the highest digit in which the two bases differ.
     fn take_node(&mut self, base: u32, other: u32) -> u32 {
         let shift = (base ^ other).ilog2() / NODE_BITS * NODE_BITS;
         let index = self.free_node;
@@ -161,7 +161,7 @@ impl LevelPool {
 
     /// Takes the leaf of `base` out of the trie.
     #[inline(never)]
-    pub(super) fn unhang(&mut self, ladder: &mut Ladder, base: u32) {
+    pub(super) fn trie_remove(&mut self, ladder: &mut Ladder, base: u32) {
         let mut grandparent = NONE;
         let mut parent = NONE;
         let mut child = ladder.root;
@@ -185,9 +185,9 @@ impl LevelPool {
                 self.set_child(ladder, grandparent, base, only);
             }
         }
-        if base == ladder.hung_base {
+        if base == ladder.trie_min_base {
             let first = self.first_below(ladder.root);
-            ladder.hung_base = self
+            ladder.trie_min_base = self
                 .leaves
                 .get(first as usize)
                 .map_or(NONE, |leaf| leaf.base);

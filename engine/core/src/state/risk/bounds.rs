@@ -1,4 +1,4 @@
-//! The bounds of the tables that hold positions, trades and protections.
+//! The capacity limits of the tables for positions, trades and protections.
 
 use crate::state::bounds::Capacity;
 use crate::state::risk::RiskBounds;
@@ -20,7 +20,7 @@ impl RiskBounds {
         }
     }
 
-    /// Each bound with its name, its highest possible value and what a process can hold.
+    /// Each limit as (name, value, hard maximum, capacity of the process).
     fn rows(&self, capacity: &Capacity) -> [(&'static str, u32, u32, u32); 3] {
         [
             (
@@ -44,8 +44,8 @@ impl RiskBounds {
         ]
     }
 
-    /// Returns whether these bounds may follow `before`: none may be above its highest possible value, or lower than
-    /// before.
+    /// Returns whether these limits may replace `before`: none may be above its hard maximum, or
+    /// lower than before.
     pub(crate) fn may_follow(&self, before: &Self) -> bool {
         let any = Capacity::default();
         let (now, then) = (self.rows(&any), before.rows(&any));
@@ -54,7 +54,7 @@ impl RiskBounds {
             .all(|(now, then)| now.1 <= now.2 && now.1 >= then.1)
     }
 
-    /// The first bound that a process of this capacity cannot hold: (name, wanted, possible).
+    /// The first limit that exceeds the capacity of the process, as (name, value, capacity).
     pub(crate) fn beyond(&self, capacity: &Capacity) -> Option<(&'static str, u32, u32)> {
         let row = self.rows(capacity).into_iter().find(|row| row.1 > row.3)?;
         Some((row.0, row.1, row.3))

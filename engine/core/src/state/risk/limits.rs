@@ -6,18 +6,18 @@ use lockstep_record::command::ArchivedSetLimits;
 /// Limits of a session or a firm. 0 = no limit.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Limits {
-    /// Shares of one order, over its whole chain of replacements.
+    /// Quantity of one order, over its replace chain.
     pub order_quantity_max: u32,
     pub open_orders_max: u32,
     /// Price times quantity of one order, in 1/10,000.
     pub order_notional_max: u64,
-    /// Price times quantity of all open shares of live orders together, in 1/10,000.
+    /// Price times open quantity, summed over all live orders, in 1/10,000.
     pub open_notional_max: u64,
     /// For each instrument: the net position if all buys traded and no sell did.
     pub long_max: u64,
     /// For each instrument: how far the net position would be below 0 if all sells traded and no buy did.
     pub short_max: u64,
-    /// For each instrument: shares traded today plus shares open on both sides.
+    /// For each instrument: the quantity traded today plus the open quantity on both sides.
     pub gross_max: u64,
 }
 

@@ -1,7 +1,7 @@
 //! Limits, positions and protections of sessions, firms and the venue, and the totals that are checked against them.
 //!
 //! The totals of live orders are kept only while a limit needs them (`tracking`). They must always equal the sum over
-//! the live orders; the check of the whole state verifies this.
+//! the live orders; `check_invariants` verifies this.
 
 pub(crate) mod bounds;
 pub(crate) mod limits;
@@ -10,7 +10,7 @@ pub(crate) mod protection;
 pub(crate) mod throttle;
 pub(crate) mod trade;
 
-use crate::table::grown;
+use crate::table::grow_table;
 use alloc::vec::Vec;
 use limits::Limits;
 use lockstep_prefetch::{prefetch, prefetch_line};
@@ -24,7 +24,8 @@ use trade::{Trade, Trades};
 /// Reason that is reported for orders cancelled by a tripped protection or at the end of a grace period.
 pub(crate) const BY_SYSTEM: CancelReason = CancelReason::System;
 
-/// What the operator permits to a session, a firm or the venue. The value is the letter in `SetEntryState`.
+/// The order entry state of a session, a firm or the venue. The value is the code in
+/// `SetEntryState`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 #[repr(u8)]
 pub enum EntryState {
@@ -47,14 +48,14 @@ impl EntryState {
     }
 }
 
-/// What an operator's record concerns. The value is the letter in the record.
+/// What an operator command applies to.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Scope {
     Session(SessionId),
     Firm(FirmId),
     Venue,
-    /// The venue, set by the node itself when it has too little disk space for more orders. It is separate from
-    /// `Venue`, so that neither ends the other.
+    /// The venue, as restricted by the node itself when disk space is low. It is separate from
+    /// `Venue`, so that clearing one does not clear the other.
     Node,
 }
 
@@ -74,7 +75,7 @@ impl Scope {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct Exposure {
     pub open_orders: u32,
-    /// Sum of price times open shares, in 1/10,000.
+    /// Sum of price times open quantity, in 1/10,000.
     pub open_notional: u128,
 }
 
@@ -107,7 +108,7 @@ pub(crate) struct Firm {
 
 const _: () = assert!(size_of::<Firm>() == 128);
 
-/// How a live order counts against limits.
+/// A live order's contribution to the risk totals.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Counted {
     pub session: SessionId,
@@ -119,7 +120,7 @@ pub(crate) struct Counted {
     pub price: u64,
 }
 
-/// Bounds of the tables for risk; all 0 before the first `SetRiskBounds`.
+/// Capacity limits of the risk tables; all 0 before the first `SetRiskBounds`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct RiskBounds {
     /// Highest number of pairs of firm and instrument with a position.
@@ -130,13 +131,13 @@ pub struct RiskBounds {
     pub protections_max: u32,
 }
 
-/// How long sessions may stay away after a change of leader.
+/// How long sessions have to reconnect after a leader change.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Grace {
     /// In ns; 0 = until the next day opens.
     pub period: u64,
-    /// The earliest time at which a session that is away loses its orders; 0 = no grace period is running. Later times
-    /// are in `Session::back_by`.
+    /// The earliest time at which a session that has not reconnected loses its orders; 0 = no grace
+    /// period is running. Later deadlines are in `Session::reconnect_by`.
     pub deadline: Timestamp,
 }
 
@@ -150,7 +151,7 @@ pub(crate) struct Risk {
     /// True while the totals of live orders are kept. It cannot influence an outcome, because without limits nothing
     /// reads them.
     pub tracking: bool,
-    /// True if the present request exceeds its session's throttle.
+    /// True if the current request exceeds its session's throttle.
     pub over_rate: bool,
     pub grace: Grace,
     /// By session id; entry 0 is never used.
@@ -181,8 +182,8 @@ impl Risk {
 
     pub fn grow(&mut self, sessions_max: u32, firms_max: u32) {
         let (sessions, firms) = (sessions_max as usize + 1, firms_max as usize + 1);
-        grown(&mut self.sessions, sessions, SessionAccount::default());
-        grown(&mut self.firms, firms, Firm::default());
+        grow_table(&mut self.sessions, sessions, SessionAccount::default());
+        grow_table(&mut self.firms, firms, Firm::default());
     }
 
     /// Prefetches a session's limits and totals; see `apply/look_ahead.rs`.
@@ -202,7 +203,7 @@ impl Risk {
         self.positions.warm(firm, instrument);
     }
 
-    /// The risk data of a firm. The caller has checked that the id is within the bounds.
+    /// The risk data of a firm. The caller has checked that the id is in range.
     #[inline(always)]
     pub fn firm(&self, id: FirmId) -> &Firm {
         &self.firms[id.0 as usize]
@@ -212,7 +213,7 @@ impl Risk {
         &mut self.firms[id.0 as usize]
     }
 
-    /// The risk data of a session. The caller has checked that the id is within the bounds.
+    /// The risk data of a session. The caller has checked that the id is in range.
     #[inline(always)]
     pub fn session(&self, id: SessionId) -> &Account {
         &self.sessions[id.0 as usize].account
@@ -231,7 +232,7 @@ impl Risk {
         &mut self.sessions[id.0 as usize].throttle
     }
 
-    /// Adds a new live order with `quantity` open shares to the totals.
+    /// Adds a new live order with this open quantity to the totals.
     #[inline(always)]
     pub fn opened(&mut self, order: &Counted, quantity: u32) {
         if !self.tracking {
@@ -247,7 +248,7 @@ impl Risk {
         }
     }
 
-    /// Subtracts shares that a live order has lost.
+    /// Subtracts quantity that was removed from a live order.
     #[inline(always)]
     pub fn reduced(&mut self, order: &Counted, quantity: u32) {
         if !self.tracking || quantity == 0 {
@@ -262,7 +263,7 @@ impl Risk {
         }
     }
 
-    /// Subtracts an order that is no longer live, with the shares that it had open.
+    /// Subtracts an order that is no longer live, with its last open quantity.
     #[inline(always)]
     pub fn closed(&mut self, order: &Counted, quantity: u32) {
         if !self.tracking {
@@ -333,14 +334,14 @@ impl Risk {
     }
 
     /// Sets all totals of open orders to 0, so that counting can start again.
-    pub fn forget_open(&mut self) {
+    pub fn reset_open(&mut self) {
         for session in &mut self.sessions {
             session.account.exposure = Exposure::default();
         }
         for firm in &mut self.firms {
             firm.account.exposure = Exposure::default();
         }
-        self.positions.forget_open();
+        self.positions.reset_open();
     }
 }
 

@@ -1,24 +1,24 @@
-//! Positions: the shares that each firm has bought, sold and has open in each instrument.
+//! Positions: the quantity that each firm has bought, sold and has open in each instrument.
 //!
 //! A hash table with open addressing, at most half full, stores only pairs of firm and instrument that were used. Each
 //! entry has its own cache line. Nothing here allocates after `grow`.
 
-use crate::table::grown;
+use crate::table::grow_table;
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::prefetch;
 use lockstep_record::{FirmId, InstrumentId, Side};
 
-/// Position of a firm in an instrument, in shares.
+/// Position of a firm in an instrument, as quantities.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 #[repr(C, align(64))]
 pub(crate) struct Position {
     /// Net position before today's trades. A negative value is a short position.
     pub carried: i128,
-    /// Shares bought today, without broken trades.
+    /// Quantity bought today, excluding broken trades.
     pub bought: u64,
     pub sold: u64,
-    /// Open shares of live buy orders, including reserves.
+    /// Open quantity of live buy orders, including reserves.
     pub open_buy: u64,
     pub open_sell: u64,
     /// 0 = the entry is free.
@@ -39,12 +39,12 @@ pub(crate) const FREE_POSITION: Position = Position {
 };
 
 impl Position {
-    /// Shares bought minus shares sold, over all days.
+    /// Quantity bought minus quantity sold, over all days.
     pub fn net(&self) -> i128 {
         self.carried + i128::from(self.bought) - i128::from(self.sold)
     }
 
-    /// Shares traded today plus shares open on both sides.
+    /// Quantity traded today plus the open quantity on both sides.
     pub fn gross(&self) -> i128 {
         [self.bought, self.sold, self.open_buy, self.open_sell]
             .map(i128::from)
@@ -52,41 +52,41 @@ impl Position {
             .sum()
     }
 
-    /// Adds shares that became open.
+    /// Adds open quantity.
     #[inline(always)]
     pub fn opened(&mut self, side: Side, quantity: u32) {
-        let [buy, sell] = shares(side, quantity);
+        let [buy, sell] = by_side(side, quantity);
         self.open_buy += buy;
         self.open_sell += sell;
     }
 
-    /// Subtracts shares that are no longer open.
+    /// Subtracts open quantity.
     #[inline(always)]
     pub fn closed(&mut self, side: Side, quantity: u32) {
-        let [buy, sell] = shares(side, quantity);
+        let [buy, sell] = by_side(side, quantity);
         self.open_buy -= buy;
         self.open_sell -= sell;
     }
 
-    /// Adds shares that the firm has traded.
+    /// Adds traded quantity.
     #[inline(always)]
     pub fn traded(&mut self, side: Side, quantity: u32) {
-        let [buy, sell] = shares(side, quantity);
+        let [buy, sell] = by_side(side, quantity);
         self.bought += buy;
         self.sold += sell;
     }
 
-    /// Subtracts shares of a trade of today that was broken.
+    /// Subtracts the quantity of a broken trade of today.
     pub fn broken(&mut self, side: Side, quantity: u32) {
-        let [buy, sell] = shares(side, quantity);
+        let [buy, sell] = by_side(side, quantity);
         self.bought -= buy;
         self.sold -= sell;
     }
 }
 
-/// The shares as (buy, sell), without a branch on the side, which would be unpredictable.
+/// The quantity as (buy, sell), without an unpredictable branch on the side.
 #[inline(always)]
-fn shares(side: Side, quantity: u32) -> [u64; 2] {
+fn by_side(side: Side, quantity: u32) -> [u64; 2] {
     let buy = select_unpredictable(side == Side::Buy, u64::from(quantity), 0);
     [buy, u64::from(quantity) - buy]
 }
@@ -117,14 +117,14 @@ impl Positions {
         self.live
     }
 
-    /// Makes room for `positions_max` pairs. Existing positions stay.
+    /// Grows the capacity to `positions_max` pairs. Existing positions stay.
     pub fn grow(&mut self, positions_max: u32) {
         if positions_max == self.positions_max {
             return;
         }
         let slots = (positions_max as usize * 2).next_power_of_two();
         let before = core::mem::take(&mut self.table);
-        grown(&mut self.table, slots, FREE_POSITION);
+        grow_table(&mut self.table, slots, FREE_POSITION);
         self.positions_max = positions_max;
         for position in before.iter().filter(|position| position.firm != 0) {
             let at = self.free_from(self.home(position.firm, position.instrument));
@@ -139,7 +139,7 @@ impl Positions {
 
     #[inline(always)]
     fn home(&self, firm: u32, instrument: u32) -> usize {
-        // Both ids have 16 bits (bounds.rs). The upper half of the product depends on all of them.
+        // Both ids fit in 16 bits. The upper half of the product depends on all of them.
         let key = u64::from(firm << 16 | instrument);
         (key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 32) as usize & (self.table.len() - 1)
     }
@@ -161,7 +161,7 @@ impl Positions {
 
     /// Index of a pair's position. Positions must be kept.
     #[inline(always)]
-    fn place(&self, firm: u32, instrument: u32) -> Option<usize> {
+    fn slot_of(&self, firm: u32, instrument: u32) -> Option<usize> {
         let mut at = self.home(firm, instrument);
         loop {
             let entry = &self.table[at];
@@ -180,7 +180,7 @@ impl Positions {
         if !self.are_kept() {
             return None;
         }
-        let at = self.place(firm.0, instrument.0)?;
+        let at = self.slot_of(firm.0, instrument.0)?;
         Some(&self.table[at])
     }
 
@@ -189,13 +189,13 @@ impl Positions {
         if !self.are_kept() {
             return None;
         }
-        let at = self.place(firm.0, instrument.0)?;
+        let at = self.slot_of(firm.0, instrument.0)?;
         Some(&mut self.table[at])
     }
 
     /// Returns whether the pair has no position and the table is full.
     #[inline(always)]
-    pub fn lacks_room(&self, firm: FirmId, instrument: InstrumentId) -> bool {
+    pub fn lacks_capacity(&self, firm: FirmId, instrument: InstrumentId) -> bool {
         self.are_kept() && self.live == self.positions_max && self.find(firm, instrument).is_none()
     }
 
@@ -205,7 +205,7 @@ impl Positions {
         if !self.are_kept() {
             return None;
         }
-        let at = match self.place(firm.0, instrument.0) {
+        let at = match self.slot_of(firm.0, instrument.0) {
             Some(at) => at,
             None => self.add(firm.0, instrument.0)?,
         };
@@ -237,8 +237,8 @@ impl Positions {
         self.retain(stays);
     }
 
-    /// Sets the open shares of all positions to 0, so that they can be counted again.
-    pub fn forget_open(&mut self) {
+    /// Resets the open quantities of all positions, so that they can be recounted.
+    pub fn reset_open(&mut self) {
         for position in &mut self.table {
             position.open_buy = 0;
             position.open_sell = 0;
@@ -252,13 +252,13 @@ impl Positions {
             if self.table[at].firm == 0 || stays(&self.table[at]) {
                 at += 1;
             } else {
-                // Another entry may have moved into this place, so check the same index again.
+                // Another entry may have moved into this slot, so check the same index again.
                 self.remove_at(at);
             }
         }
     }
 
-    /// Removes an entry and closes the gap, so that no search ends too early.
+    /// Removes an entry by backward-shift deletion, so that no probe sequence ends early.
     fn remove_at(&mut self, mut hole: usize) {
         let mask = self.table.len() - 1;
         let mut at = hole;
@@ -268,7 +268,7 @@ impl Positions {
             if entry.firm == 0 {
                 break;
             }
-            // An entry must not move to a place before the one where its search begins.
+            // An entry must not move to a slot before its home slot.
             let from_home = at.wrapping_sub(self.home(entry.firm, entry.instrument)) & mask;
             let from_hole = at.wrapping_sub(hole) & mask;
             if from_home >= from_hole {
@@ -304,7 +304,7 @@ mod tests {
 
         /// Compares claims and removals with an ordered map. The table is small enough to become full and wrap around.
         #[test]
-        fn a_pair_finds_its_own_position(
+        fn agrees_with_a_map(
             steps in proptest::collection::vec((1..9u32, 1..9u32, 0..8u8), 1..200),
             positions_max in 1..24u32,
         ) {
@@ -318,10 +318,10 @@ mod tests {
                     wanted.retain(|pair, _| pair.0 != firm);
                 } else {
                     let there = wanted.contains_key(&(firm, instrument));
-                    let room = there || wanted.len() < positions_max as usize;
-                    prop_assert_eq!(positions.lacks_room(id, other), !room);
+                    let fits = there || wanted.len() < positions_max as usize;
+                    prop_assert_eq!(positions.lacks_capacity(id, other), !fits);
                     let claimed = positions.claim(id, other);
-                    prop_assert_eq!(claimed.is_some(), room);
+                    prop_assert_eq!(claimed.is_some(), fits);
                     if let Some(position) = claimed {
                         position.bought = count;
                         wanted.insert((firm, instrument), count);

@@ -4,7 +4,7 @@
 //! Executions are counted as they happen. When a protection trips, its orders are cancelled after the current record,
 //! and new ones are rejected until it is reset. Nothing here allocates after `grow`.
 
-use crate::table::{NONE, grown};
+use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use lockstep_record::{SessionId, Timestamp};
 
@@ -12,13 +12,13 @@ use lockstep_record::{SessionId, Timestamp};
 pub(crate) struct Protection {
     /// Length of the window in ns.
     pub window: u64,
-    /// Highest number of shares in a window; 0 = no limit.
+    /// Maximum executed quantity per window; 0 = no limit.
     pub quantity_max: u64,
     /// Highest number of executions in a window; 0 = no limit.
     pub executions_max: u32,
     /// 0 = all orders of the session; otherwise the group + 1.
-    pub whom: u32,
-    /// Executions and shares in the window that began at `start`.
+    pub group_key: u32,
+    /// Executions and executed quantity in the window that began at `start`.
     pub executions: u32,
     pub quantity: u64,
     pub start: Timestamp,
@@ -32,7 +32,7 @@ pub(crate) const FREE_PROTECTION: Protection = Protection {
     window: 0,
     quantity_max: 0,
     executions_max: 0,
-    whom: 0,
+    group_key: 0,
     executions: 0,
     quantity: 0,
     start: Timestamp(0),
@@ -41,20 +41,20 @@ pub(crate) const FREE_PROTECTION: Protection = Protection {
     next: NONE,
 };
 
-/// The value of `Protection.whom` for a group, or for all orders.
-pub(crate) fn whom(by_group: bool, group_id: u16) -> u32 {
+/// The value of `Protection.group_key` for a group, or for all orders.
+pub(crate) fn group_key(by_group: bool, group_id: u16) -> u32 {
     if by_group { u32::from(group_id) + 1 } else { 0 }
 }
 
 impl Protection {
     #[inline(always)]
     pub fn covers(&self, group_id: u16) -> bool {
-        self.whom == 0 || self.whom == u32::from(group_id) + 1
+        self.group_key == 0 || self.group_key == u32::from(group_id) + 1
     }
 
     /// The group that it protects; `None` = all orders.
     pub fn group_id(&self) -> Option<u16> {
-        self.whom.checked_sub(1).map(|group| group as u16)
+        self.group_key.checked_sub(1).map(|group| group as u16)
     }
 
     pub fn reset(&mut self) {
@@ -87,7 +87,7 @@ impl Protection {
 pub(crate) struct Protections {
     table: Vec<Protection>,
     free: u32,
-    /// Protections tripped by the present record. Empty between records.
+    /// Protections tripped by the current record. Empty between records.
     pub pending: Vec<u32>,
 }
 
@@ -102,7 +102,7 @@ impl Protections {
 
     pub fn grow(&mut self, protections_max: u32) {
         let from = self.table.len() as u32;
-        grown(&mut self.table, protections_max as usize, FREE_PROTECTION);
+        grow_table(&mut self.table, protections_max as usize, FREE_PROTECTION);
         for index in (from..protections_max).rev() {
             self.table[index as usize].next = self.free;
             self.free = index;
@@ -148,17 +148,17 @@ impl Protections {
             .any(|protection| protection.tripped && protection.covers(group_id))
     }
 
-    /// Sets a session's protection. It replaces one for the same orders. `first` is the session's list. `None`: there
-    /// is no room.
+    /// Sets a session's protection, replacing one for the same orders. `first` is the head of the
+    /// session's list. Returns `None` if the table is full.
     pub fn set(&mut self, first: &mut u32, new: &Protection) -> Option<()> {
-        self.end(first, new.whom);
+        self.end(first, new.group_key);
         let index = self.free;
         if index == NONE {
             return None;
         }
         self.free = self.table[index as usize].next;
         let (mut before, mut at) = (NONE, *first);
-        while at != NONE && self.table[at as usize].whom < new.whom {
+        while at != NONE && self.table[at as usize].group_key < new.group_key {
             (before, at) = (at, self.table[at as usize].next);
         }
         self.table[index as usize] = Protection { next: at, ..*new };
@@ -171,8 +171,9 @@ impl Protections {
     }
 
     /// Returns whether a session has a protection for exactly these orders.
-    pub fn has(&self, first: u32, whom: u32) -> bool {
-        self.list(first).any(|protection| protection.whom == whom)
+    pub fn has(&self, first: u32, group_key: u32) -> bool {
+        self.list(first)
+            .any(|protection| protection.group_key == group_key)
     }
 
     pub fn is_full(&self) -> bool {
@@ -180,9 +181,9 @@ impl Protections {
     }
 
     /// Removes a session's protection for these orders, if there is one.
-    pub fn end(&mut self, first: &mut u32, whom: u32) {
+    pub fn end(&mut self, first: &mut u32, group_key: u32) {
         let (mut before, mut at) = (NONE, *first);
-        while at != NONE && self.table[at as usize].whom != whom {
+        while at != NONE && self.table[at as usize].group_key != group_key {
             (before, at) = (at, self.table[at as usize].next);
         }
         if at == NONE {
@@ -201,12 +202,12 @@ impl Protections {
         self.free = at;
     }
 
-    /// Resets the protections of a session for which `meant` returns true.
-    pub fn reset(&mut self, first: u32, meant: impl Fn(&Protection) -> bool) {
+    /// Resets the protections of a session for which `selected` returns true.
+    pub fn reset(&mut self, first: u32, selected: impl Fn(&Protection) -> bool) {
         let mut at = first;
         while at != NONE {
             let protection = &mut self.table[at as usize];
-            if meant(protection) {
+            if selected(protection) {
                 protection.reset();
             }
             at = protection.next;

@@ -3,7 +3,7 @@
 //! A ring finds a trade by its match number. When it is full, each trade overwrites the oldest. Trades of earlier days
 //! are ignored. No command allocates here after `grow`.
 
-use crate::table::grown;
+use crate::table::grow_table;
 use alloc::vec::Vec;
 use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, Side};
@@ -69,40 +69,41 @@ impl Trades {
         !self.ring.is_empty()
     }
 
-    /// Makes room for `trades_max` trades. Existing ones stay.
+    /// Grows the capacity to `trades_max` trades. Existing ones stay.
     pub fn grow(&mut self, trades_max: u32) {
         if trades_max as usize == self.ring.len() {
             return;
         }
         let before = core::mem::take(&mut self.ring);
-        grown(&mut self.ring, trades_max as usize, NO_TRADE);
-        // Match numbers jump when a timeline starts, so two trades may get the same place. The later one stays.
+        grow_table(&mut self.ring, trades_max as usize, NO_TRADE);
+        // Match numbers jump when a timeline starts, so two trades may map to the same slot. The
+        // later one wins.
         for trade in before.iter().filter(|trade| trade.match_number != 0) {
-            if self.in_place_of(trade.match_number) < trade.match_number {
+            if self.overwritten_by(trade.match_number) < trade.match_number {
                 self.keep(trade);
             }
         }
     }
 
     #[inline(always)]
-    fn place(&self, match_number: u64) -> usize {
+    fn slot_of(&self, match_number: u64) -> usize {
         // The result is below the ring's length, which is a u32.
         (match_number % self.ring.len() as u64) as usize
     }
 
     #[inline(always)]
     pub fn keep(&mut self, trade: &Trade) {
-        let at = self.place(trade.match_number);
+        let at = self.slot_of(trade.match_number);
         self.ring[at] = *trade;
     }
 
     /// The match number of the trade that this one would overwrite; 0 = none. Trades must be kept.
-    pub fn in_place_of(&self, match_number: u64) -> u64 {
-        self.ring[self.place(match_number)].match_number
+    pub fn overwritten_by(&self, match_number: u64) -> u64 {
+        self.ring[self.slot_of(match_number)].match_number
     }
 
-    /// Match numbers jump from `last` to at least `least`. Returns the first such number with the same place in the ring as
-    /// `last`, so that the oldest trade is still overwritten first.
+    /// For a jump of match numbers from `last` to at least `least`, returns the first such number
+    /// with the same ring slot as `last`, so that the oldest trade is still overwritten first.
     pub fn align(&self, last: u64, least: u64) -> u64 {
         let length = (self.ring.len() as u64).max(1);
         last.saturating_add((least - last).div_ceil(length).saturating_mul(length))
@@ -130,7 +131,7 @@ impl Trades {
         if !self.are_kept() || match_number == 0 || match_number < self.today {
             return None;
         }
-        let trade = &self.ring[self.place(match_number)];
+        let trade = &self.ring[self.slot_of(match_number)];
         (trade.match_number == match_number).then_some(trade)
     }
 

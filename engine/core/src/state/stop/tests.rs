@@ -1,4 +1,4 @@
-//! Compares the tree with a list that is searched from the front for each trade.
+//! Compares the tree with a list that is scanned linearly for each trade.
 
 use super::*;
 use proptest::prelude::*;
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 struct Plain {
     index: u32,
     side: Side,
-    /// Trigger price of a stop that does not trail, or the present trigger of one that trails.
+    /// Trigger price of a stop that does not trail, or the current trigger of one that trails.
     price: i64,
     /// 0 = does not trail.
     offset: i64,
@@ -75,7 +75,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn trades_trigger_what_a_search_would(steps in proptest::collection::vec(step(), 1..300)) {
+    fn triggers_match_linear_scan(steps in proptest::collection::vec(step(), 1..300)) {
         let mut stops = Stops::new();
         stops.grow(400, 2, 77);
         let (mut list, mut last) = (Vec::new(), 1_100u32);
@@ -121,8 +121,8 @@ proptest! {
     }
 }
 
-/// A trade with a hundred thousand trailing stops takes one walk down the tree. (With a visit to every stop, this test
-/// would need ten thousand million visits.)
+/// With 100,000 trailing stops, a trade takes one descent of the tree. Visiting every stop would
+/// take 10^10 visits.
 #[test]
 fn a_trade_does_not_visit_every_stop() {
     let count = 100_000;

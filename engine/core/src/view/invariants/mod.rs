@@ -1,12 +1,12 @@
-//! The check of the whole state, which tests and the simulator run after every step.
+//! The invariant check of the whole state, which tests and the simulator run after every step.
 
+pub(crate) mod held;
 pub(crate) mod risk;
-pub(crate) mod waiting;
 
 use crate::book::pool::{Book, LANES, side_of};
 use crate::book::uncross::market_tick;
 use crate::error::InvariantError;
-use crate::state::instrument::{BookMark, Instrument};
+use crate::state::instrument::{BookKind, Instrument};
 use crate::state::machine::StateMachine;
 use crate::state::registry::{PRICE_CEILING, QUANTITY_CEILING};
 use crate::state::session::owner_session;
@@ -16,7 +16,7 @@ use lockstep_record::{InstrumentId, SessionId, Side, Timestamp};
 
 pub(crate) type Check = Result<(), InvariantError>;
 
-/// Two counts made by a part of the check.
+/// The two counts that one part of the check returns.
 pub type Counted = Result<(u32, u32), InvariantError>;
 
 /// A part of the check, which may run on another thread.
@@ -31,18 +31,16 @@ impl StateMachine {
     /// must not run on the hot path.
     pub fn check_invariants(&self) -> Result<(), InvariantError> {
         self.check_counts(self.check_books()?, self.check_sessions()?)?;
-        if self.sessions.census.agrees(&self.census()) {
+        if self.sessions.order_counts.agrees(&self.order_counts()) {
             Ok(())
         } else {
-            Err(state(
-                "the live orders of a session are not what is counted",
-            ))
+            Err(state("the order counts do not match the live orders"))
         }
     }
 
-    /// Checks a state which was just loaded. `listed` has all live orders as (order reference, slot), by reference.
-    /// Each session's list is compared with it instead of being followed, because in a large state each step along the
-    /// list would wait for memory.
+    /// Checks a state that was just loaded. `listed` holds all live orders as (order reference,
+    /// slot), sorted by reference. Each session's list is compared with it instead of being
+    /// traversed, because in a large state each link would miss the cache.
     ///
     /// `both` runs the two largest parts, in parallel if it can.
     pub(crate) fn check_loaded(
@@ -73,7 +71,9 @@ impl StateMachine {
         self.pegs.check().map_err(state)?;
         orders += self.pegs.live();
         if self.touched.any() && self.has_work_left() {
-            return Err(state("what a record left to do has not been done"));
+            return Err(state(
+                "an instrument is unsettled although the work limit was not reached",
+            ));
         }
         if orders != self.pool.live() {
             return Err(state(
@@ -97,7 +97,7 @@ impl StateMachine {
         }
         self.check_risk()?;
         if orders > self.bounds.open_orders_max || levels > self.bounds.price_levels_max {
-            return Err(state("a bound is exceeded"));
+            return Err(state("a capacity limit is exceeded"));
         }
         Ok(())
     }
@@ -109,9 +109,9 @@ impl StateMachine {
             what,
         };
         let mut counts = (0, 0);
-        for mark in BookMark::ALL {
-            let book = self.instruments.book(id, mark);
-            if book.id != mark.book_id(id.0) {
+        for book_kind in BookKind::ALL {
+            let book = self.instruments.book(id, book_kind);
+            if book.id != book_kind.book_id(id.0) {
                 return Err(wrong("a book's id is not its instrument's"));
             }
             let (orders, levels) = self.pool.check_book(book).map_err(wrong)?;
@@ -126,7 +126,7 @@ impl StateMachine {
         self.check_phase(id).map_err(wrong)?;
         self.check_settled(id).map_err(wrong)?;
         if self.instruments.find(instrument.symbol) != Some(id) {
-            return Err(wrong("the symbol does not lead to the instrument"));
+            return Err(wrong("the symbol does not resolve to the instrument"));
         }
         Ok(counts)
     }
@@ -139,28 +139,28 @@ impl StateMachine {
             return Err("the book is crossed");
         }
         if matches!(state, TradingState::Trading | TradingState::Closed) && !phase.call.is_empty() {
-            return Err("an order for an auction is left after it");
+            return Err("an auction-only order outlived its auction");
         }
         if state == TradingState::Closed && !phase.close.is_empty() {
-            return Err("an order for the closing auction is left after the close");
+            return Err("an on-close order outlived the close");
         }
         let waits = !phase.call.is_empty() || !phase.close.is_empty();
         if waits && !self.day.open {
-            return Err("an order for an auction outlived the day");
+            return Err("an auction-only order outlived the day");
         }
         let timed = phase.call_ends != Timestamp(0) || phase.indicates != Timestamp(0);
         if timed && !state.is_auction() {
-            return Err("a call that is not there has an end");
+            return Err("an auction timer is set outside an auction");
         }
-        let cut_short = phase.cut_short != TradingState::PreOpen;
-        if cut_short && (state != TradingState::PreOpen || self.day.open) {
-            return Err("a call that was cut short has not begun anew");
+        let interrupted = phase.interrupted != TradingState::PreOpen;
+        if interrupted && (state != TradingState::PreOpen || self.day.open) {
+            return Err("an interrupted auction was not restarted");
         }
         if state.is_auction() && !self.day.open {
-            return Err("a call outlived the day");
+            return Err("an auction outlived the day");
         }
         if self.timers.of(id) != self.next_time(id) {
-            return Err("an instrument's time is not the earliest of its times");
+            return Err("an instrument's timer is not its earliest event");
         }
         if self.instruments.get(id).collared != phase.rules.collars() {
             return Err("an instrument and its rules disagree on collars");
@@ -182,14 +182,14 @@ impl StateMachine {
             let own = book.id == instrument.book.id;
             let at_market = !own && tick == market_tick(side_of(lane));
             if !at_market && (price == 0 || price > PRICE_CEILING) {
-                return Err("an order rests at no legal price");
+                return Err("an order rests at an invalid price");
             }
             let mut last_reference = 0;
             for slot in self.pool.level_orders(level) {
                 let order = self.pool.order(slot);
                 let detail = &self.details[slot as usize];
                 let extension = self.extensions.of(detail.extension);
-                // A reserve order moves to the end of its level each time it displays new shares.
+                // A reserve order moves to the back of its level on each refresh.
                 let in_time = detail.reference > last_reference || extension.max_floor != 0;
                 if !in_time || detail.reference > self.last_reference {
                     return Err("time priority is not by order reference");
@@ -205,19 +205,19 @@ impl StateMachine {
                 }
                 let timed = extension.deadline != Timestamp(0);
                 if !matches!((detail.time_in_force, timed), (b'0', false) | (b'6', true)) {
-                    return Err("an order rests that may not, or not so long");
+                    return Err("a resting order's time in force and expiry disagree");
                 }
                 if extension.max_floor == 0 && extension.reserve != 0 {
                     return Err("an order without a display size has a reserve");
                 }
                 let for_auction = detail.cross_type != b'N' || at_market;
                 if own == for_auction {
-                    return Err("an order for an auction only is in the wrong book");
+                    return Err("an auction-only order is in the wrong book");
                 }
                 if !folded && extension.reserve != 0 {
                     return Err("a reserve is held back from an auction");
                 }
-                if !extension.displays_well() {
+                if !extension.has_valid_display() {
                     return Err("an order's display varies by more than its size");
                 }
                 let shows_max = extension.max_floor.saturating_add(extension.random);
@@ -227,7 +227,7 @@ impl StateMachine {
                 let open = u64::from(order.open) + u64::from(extension.reserve);
                 let total = open + u64::from(order.executed);
                 if total > u64::from(QUANTITY_CEILING) {
-                    return Err("a chain is larger than an order may be");
+                    return Err("a replace chain exceeds the maximum quantity");
                 }
                 if order.number > self.sessions.last_number(order.owner) {
                     return Err("a live order's number was never used");
@@ -258,7 +258,7 @@ impl StateMachine {
             let id = owner_session(order.owner);
             let session = self.sessions.find(id).filter(|_| order.open != 0);
             let Some(session) = session else {
-                return Err(state("a session's list holds what is not its live order"));
+                return Err(state("a session's list holds a dead or foreign order"));
             };
             let end = &mut ends[id.0 as usize];
             let linked = match end.0 {
@@ -266,7 +266,7 @@ impl StateMachine {
                 last => self.details[last as usize].next,
             };
             if linked != slot || detail.prev != end.0 || detail.reference <= end.1 {
-                return Err(state("a session's list is not by order reference"));
+                return Err(state("a session's list is not sorted by order reference"));
             }
             self.check_waiting(slot)?;
             extended += u32::from(detail.extension != NONE);
@@ -296,10 +296,10 @@ impl StateMachine {
             let detail = &self.details[slot as usize];
             let order = self.pool.order(slot);
             if order.open == 0 || owner_session(order.owner) != id {
-                return Err(state("a session's list holds what is not its live order"));
+                return Err(state("a session's list holds a dead or foreign order"));
             }
             if detail.prev != last || detail.reference <= last_reference {
-                return Err(state("a session's list is not by order reference"));
+                return Err(state("a session's list is not sorted by order reference"));
             }
             self.check_waiting(slot)?;
             count += 1;

@@ -11,7 +11,7 @@ impl StateMachine {
     /// Compares the totals for limits with the live orders.
     pub(crate) fn check_risk(&self) -> Check {
         if !self.risk.protections.pending.is_empty() {
-            return Err(state("a tripped protection was not pulled"));
+            return Err(state("a tripped protection has not cancelled its orders"));
         }
         if !self.risk.tracking {
             return Ok(());
@@ -22,22 +22,22 @@ impl StateMachine {
             let mut own = Exposure::default();
             let mut slot = self.sessions.get(id).first_order;
             while slot != NONE {
-                let (order, shares) = (self.counted(slot), self.open_of(slot));
+                let (order, quantity) = (self.counted(slot), self.open_of(slot));
                 for sum in [&mut own, &mut firms[order.firm.0 as usize]] {
                     sum.open_orders += 1;
-                    sum.open_notional += notional(order.price, shares);
+                    sum.open_notional += notional(order.price, quantity);
                 }
                 let pair = open.entry((order.firm.0, order.instrument.0)).or_default();
-                pair[order.side as usize] += u64::from(shares);
+                pair[order.side as usize] += u64::from(quantity);
                 slot = self.details[slot as usize].next;
             }
             if self.risk.session(id).exposure != own {
-                return Err(state("a session's open orders are not what is counted"));
+                return Err(state("a session's exposure does not match its live orders"));
             }
         }
         for (id, _) in self.firms.defined() {
             if self.risk.firm(id).account.exposure != firms[id.0 as usize] {
-                return Err(state("a firm's open orders are not what is counted"));
+                return Err(state("a firm's exposure does not match its live orders"));
             }
         }
         if self.risk.positions.are_kept() {
@@ -51,13 +51,15 @@ impl StateMachine {
         if positions.iter().count() != positions.live() as usize
             || positions.live() > self.risk.bounds.positions_max
         {
-            return Err(state("the number of positions is not what is counted"));
+            return Err(state("the position count is wrong or above positions_max"));
         }
         for position in positions.iter() {
             let pair = (position.firm, position.instrument);
             let counted = [position.open_buy, position.open_sell];
             if open.get(&pair).copied().unwrap_or_default() != counted {
-                return Err(state("a position's open shares are not its orders'"));
+                return Err(state(
+                    "a position's open quantity does not match its orders",
+                ));
             }
         }
         let there = |pair: &(u32, u32)| {

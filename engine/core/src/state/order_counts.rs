@@ -1,11 +1,12 @@
 //! Counts the live orders of each session by firm, instrument, group and side.
 //!
-//! A Mass Cancel uses the count to stop as soon as its last order is found. Two kinds of orders may share one counter,
-//! so a count may be too high but never too low. A count can influence when a cancel ends, and so what trades before:
-//! the places of the counters must depend only on the live orders and the bounds, never on a seed of the process.
+//! A Mass Cancel uses the count to stop as soon as its last order is found. Keys may collide, so a
+//! count may be too high but never too low. A count can influence when a cancel ends, and thus what
+//! trades before that. The counter index must therefore depend only on the order and the capacity
+//! limits, never on a per-process seed.
 
 use crate::state::order::Detail;
-use crate::state::sweep::Which;
+use crate::state::sweep::OrderFilter;
 use alloc::vec::Vec;
 use lockstep_record::{FirmId, InstrumentId, SessionId};
 
@@ -17,11 +18,11 @@ const ANY_GROUP: u32 = 1 << 16;
 
 const NO_GROUP: u32 = 0;
 
-/// One counter for each letter of the side, see [`letter`].
+/// One counter per OUCH side code; see [`letter`].
 type Counts = [u32; 4];
 
 #[derive(Debug)]
-pub(crate) struct Census {
+pub(crate) struct OrderCounts {
     table: Vec<Counts>,
     /// Shift that leaves as many bits of a hash as the table needs.
     shift: u32,
@@ -33,7 +34,8 @@ fn letter(side: u8) -> usize {
     usize::from(side & 3)
 }
 
-/// Places are the upper bits of sums of such values, so that the parts of a key can be added one by one.
+/// A counter index is the upper bits of a sum of such hashes, so that the parts of a key can be
+/// added one by one.
 #[inline(always)]
 fn of_owner(session: SessionId, firm: FirmId) -> u64 {
     (u64::from(session.0) << 16 | u64::from(firm.0)).wrapping_mul(0x9E37_79B9_7F4A_7C15)
@@ -49,7 +51,7 @@ fn of_group(group: u32) -> u64 {
     u64::from(group).wrapping_mul(0xA076_1D64_78BD_642F)
 }
 
-impl Census {
+impl OrderCounts {
     pub const BYTES_PER_ORDER: usize = 4;
 
     pub fn new() -> Self {
@@ -59,16 +61,17 @@ impl Census {
         }
     }
 
-    /// Makes room for `orders_max` orders. The caller must enter all live orders again.
+    /// Resizes the table for `orders_max` orders and clears it. The caller must count all live
+    /// orders again.
     pub fn grow(&mut self, orders_max: u32) {
         if orders_max == 0 {
             return;
         }
-        let places = (orders_max as usize * Self::BYTES_PER_ORDER / size_of::<Counts>()).max(2);
-        let bits = places.ilog2();
+        let length = (orders_max as usize * Self::BYTES_PER_ORDER / size_of::<Counts>()).max(2);
+        let bits = length.ilog2();
         self.shift = u64::BITS - bits;
         self.table.clear();
-        crate::table::grown(&mut self.table, 1 << bits, [0; 4]);
+        crate::table::grow_table(&mut self.table, 1 << bits, [0; 4]);
     }
 
     #[inline(always)]
@@ -110,28 +113,28 @@ impl Census {
 
     /// An upper bound for the number of live orders that this cancel selects. `u32::MAX` if it names no firm, because
     /// orders are counted by firm.
-    pub fn most(&self, session: SessionId, which: &Which) -> u32 {
-        let Some(firm) = which.firm else {
+    pub fn upper_bound(&self, session: SessionId, filter: &OrderFilter) -> u32 {
+        let Some(firm) = filter.firm else {
             return u32::MAX;
         };
-        let instrument = which.instrument.unwrap_or(ANY_INSTRUMENT);
+        let instrument = filter.instrument.unwrap_or(ANY_INSTRUMENT);
         let hash = of_owner(session, firm).wrapping_add(of_instrument(instrument));
         let of = |group: u32| {
             let counts = self.table[(hash.wrapping_add(of_group(group)) >> self.shift) as usize];
-            match which.side {
+            match filter.side {
                 Some(side) => counts[letter(side)],
                 None => counts
                     .iter()
                     .fold(0, |sum, &count| count.saturating_add(sum)),
             }
         };
-        match which.group_id {
+        match filter.group_id {
             Some(group) => of(u32::from(group)),
             None => of(NO_GROUP).saturating_add(of(ANY_GROUP)),
         }
     }
 
-    /// Returns whether another census, made from the live orders, has the same counts.
+    /// Returns whether `other`, recomputed from the live orders, has the same counts.
     pub fn agrees(&self, other: &Self) -> bool {
         self.table == other.table
     }

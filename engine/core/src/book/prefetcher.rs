@@ -1,11 +1,12 @@
 //! Prefetches the memory that the next operations on a book will need.
 //!
-//! A cancel reads the index, the order, its price level and its neighbours, one after the other. In a large book each
-//! read waits for main memory, so the reads for later operations run while earlier ones are executed, in four steps.
-//! The steps are the same for all operations, because an unnecessary prefetch costs less than a mispredicted branch.
-//! This module never changes a book, and no outcome depends on what it reads.
+//! A cancel reads the index, the order, its price level and its neighbours in a chain of dependent
+//! loads. In a large book each load misses the cache, so the loads of later operations are
+//! pipelined in four steps while earlier operations execute. The steps are the same for all
+//! operations, because an unnecessary prefetch costs less than a mispredicted branch. This module
+//! never changes a book, and no outcome depends on what it reads.
 
-pub(crate) use super::index::Place;
+pub(crate) use super::index::Bucket;
 use super::ladder::Key;
 use super::pool::{Book, Order, OrderPool, lane};
 use super::{Limit, OrderKey, Side};
@@ -13,99 +14,102 @@ use crate::table::NONE;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::{prefetch, prefetch_line};
 
-/// A future operation.
+/// Describes an upcoming operation, so that its memory can be prefetched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Coming {
     /// Key of the order to cancel, reduce or replace, or of the new order.
     pub key: OrderKey,
     /// Side of a new order.
     pub side: Side,
+    /// Limit price of a new order, in ticks.
     pub tick: u32,
 }
 
-/// What the steps so far have found out about an operation. Its size is a power of two, so that a shift finds an entry.
+/// What the prefetch steps have resolved so far for one operation. The size is a power of two, so
+/// that indexing is a shift.
 #[derive(Clone, Copy, Debug)]
 #[repr(align(32))]
-struct Known {
-    place: Place,
+struct Resolved {
+    bucket: Bucket,
     /// Slot of the order with this key, or `NONE` for a new order.
     slot: u32,
     /// The book of a new order.
     book: u32,
     side: Side,
     tick: u32,
-    /// Level of the order, or the level which a new order would join if its price is near the best.
+    /// Level of the order, or the level that a new order would join if its price is near the best.
     level: u32,
     /// First level of the other side with which a new order would trade, or `NONE`.
-    meets: u32,
+    match_level: u32,
 }
 
-const UNKNOWN: Known = Known {
-    place: Place::FIRST,
+const UNRESOLVED: Resolved = Resolved {
+    bucket: Bucket::FIRST,
     slot: NONE,
     book: 0,
     side: Side::Buy,
     tick: 0,
     level: NONE,
-    meets: NONE,
+    match_level: NONE,
 };
 
 /// Number of operations between two steps of the same operation.
 pub(crate) const STEP: usize = 4;
 pub(crate) const RING: usize = 16;
 
-/// Operations which were announced and not yet executed.
+/// The prefetch pipeline: operations that were hinted and are not yet executed.
 #[derive(Clone, Debug)]
 pub struct Ahead {
-    ring: [Known; RING],
-    announced: usize,
+    ring: [Resolved; RING],
+    hinted: usize,
 }
 
 impl Default for Ahead {
     fn default() -> Self {
         Self {
-            ring: [UNKNOWN; RING],
-            announced: 0,
+            ring: [UNRESOLVED; RING],
+            hinted: 0,
         }
     }
 }
 
 impl Ahead {
-    /// The best number of operations between an announcement and its execution.
+    /// How many operations ahead of its execution an operation should be hinted.
     pub const DISTANCE: usize = 4 * STEP - 1;
 
-    /// Takes the first step of an operation, and the next step of each operation announced before it. `book` gives the
-    /// book for any number.
+    /// Takes the first step of an operation and the next step of each operation hinted before it.
+    /// `book` must return a book for any id.
     ///
-    /// `MANY`: the pool has many books. Then an operation which will trade also prefetches the orders with which it
-    /// will trade. In a single book these orders are mostly in the caches, and the prefetch costs more than it saves.
+    /// `MANY` means that the pool has many books. A marketable operation then also prefetches the
+    /// orders that it will match. In a single book those are usually cached, and the prefetch costs
+    /// more than it saves.
     #[inline(always)]
     pub(super) fn announce<'a, const MANY: bool>(
         &mut self,
         pool: &OrderPool,
-        (id, coming): (u32, &Coming),
+        (id, hint): (u32, &Coming),
         book: impl Fn(u32) -> &'a Book,
     ) {
-        let now = self.announced;
-        self.announced = now.wrapping_add(1);
-        book(id).warm(lane(coming.side, false));
-        self.ring[now % RING] = Known {
-            place: pool.warm_key(coming.key.owner, coming.key.number),
+        let now = self.hinted;
+        self.hinted = now.wrapping_add(1);
+        book(id).warm(lane(hint.side, false));
+        self.ring[now % RING] = Resolved {
+            bucket: pool.warm_key(hint.key.owner, hint.key.number),
             book: id,
-            side: coming.side,
-            tick: coming.tick,
-            ..UNKNOWN
+            side: hint.side,
+            tick: hint.tick,
+            ..UNRESOLVED
         };
         let second = &mut self.ring[now.wrapping_sub(STEP) % RING];
-        second.slot = pool.warm_order(second.place);
+        second.slot = pool.warm_order(second.bucket);
         if MANY {
             // Few new orders trade, so the processor predicts the branch below well. A branch on `slot` would be
             // unpredictable.
-            let met = book(second.book).first_met(second.side, second.tick);
-            let met = select_unpredictable(second.slot == NONE, met, NONE);
-            if met != NONE {
-                pool.levels.warm(met);
-                second.meets = met;
+            let matched = book(second.book).first_match_level(second.side, second.tick);
+            let matched = select_unpredictable(second.slot == NONE, matched, NONE);
+            if matched != NONE {
+                pool.levels.warm(matched);
+                second.match_level = matched;
             }
         }
         let third = &mut self.ring[now.wrapping_sub(2 * STEP) % RING];
@@ -114,13 +118,13 @@ impl Ahead {
         let rests = pool.level_at(book(third.book), third.side, third.tick);
         third.level = select_unpredictable(third.slot == NONE, rests, order.level);
         pool.levels.warm(third.level);
-        if MANY && third.meets != NONE {
-            pool.warm_met_first(third.meets);
+        if MANY && third.match_level != NONE {
+            pool.warm_match_first(third.match_level);
         }
         let fourth = self.ring[now.wrapping_sub(3 * STEP) % RING];
         pool.warm_tail(fourth.level, fourth.slot);
-        if MANY && fourth.meets != NONE {
-            pool.warm_met_next(fourth.meets);
+        if MANY && fourth.match_level != NONE {
+            pool.warm_match_next(fourth.match_level);
         }
     }
 }
@@ -135,7 +139,7 @@ impl Book {
 
     /// First level with which an order of this side and price would trade, or `NONE`.
     #[inline(always)]
-    fn first_met(&self, side: Side, tick: u32) -> u32 {
+    fn first_match_level(&self, side: Side, tick: u32) -> u32 {
         let against = side.opposite();
         let best = self.best[self.next_lane(against)];
         let limit = Limit::Tick(tick & super::TICK_MAX).key(against);
@@ -143,18 +147,18 @@ impl Book {
     }
 }
 
-/// The steps of an operation. Each step needs what the step before has prefetched.
+/// The prefetch steps of an operation. Each step reads what the previous one prefetched.
 impl OrderPool {
     /// Prefetches the index's line for a key.
     #[inline(always)]
-    pub fn warm_key(&self, owner: u32, number: u32) -> Place {
+    pub fn warm_key(&self, owner: u32, number: u32) -> Bucket {
         self.index.warm(owner, number)
     }
 
-    /// Prefetches the order at a place in the index. Returns its slot, or `NONE`.
+    /// Prefetches the first order of an index bucket. Returns its slot, or `NONE`.
     #[inline(always)]
-    pub fn warm_order(&self, place: Place) -> u32 {
-        let slot = self.index.at(place);
+    pub fn warm_order(&self, bucket: Bucket) -> u32 {
+        let slot = self.index.at(bucket);
         prefetch(&self.orders, slot as usize);
         self.index.warm_next(slot);
         slot
@@ -163,21 +167,22 @@ impl OrderPool {
     /// The order in any slot. For `NONE` it returns the dummy order at the end, so that callers need no branch.
     #[inline(always)]
     fn order_for(&self, slot: u32) -> &Order {
-        let unread = self.orders.len() - 1;
-        &self.orders[(slot as usize).min(unread)]
+        let dummy = self.orders.len() - 1;
+        &self.orders[(slot as usize).min(dummy)]
     }
 
-    /// Prefetches the first order of a level which will trade, and the next level.
+    /// Prefetches the first order of a level that will trade, and the next level.
     #[inline(never)]
-    fn warm_met_first(&self, level: u32) {
+    fn warm_match_first(&self, level: u32) {
         let (head, _) = self.levels.ends(level);
         prefetch(&self.orders, head as usize);
         self.levels.warm(self.levels.behind_in_leaf(level));
     }
 
-    /// Prefetches the index entry of that order, and the orders after it.
+    /// Prefetches the index entry of a level's first order, and the orders that follow it in
+    /// priority.
     #[inline(never)]
-    fn warm_met_next(&self, level: u32) {
+    fn warm_match_next(&self, level: u32) {
         let (head, _) = self.levels.ends(level);
         let order = self.order_for(head);
         self.index.warm(order.owner, order.number);
@@ -214,7 +219,7 @@ impl OrderPool {
     /// Prefetches the order with which an aggressor would trade first. Returns its slot, or `NONE`.
     #[inline(always)]
     pub fn warm_first(&self, book: &Book, side: Side, limit: Limit) -> u32 {
-        if !book.would_meet(side, limit) {
+        if !book.would_match(side, limit) {
             return NONE;
         }
         let best = book.best[book.next_lane(side.opposite())];
@@ -235,7 +240,7 @@ mod tests {
 
     type Command = (u8, u32, u32, u32);
 
-    fn play(commands: &[Command], announced: &[Command]) -> (Vec<Trade>, Vec<Option<u32>>) {
+    fn play(commands: &[Command], hinted: &[Command]) -> (Vec<Trade>, Vec<Option<u32>>) {
         let bounds = BookBounds {
             orders_max: 40,
             levels_max: 30,
@@ -244,9 +249,9 @@ mod tests {
         let (mut ahead, mut trades, mut left) = (Ahead::default(), Vec::new(), Vec::new());
         let mut sink = |trade: &Trade| trades.push(*trade);
         for (at, &(what, book, number, tick)) in commands.iter().enumerate() {
-            if let Some(coming) = announced.get(at) {
-                let (book, coming) = coming_of(*coming);
-                books.announce(&mut ahead, book, &coming);
+            if let Some(hint) = hinted.get(at) {
+                let (book, hint) = hint_of(*hint);
+                books.announce(&mut ahead, book, &hint);
             }
             let key = OrderKey { owner: 1, number };
             let side = if what & 1 == 0 { Side::Buy } else { Side::Sell };
@@ -267,13 +272,13 @@ mod tests {
         (trades, left)
     }
 
-    fn coming_of((what, book, number, tick): Command) -> (u32, Coming) {
-        let coming = Coming {
+    fn hint_of((what, book, number, tick): Command) -> (u32, Coming) {
+        let hint = Coming {
             key: OrderKey { owner: 1, number },
             side: if what & 1 == 0 { Side::Buy } else { Side::Sell },
             tick,
         };
-        (book, coming)
+        (book, hint)
     }
 
     fn command() -> impl Strategy<Value = Command> {
@@ -283,10 +288,10 @@ mod tests {
     proptest! {
         #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
-        /// Announcements may be right or wrong, for this book or for one which does not exist: the results stay the
-        /// same.
+        /// Results do not depend on hints, whether they are right, wrong or for a book that does
+        /// not exist.
         #[test]
-        fn announcements_change_nothing(
+        fn hints_do_not_change_results(
             commands in proptest::collection::vec(command(), 100..400),
             noise in proptest::collection::vec(
                 (0..8u8, any::<u32>(), any::<u32>(), any::<u32>()), 400),

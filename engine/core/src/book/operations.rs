@@ -1,6 +1,6 @@
 //! The operations of the public order books, shared by [`super::OrderBook`] and [`super::OrderBooks`].
 
-use super::index::Place;
+use super::index::Bucket;
 use super::ladder::TICK_MAX;
 use super::pool::{Book, NewOrder, OrderPool, lane};
 use super::take::{Fill, FillSink, Limit};
@@ -8,7 +8,7 @@ use super::{BookError, OrderKey, Side, Trade, TradeSink};
 use crate::table::NONE;
 
 impl OrderPool {
-    /// Checks whether an order may have these values.
+    /// Validates the values of a new order.
     #[inline(always)]
     pub(super) fn check(number: u32, tick: u32, quantity: u32) -> Result<(), BookError> {
         if (number == 0) | (quantity == 0) | (tick > TICK_MAX) {
@@ -84,11 +84,11 @@ impl OrderPool {
         self.take(book, side, limit, quantity, &mut trades)
     }
 
-    /// Lowers a live order, as [`super::OrderBook::reduce`] does.
-    pub(super) fn lower(&mut self, book: &mut Book, slot: u32, place: Place, open: u32) -> u32 {
+    /// Reduces a live order, as [`super::OrderBook::reduce`] does.
+    pub(super) fn lower(&mut self, book: &mut Book, slot: u32, bucket: Bucket, open: u32) -> u32 {
         let before = self.order(slot).open;
         if open == 0 {
-            self.remove_at(book, slot, place);
+            self.remove_at(book, slot, bucket);
         } else if open < before {
             self.reduce(slot, open);
         }
@@ -102,7 +102,7 @@ impl OrderPool {
         &mut self,
         book: &mut Book,
         slot: u32,
-        place: Place,
+        bucket: Bucket,
         new: OrderKey,
         tick: u32,
         quantity: u32,
@@ -114,7 +114,7 @@ impl OrderPool {
         if !alone && self.lacks_level(book, lane(side, false), tick) {
             return Err(BookError::LevelsFull);
         }
-        self.remove_at(book, slot, place);
+        self.remove_at(book, slot, bucket);
         Ok(self.enter(book, new, side, tick, quantity, sink))
     }
 }

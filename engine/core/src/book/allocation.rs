@@ -1,10 +1,11 @@
-//! Divides an aggressor's quantity among the displayed orders of one price, for instruments that do not use price-time
-//! priority.
+//! Allocates an aggressor's quantity among the displayed orders of one price, for instruments that
+//! do not use price-time priority.
 //!
-//! If the aggressor wants everything that is displayed, all orders trade in order of time. Otherwise the instrument's
-//! allocation decides how many whole lots each order gives, and the oldest orders get the remainder from rounding. An
-//! order of the aggressor's own party gets a share too; self-trade prevention then decides what it loses. Only orders
-//! that get a share are visited; `sizes.rs` finds them by their size.
+//! If the aggressor covers the whole displayed quantity, all orders trade in time priority.
+//! Otherwise the instrument's algorithm allocates whole lots to each order, and the oldest orders
+//! get the rounding remainder. An order of the aggressor's own party gets an allocation too, to
+//! which self-trade prevention then applies. Only orders that get an allocation are visited;
+//! `sizes.rs` finds them by size.
 
 use super::ladder::{Best, Level};
 use super::pool::{Book, LANES, OrderPool};
@@ -12,19 +13,27 @@ use super::take::{Fill, FillSink, Limit};
 use crate::table::NONE;
 use lockstep_record::Side;
 
-/// The allocation of an instrument.
+/// The allocation algorithm of an instrument.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Allocation {
-    /// First come first served.
+    /// First in, first out (FIFO).
     PriceTime,
-    /// Proportional to size. A share below `minimum` becomes 0.
-    ProRata { minimum: u32 },
-    /// The first order gives up to this percentage of what the aggressor wants, the others give the rest.
-    TopShare { percent: u32 },
+    /// Proportional to size. An allocation below `minimum` becomes 0.
+    ProRata {
+        /// The smallest nonzero allocation, as a quantity.
+        minimum: u32,
+    },
+    /// The first order gets up to this percentage of the aggressor's quantity; the orders behind it
+    /// get the rest.
+    TopShare {
+        /// The first order's percentage of the aggressor's quantity, rounded up.
+        percent: u32,
+    },
 }
 
 impl Allocation {
-    /// Reads the allocation from the letter and the values of a definition. `None` if they are not valid together.
+    /// Reads the allocation from the code and the parameters of a definition. `None` if the
+    /// combination is invalid.
     pub fn of(letter: u8, minimum: u32, percent: u32) -> Option<Self> {
         match (letter, minimum, percent) {
             (b'F', 0, 0) => Some(Self::PriceTime),
@@ -34,7 +43,8 @@ impl Allocation {
         }
     }
 
-    /// The letter, the minimum and the percentage. A value that this allocation does not use is 0.
+    /// The code, the minimum and the percentage. A parameter that this allocation does not use is
+    /// 0.
     pub fn parts(self) -> (u8, u32, u32) {
         match self {
             Self::PriceTime => (b'F', 0, 0),
@@ -44,9 +54,9 @@ impl Allocation {
     }
 }
 
-/// An allocation together with the lot size in which it counts.
+/// An allocation algorithm and the lot size to which it rounds.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Sharing {
+pub(crate) struct AllocationRule {
     pub allocation: Allocation,
     pub lot_size: u32,
 }
@@ -54,20 +64,20 @@ pub(crate) struct Sharing {
 /// One round of a pro-rata allocation.
 #[derive(Clone, Copy, Debug)]
 struct Round {
-    /// Shares that the aggressor wants.
+    /// The aggressor's remaining quantity.
     wanted: u64,
-    /// Shares of all orders at the price. This is more than `wanted`.
+    /// Total displayed quantity at the price; more than `wanted`.
     displayed: u64,
     lot_size: u64,
     minimum: u64,
 }
 
 impl Round {
-    /// The share of an order, before the remainder from rounding is given out.
+    /// An order's pro-rata share, before the rounding remainder is distributed.
     fn share(&self, open: u32) -> u32 {
         let share = u64::from(open) * self.wanted / self.displayed;
         let share = share - share % self.lot_size;
-        // This is at most what the aggressor wants.
+        // The share is at most the aggressor's quantity, so it fits in a u32.
         if share < self.minimum {
             0
         } else {
@@ -85,14 +95,14 @@ impl Round {
 }
 
 impl OrderPool {
-    /// Lets an aggressor take from displayed orders with an allocation other than price-time. Otherwise like `take`.
-    pub fn take_shared<S: FillSink>(
+    /// Like `take`, for an allocation other than price-time.
+    pub fn take_allocated<S: FillSink>(
         &mut self,
         book: &mut Book,
         side: Side,
         limit: Limit,
         mut open: u32,
-        sharing: &Sharing,
+        rule: &AllocationRule,
         sink: &mut S,
     ) -> u32 {
         let against = side.opposite();
@@ -105,7 +115,7 @@ impl OrderPool {
             open = if lane & 2 != 0 {
                 self.take_level(book, lane, open, sink)
             } else {
-                self.share_level(book, lane, open, sharing, sink)
+                self.allocate_level(book, lane, open, rule, sink)
             };
         }
         open
@@ -129,24 +139,24 @@ impl OrderPool {
         }
     }
 
-    /// Takes one round at the best price. Returns the shares that the aggressor still wants.
-    fn share_level<S: FillSink>(
+    /// Runs one allocation round at the best price. Returns the aggressor's remaining quantity.
+    fn allocate_level<S: FillSink>(
         &mut self,
         book: &mut Book,
         lane: usize,
         open: u32,
-        sharing: &Sharing,
+        rule: &AllocationRule,
         sink: &mut S,
     ) -> u32 {
         let Best { key, level } = book.best[lane];
         let tick = key.tick(super::pool::side_of(lane));
         let displayed = self.levels.level(level).quantity;
         let open = if u64::from(open) >= displayed {
-            self.give_all(level, lane, tick, open, sink)
-        } else if let Allocation::TopShare { percent } = sharing.allocation {
-            self.give_top_share(level, lane, tick, open, (percent, sharing.lot_size), sink)
+            self.fill_all(level, lane, tick, open, sink)
+        } else if let Allocation::TopShare { percent } = rule.allocation {
+            self.fill_top_share(level, lane, tick, open, (percent, rule.lot_size), sink)
         } else {
-            self.give_shares(level, lane, tick, open, sharing, sink)
+            self.fill_pro_rata(level, lane, tick, open, rule, sink)
         };
         if self.levels.level(level).head == NONE {
             self.levels
@@ -155,8 +165,8 @@ impl OrderPool {
         open
     }
 
-    /// Takes everything that is displayed, because the aggressor wants at least this much.
-    fn give_all<S: FillSink>(
+    /// Fills every displayed order of a level. The aggressor's quantity covers them all.
+    fn fill_all<S: FillSink>(
         &mut self,
         level: u32,
         lane: usize,
@@ -164,12 +174,12 @@ impl OrderPool {
         mut open: u32,
         sink: &mut S,
     ) -> u32 {
-        // Reserve orders then display new shares at the end of the level; the next round takes those.
+        // Reserve orders refresh at the back of the queue; the next round matches them.
         let last = self.levels.level(level).tail;
         let mut slot = self.levels.level(level).head;
         loop {
             let next = self.orders[slot as usize].next;
-            open = self.give(level, slot, lane, tick, open, open, sink);
+            open = self.fill_order(level, slot, lane, tick, open, open, sink);
             if slot == last || open == 0 || sink.executions_left() == 0 {
                 return open;
             }
@@ -177,9 +187,9 @@ impl OrderPool {
         }
     }
 
-    /// Takes the first order's percentage, then the rest from the others, and what is still missing from the first
-    /// order again.
-    fn give_top_share<S: FillSink>(
+    /// Allocates the percentage to the first order, the rest to the orders behind it, and any
+    /// surplus to the first order again.
+    fn fill_top_share<S: FillSink>(
         &mut self,
         level: u32,
         lane: usize,
@@ -192,43 +202,43 @@ impl OrderPool {
         let first = u64::from(self.order(head).open);
         let lot = u64::from(lot_size);
         let lots = (u64::from(wanted) * u64::from(percent)).div_ceil(100 * lot);
-        // Rounded up to a lot, but at most what the order has.
+        // Rounded up to a lot, but at most the order's open quantity.
         let share = (lots * lot).min(u64::from(wanted)).min(first);
         let over = u64::from(wanted) - share;
-        // The other orders give what is left over, and the first order what they cannot give.
+        // The first order also gets what the orders behind it cannot absorb.
         let back = over.saturating_sub(quantity - first);
         let (mut open, mut left) = (wanted, wanted);
-        let (mut slot, mut gives) = (head, (share + back) as u32);
+        let (mut slot, mut allocated) = (head, (share + back) as u32);
         loop {
             let next = self.orders[slot as usize].next;
-            open = self.give(level, slot, lane, tick, open, gives, sink);
-            left -= gives;
+            open = self.fill_order(level, slot, lane, tick, open, allocated, sink);
+            left -= allocated;
             if left == 0 || open == 0 || sink.executions_left() == 0 {
                 return open;
             }
             slot = next;
-            gives = left.min(self.order(slot).open);
+            allocated = left.min(self.order(slot).open);
         }
     }
 
-    /// Takes its share from each order, and the remainder from rounding from the oldest orders.
-    fn give_shares<S: FillSink>(
+    /// Allocates each order its pro-rata share, and the rounding remainder to the oldest orders.
+    fn fill_pro_rata<S: FillSink>(
         &mut self,
         level: u32,
         lane: usize,
         tick: u32,
         wanted: u32,
-        sharing: &Sharing,
+        rule: &AllocationRule,
         sink: &mut S,
     ) -> u32 {
         let Level { head, quantity, .. } = *self.level(level);
-        let Allocation::ProRata { minimum } = sharing.allocation else {
-            return self.give_all(level, lane, tick, wanted, sink);
+        let Allocation::ProRata { minimum } = rule.allocation else {
+            return self.fill_all(level, lane, tick, wanted, sink);
         };
         let round = Round {
             wanted: u64::from(wanted),
             displayed: quantity,
-            lot_size: u64::from(sharing.lot_size),
+            lot_size: u64::from(rule.lot_size),
             minimum: u64::from(minimum),
         };
         let open_min = round.open_min();
@@ -238,7 +248,8 @@ impl OrderPool {
         let mut executions = sink.executions_left();
         while slot != NONE {
             if executions == 0 {
-                // The round cannot be completed, and its remainder is unknown without a visit to all other orders.
+                // The work limit cuts the round short, and computing the remainder would visit all
+                // remaining orders.
                 over = 0;
                 break;
             }
@@ -258,33 +269,34 @@ impl OrderPool {
             } else {
                 order.next
             };
-            open = self.give(level, slot, lane, tick, open, share + more, sink);
+            open = self.fill_order(level, slot, lane, tick, open, share + more, sink);
             left -= share + more;
             slot = next;
         }
         open
     }
 
-    /// Takes at most this many shares from an order. Returns what the aggressor still wants.
+    /// Matches up to `allocated` against one order. Returns the aggressor's remaining quantity.
     #[allow(clippy::too_many_arguments)]
-    fn give<S: FillSink>(
+    fn fill_order<S: FillSink>(
         &mut self,
         level: u32,
         slot: u32,
         lane: usize,
         tick: u32,
         open: u32,
-        gives: u32,
+        allocated: u32,
         sink: &mut S,
     ) -> u32 {
-        let fill = self.meet(slot, lane, tick, (open, gives), sink);
+        let fill = self.match_order(slot, lane, tick, (open, allocated), sink);
         self.settle_fill(level, &fill, sink);
         open - fill.aggressor_loss
     }
 
-    /// Reports a fill, subtracts the lost shares from the level, and removes the order if nothing of it is left.
+    /// Reports a fill, subtracts its quantity from the level, and removes the order if it is
+    /// exhausted.
     fn settle_fill<S: FillSink>(&mut self, level: u32, fill: &Fill, sink: &mut S) {
-        let displays_next = sink.filled(fill);
+        let refresh_quantity = sink.filled(fill);
         self.levels.level_mut(level).quantity -= u64::from(fill.resting_loss);
         let order = self.orders[fill.slot as usize];
         if fill.resting_open != 0 {
@@ -293,18 +305,18 @@ impl OrderPool {
         }
         self.sizes.leave(fill.slot, &order);
         self.detach(level, fill.slot);
-        if displays_next == 0 {
+        if refresh_quantity == 0 {
             self.index.remove(fill.owner, fill.number, fill.slot);
             self.release(fill.slot);
         } else {
-            self.attach(level, fill.slot, displays_next);
+            self.attach(level, fill.slot, refresh_quantity);
             let key = self.levels.key(level);
             self.sizes
                 .enter(fill.slot, &self.orders[fill.slot as usize], key);
         }
     }
 
-    /// Removes an order with nothing open from its level's list.
+    /// Unlinks an order without open quantity from its level.
     fn detach(&mut self, level: u32, slot: u32) {
         let order = self.orders[slot as usize];
         if order.prev == NONE {
@@ -319,7 +331,7 @@ impl OrderPool {
         }
     }
 
-    /// Puts an order after all others of its level.
+    /// Appends an order to the queue of its level.
     fn attach(&mut self, level: u32, slot: u32, open: u32) {
         let entry = self.levels.level_mut(level);
         entry.quantity += u64::from(open);

@@ -1,4 +1,4 @@
-//! Checks of orders that wait outside the book: stop orders and pegged orders.
+//! Checks of held orders: stop orders and pegged orders.
 
 use crate::error::InvariantError;
 use crate::state::machine::StateMachine;
@@ -18,18 +18,19 @@ impl StateMachine {
         let peg = self.pegs.get(index);
         let limit = !Price(peg.price).is_market();
         if peg.price == 0 || (limit && peg.price > PRICE_CEILING) {
-            return Err("a pegged order has no legal limit");
+            return Err("a pegged order has an invalid limit");
         }
         let extension = self.extensions.get(index);
         let timed = extension.deadline != Timestamp(0);
         let fits = matches!((detail.time_in_force, timed), (b'0', false) | (b'6', true));
         if !fits || extension.max_floor != 0 || extension.reserve != 0 || detail.display != b'N' {
-            return Err("a pegged order is displayed, has a reserve, or waits too long");
+            return Err("a pegged order is displayed, has a reserve, or has a wrong expiry");
         }
         Ok(())
     }
 
-    /// Checks that no stop could be triggered or act and no pegged order could trade now, unless they are in the backlog.
+    /// Checks that no stop could trigger or activate and no pegged order could trade now, unless
+    /// they are in the backlog.
     pub(crate) fn check_settled(&self, id: InstrumentId) -> Result<(), &'static str> {
         if self.is_unsettled(id) && !self.touched.has(id.0) {
             return Err("a stop or a pegged order is due, but is not in the backlog");
@@ -37,7 +38,7 @@ impl StateMachine {
         Ok(())
     }
 
-    /// Checks a live order that waits outside the book or is pegged.
+    /// Checks a live order if it is held or pegged.
     pub(crate) fn check_waiting(&self, slot: u32) -> Result<(), InvariantError> {
         let order = self.pool.order(slot);
         let wrong = |what| InvariantError::Book {
@@ -53,7 +54,7 @@ impl StateMachine {
             return Ok(());
         }
         if index == NONE || !self.stops.holds(index) {
-            return Err(wrong("an order waits for nothing"));
+            return Err(wrong("a held order is neither a stop nor pegged"));
         }
         let waiting = self.stops.get(index);
         if waiting.slot != slot
@@ -63,21 +64,23 @@ impl StateMachine {
         {
             return Err(wrong("a waiting order and its trigger disagree"));
         }
-        let place = self.instruments.get(InstrumentId(order.book()));
+        let listing = self.instruments.get(InstrumentId(order.book()));
         let limit = !Price(waiting.price).is_market();
-        let on_tick = waiting.price.is_multiple_of(u64::from(place.tick_size));
+        let on_tick = waiting.price.is_multiple_of(u64::from(listing.tick_size));
         let legal = on_tick && (1..=PRICE_CEILING).contains(&waiting.price);
         if limit && !legal {
-            return Err(wrong("a waiting order has no legal price"));
+            return Err(wrong("a waiting order has an invalid price"));
         }
         let extension = self.extensions.get(index);
         let timed = extension.deadline != Timestamp(0);
         if (detail.display == b'N') != order.is_hidden() {
-            return Err(wrong("a waiting order's display is not its own"));
+            return Err(wrong("a waiting order's display flags disagree"));
         }
         let fits = matches!((detail.time_in_force, timed), (b'0', false) | (b'6', true));
-        if extension.reserve != 0 || !fits || !extension.displays_well() {
-            return Err(wrong("a waiting order has a reserve, or waits too long"));
+        if extension.reserve != 0 || !fits || !extension.has_valid_display() {
+            return Err(wrong(
+                "a waiting order has a reserve, a wrong expiry or an invalid display size",
+            ));
         }
         Ok(())
     }

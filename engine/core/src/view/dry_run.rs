@@ -1,0 +1,57 @@
+//! Dry run of a feature against the live orders, slot by slot, before it is activated or reverted.
+//!
+//! It works on any copy of the state, so it does not need the engine thread.
+
+use crate::rules::reduction::initial_quantity;
+use crate::state::machine::StateMachine;
+use crate::state::registry::Feature;
+use crate::view::OrderView;
+
+/// How a feature affects a live order.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum OrderTrial {
+    /// The order survives both activation and revert.
+    Kept,
+    /// The order cannot get the new field, so the feature must not be activated.
+    NoNewForm,
+    /// The order is feature-only: reverting the feature cancels it.
+    NoOldForm,
+}
+
+impl Feature {
+    /// Returns whether the feature can change or cancel orders that are already live.
+    pub fn concerns_live_orders(&self) -> bool {
+        self.migrates || self.has_feature_only_orders()
+    }
+}
+
+impl StateMachine {
+    /// Number of slots for live orders.
+    pub fn order_places(&self) -> u32 {
+        self.bounds.open_orders_max
+    }
+
+    /// Dry-runs a feature on the order in a slot. `None` if the slot is free.
+    pub fn try_order(&self, feature: &Feature, slot: u32) -> Option<OrderTrial> {
+        let order = self.pool.order(slot);
+        if order.open == 0 {
+            return None;
+        }
+        Some(
+            if feature.has_feature_only_orders() && self.is_feature_only(slot) {
+                OrderTrial::NoOldForm
+            } else if feature.migrates
+                && initial_quantity(self.open_of(slot), order.executed).is_none()
+            {
+                OrderTrial::NoNewForm
+            } else {
+                OrderTrial::Kept
+            },
+        )
+    }
+
+    /// The live order in a slot.
+    pub fn order_at(&self, slot: u32) -> Option<OrderView> {
+        (self.pool.order(slot).open != 0).then(|| self.order_view(slot))
+    }
+}

@@ -1,12 +1,12 @@
-//! Plays a file of orders through the order book, and prints the trades.
+//! Replays a file of orders through the order book and prints a summary of the trades.
 //!
 //! `cargo run --release -p lockstep-core --example book_stream -- FILE` reads the 24-byte records of
 //! `bench/src/workload`: operation u8, side u8, u16, quantity u32, order id u64, price i64 in ticks, little-endian.
-//! Without a file it plays three orders.
+//! Without a file, it replays three built-in orders.
 
 use lockstep_core::book::{BookBounds, OrderBook, OrderKey, Side, Trade, TradeSink};
 
-/// What a harness wants to know of trades; dispatched statically, so that it costs what it does.
+/// Trade totals. The book calls its listener through static dispatch.
 #[derive(Default)]
 struct Tape {
     trades: u64,
@@ -24,7 +24,7 @@ fn field<const N: usize>(record: &[u8], at: usize) -> [u8; N] {
     record[at..at + N].try_into().expect("within a record")
 }
 
-/// Plays one record; false if the book has no room or does not know the order.
+/// Applies one record. Returns false if the book is full or the order is unknown.
 fn play(book: &mut OrderBook, record: &[u8], tape: &mut Tape) -> bool {
     let key = OrderKey {
         owner: 1,
@@ -76,7 +76,7 @@ fn main() {
         .filter(|record| !play(&mut book, record, &mut tape))
         .count();
     println!(
-        "{} trades of {} shares, {refused} refused",
+        "{} trades, quantity {}, {refused} refused",
         tape.trades, tape.quantity
     );
     let (bid, ask) = (book.best(Side::Buy), book.best(Side::Sell));

@@ -1,4 +1,5 @@
-//! The feature `attribution`: a new option of orders, and a new field that only sessions of protocol level 1 are sent.
+//! The `attribution` feature: a new order option, and a new field that is sent only to sessions at
+//! protocol level 1.
 
 use crate::common::*;
 use lockstep_core::Capacity;
@@ -17,17 +18,17 @@ fn order(session: u32, number: u32, side: u8, shows: Option<&str>) -> Command {
 }
 
 fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let asked = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.tell(&[asked]).last() {
-        Some(Said::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
-        other => panic!("no answer: {other:?}"),
+    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
+    match driver.send(&[request]).last() {
+        Some(Output::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
+        other => panic!("no result: {other:?}"),
     }
 }
 
 #[test]
-fn a_session_of_level_1_is_told_the_firm_of_orders_that_show_it() {
+fn level_1_session_receives_contra_firm() {
     let mut driver = venue();
-    let said = driver.tell(&[
+    let output = driver.send(&[
         activate(FEATURE, 1),
         set_protocol_level(2, 1),
         order(1, 1, b'S', Some("Y")),
@@ -37,7 +38,7 @@ fn a_session_of_level_1_is_told_the_firm_of_orders_that_show_it() {
         command(2, 1, enter(1, b'B', 30, 10_000)).option(PartTag::ATTRIBUTED, "Y"),
     ]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "-: feature 10: 0 -> 1 A",
             "1: accepted #1 S 10 AAAA @10000 tif 0 ref 1 attributed=Y",
@@ -45,7 +46,7 @@ fn a_session_of_level_1_is_told_the_firm_of_orders_that_show_it() {
             "1: accepted #3 S 10 AAAA @10000 tif 0 ref 3",
             "1: rejected #4 0x0F",
             "2: accepted #1 B 30 AAAA @10000 tif 0 ref 4 attributed=Y",
-            // Session 1 is at level 0, and gets what it always got.
+            // Session 1 is at level 0, so its messages are unchanged.
             "1: executed #1 10 @10000 A match 1",
             "2: executed #1 10 @10000 R match 1 with 'ACME'",
             "1: executed #2 10 @10000 A match 2",
@@ -56,12 +57,12 @@ fn a_session_of_level_1_is_told_the_firm_of_orders_that_show_it() {
     );
 }
 
-/// A replacement inherits the option, and can end it. The same holds in auctions.
+/// A replacement inherits the option and can clear it. The same applies in auctions.
 #[test]
-fn a_replacement_shows_the_firm_as_its_original_did() {
+fn replacement_inherits_attribution() {
     let mut driver = venue();
     let hides = command(1, 1, replace(2, 4, 10, 10_000)).option(PartTag::ATTRIBUTED, "N");
-    let said = driver.tell(&[
+    let output = driver.send(&[
         activate(FEATURE, 1),
         set_protocol_level(2, 1),
         order(1, 1, b'S', Some("Y")),
@@ -73,11 +74,11 @@ fn a_replacement_shows_the_firm_as_its_original_did() {
         order(2, 2, b'B', None),
         set_state(1, b'T'),
     ]);
-    let told = lines(&said)
+    let attributed = lines(&output)
         .into_iter()
         .filter(|line| line.contains(" with "));
     assert_eq!(
-        told.collect::<Vec<_>>(),
+        attributed.collect::<Vec<_>>(),
         [
             "2: executed #1 10 @10000 H match 1 with 'ACME'",
             "2: executed #2 10 @10000 H match 2 with ''",
@@ -85,16 +86,16 @@ fn a_replacement_shows_the_firm_as_its_original_did() {
     );
 }
 
-/// Story: old nodes ignored what new nodes applied (tikv#8967). A program with the feature must do the same as one that has
-/// never heard of it, until the feature is active.
+/// Scenario: old nodes ignored what new nodes applied (tikv#8967). Until the feature is active, a
+/// binary that supports it must behave like one that does not.
 #[test]
 fn without_the_feature_its_option_and_its_record_are_unknown() {
     let mut driver = venue();
     let unknown = Some(Refusal::UnknownKind);
     assert_eq!(refusal(&mut driver, set_protocol_level(2, 1)), unknown);
-    let said = driver.tell(&[order(1, 1, b'S', Some("Y"))]);
-    assert_eq!(lines(&said), ["1: rejected #1 0x0F"]);
-    driver.tell(&[activate(FEATURE, 1), order(1, 2, b'S', Some("Y"))]);
+    let output = driver.send(&[order(1, 1, b'S', Some("Y"))]);
+    assert_eq!(lines(&output), ["1: rejected #1 0x0F"]);
+    driver.send(&[activate(FEATURE, 1), order(1, 2, b'S', Some("Y"))]);
     assert_eq!(
         refusal(&mut driver, set_protocol_level(2, 2)),
         Some(Refusal::Value)
@@ -113,17 +114,17 @@ fn without_the_feature_its_option_and_its_record_are_unknown() {
             .protocol_level,
         1
     );
-    // Going back ends all levels, and no message has the field any more.
-    driver.tell(&[revert(FEATURE)]);
+    // The revert resets all protocol levels, and no message has the field any more.
+    driver.send(&[revert(FEATURE)]);
     driver.reload().unwrap();
-    let said = driver.tell(&[order(2, 1, b'B', None)]);
-    assert_eq!(lines(&said)[2], "2: executed #1 10 @10000 R match 1");
+    let output = driver.send(&[order(2, 1, b'B', None)]);
+    assert_eq!(lines(&output)[2], "2: executed #1 10 @10000 R match 1");
     assert_eq!(refusal(&mut driver, set_protocol_level(2, 1)), unknown);
 }
 
-/// Streams of sessions at level 0 have the same bytes, whatever level the others have.
+/// The streams of level 0 sessions are byte-identical regardless of the other sessions' levels.
 #[test]
-fn other_streams_keep_every_byte() {
+fn level_0_streams_are_unchanged() {
     let play = |level| {
         let mut driver = venue();
         let shows = |number| (number % 3 == 0).then_some("Y");
@@ -133,44 +134,45 @@ fn other_streams_keep_every_byte() {
             let side = [b'B', b'S'][number as usize / 2 % 2];
             commands.push(order(session, number, side, shows(number)));
         }
-        driver.tell(&commands)
+        driver.send(&commands)
     };
     let (old, new) = (play(0), play(1));
     assert_eq!(old.len(), new.len());
-    let mut told = 0;
+    let mut attributed = 0;
     for (old, new) in old.into_iter().zip(new) {
         let plain = match new {
-            Said::Event {
+            Output::Event {
                 session: 2,
                 number,
                 time_ns,
-                what: What::ExecutedWith(with),
+                message: Message::ExecutedWith(with),
             } => {
-                told += 1;
-                let what = What::Executed(with.executed);
-                Said::Event {
+                attributed += 1;
+                let message = Message::Executed(with.executed);
+                Output::Event {
                     session: 2,
                     number,
                     time_ns,
-                    what,
+                    message,
                 }
             }
             other => other,
         };
         assert_eq!(plain, old);
     }
-    assert!(told > 5, "session 2 hardly traded");
+    assert!(attributed > 5, "too few trades of session 2");
 }
 
-/// An image cannot have levels without the feature: a program that lacks it could not read them.
+/// An image must not contain protocol levels without the feature: a binary that lacks it could not
+/// read them.
 #[test]
 fn a_level_without_the_feature_does_not_load() {
     let mut driver = venue();
-    driver.tell(&[activate(FEATURE, 1), set_protocol_level(2, 1)]);
+    driver.send(&[activate(FEATURE, 1), set_protocol_level(2, 1)]);
     let with = SavedImage::of(&driver.machine);
-    driver.tell(&[revert(FEATURE)]);
+    driver.send(&[revert(FEATURE)]);
     let mut forged = SavedImage::of(&driver.machine);
-    // The sessions of one, and everything else of the other.
+    // Combine the sessions section of one image with the remaining sections of the other.
     forged.0[2] = with.0[2].clone();
     let sections: Vec<_> = forged.0.iter().map(|(tag, b)| (*tag, &b[..])).collect();
     let error =

@@ -1,4 +1,4 @@
-//! Trading states, auctions, collars and the prices of a day: the examples of `docs/matching.md`.
+//! Trading states, auctions, collars and daily prices: the examples in `docs/matching.md`.
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;
@@ -22,59 +22,61 @@ fn for_auction(mut order: Command, cross_type: u8) -> Command {
 fn called(reference: u64, bids: &[(u32, u64)], asks: &[(u32, u64)]) -> Driver {
     let mut driver = venue();
     let closed = [set_state(1, b'C'), set_state(1, b'P')];
-    driver.tell(&closed);
-    driver.tell(&[set_reference(1, reference)]);
+    driver.send(&closed);
+    driver.send(&[set_reference(1, reference)]);
     for (session, side, orders) in [(1, b'B', bids), (2, b'S', asks)] {
         for (number, (quantity, price)) in (1..).zip(orders) {
-            let said = driver.tell(&[limit(session, number, side, *quantity, *price)]);
-            assert_eq!(said.len(), 1, "{:?}", lines(&said));
+            let output = driver.send(&[limit(session, number, side, *quantity, *price)]);
+            assert_eq!(output.len(), 1, "{:?}", lines(&output));
         }
     }
     driver
 }
 
-/// Price, traded shares, shares left over, and their side. Checks that the uncrossing does what the indication says.
+/// Returns price, matched quantity, imbalance and imbalance side. Checks that the uncrossing agrees
+/// with the indication.
 fn outcome(driver: &mut Driver) -> (u64, u64, u64, char) {
     let view = driver.machine.auction(InstrumentId(1)).unwrap();
     let outcome = view.outcome.unwrap();
-    let said = driver.tell(&[set_state(1, b'O')]);
-    assert_eq!(lines(&said)[0], "-: 1 is O");
+    let output = driver.send(&[set_state(1, b'O')]);
+    assert_eq!(lines(&output)[0], "-: 1 is O");
     let (price, quantity) = (outcome.price.0, outcome.quantity);
     let side = outcome.imbalance_side as char;
     let indicated = format!(
         "-: 1 would trade {quantity} @{price}, {} {side} over",
         outcome.imbalance
     );
-    assert_eq!(lines(&said)[1], indicated);
-    let said = lines(&driver.tell(&[set_state(1, b'T')]));
+    assert_eq!(lines(&output)[1], indicated);
+    let output = lines(&driver.send(&[set_state(1, b'T')]));
     assert!(
-        said.contains(&format!("-: 1 uncrossed {quantity} @{price} O")),
-        "{said:?}"
+        output.contains(&format!("-: 1 uncrossed {quantity} @{price} O")),
+        "{output:?}"
     );
     (price, quantity, outcome.imbalance, side)
 }
 
-/// Story: the naive venue looked for due events before each record. With one record in a batch this is correct. With
-/// several it ended a call phase of length 0 before later orders of the same batch, which must still take part.
+/// Regression: the oracle processed due events before each record, which is correct only with one
+/// record per batch. It ended a call phase of length 0 before later orders of the same batch, which
+/// must still participate.
 #[test]
-fn what_a_record_makes_due_at_once_waits_for_the_next_batch() {
+fn events_due_within_a_batch_wait_for_the_next() {
     let mut driver = called(0, &[(100, 1_010_000)], &[(150, 1_000_000)]);
     let late_bid = limit(1, 2, b'B', 50, 1_000_000);
-    let said = lines(&driver.tell(&[start_auction(1, b'O', 0, 0), late_bid]));
-    assert_eq!(said[0], "-: 1 is O");
+    let output = lines(&driver.send(&[start_auction(1, b'O', 0, 0), late_bid]));
+    assert_eq!(output[0], "-: 1 is O");
     assert!(
-        !said.iter().any(|line| line.contains("uncrossed")),
-        "{said:?}"
+        !output.iter().any(|line| line.contains("uncrossed")),
+        "{output:?}"
     );
     let due = driver.machine.next_deadline();
     assert_eq!(due, Some(Timestamp(driver.timestamp)));
-    let said = lines(&driver.tell(&[]));
+    let output = lines(&driver.send(&[]));
     let uncrossed = "-: 1 uncrossed 150 @1000000 O".to_string();
-    assert!(said.contains(&uncrossed), "{said:?}");
+    assert!(output.contains(&uncrossed), "{output:?}");
 }
 
 #[test]
-fn the_most_shares_trade() {
+fn price_maximises_volume() {
     let bids = [(100, 1_010_000), (50, 1_000_000)];
     let asks = [(80, 1_000_000), (70, 1_010_000)];
     let mut driver = called(0, &bids, &asks);
@@ -82,14 +84,14 @@ fn the_most_shares_trade() {
 }
 
 #[test]
-fn then_the_fewest_are_left_over() {
+fn tie_break_minimises_imbalance() {
     let bids = [(100, 1_010_000), (60, 1_000_000)];
     let mut driver = called(1_000_000, &bids, &[(100, 1_000_000)]);
     assert_eq!(outcome(&mut driver), (1_000_100, 100, 0, 'N'));
 }
 
 #[test]
-fn then_the_surplus_presses_the_price() {
+fn tie_break_follows_market_pressure() {
     let mut driver = called(1_000_000, &[(150, 1_010_000)], &[(100, 1_000_000)]);
     assert_eq!(outcome(&mut driver), (1_010_000, 100, 50, 'B'));
     let mut driver = called(1_010_000, &[(100, 1_010_000)], &[(150, 1_000_000)]);
@@ -97,7 +99,7 @@ fn then_the_surplus_presses_the_price() {
 }
 
 #[test]
-fn then_the_reference_decides() {
+fn tie_break_uses_reference_price() {
     for (reference, price) in [
         (1_003_000, 1_003_000),
         (1_050_000, 1_010_000),
@@ -109,15 +111,15 @@ fn then_the_reference_decides() {
     }
 }
 
-/// Market orders trade first, at the same price as all others, and their rest is cancelled.
+/// Market orders trade first, at the auction price, and their remainder is cancelled.
 #[test]
 fn an_opening_auction_fills_the_market_first() {
     let mut driver = called(0, &[(10, 10_100)], &[(30, 10_000)]);
     let market = for_auction(limit(3, 1, b'B', 25, 2_000_000_000), b'O');
     let late = for_auction(limit(3, 2, b'B', 5, 10_000), b'O');
-    driver.tell(&[market, late]);
-    driver.tell(&[set_state(1, b'O')]);
-    let said = driver.tell(&[set_state(1, b'T')]);
+    driver.send(&[market, late]);
+    driver.send(&[set_state(1, b'O')]);
+    let output = driver.send(&[set_state(1, b'T')]);
     let wanted = [
         "3: executed #1 25 @10100 O match 1",
         "2: executed #1 25 @10100 O match 1",
@@ -127,21 +129,21 @@ fn an_opening_auction_fills_the_market_first() {
         "3: canceled #2 5 I",
         "-: 1 is T",
     ];
-    assert_eq!(lines(&said), wanted);
+    assert_eq!(lines(&output), wanted);
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
     let all = (prices.open_price, prices.high_price, prices.low_price);
     assert_eq!(all, (10_100, 10_100, 10_100));
     assert_eq!((prices.volume, prices.trade_count), (30, 2));
 }
 
-/// A whole reserve order takes part, and displays its size again afterwards.
+/// A reserve order participates with its full quantity and returns to its display size afterwards.
 #[test]
-fn reserves_take_part_whole() {
+fn reserve_orders_participate_in_full() {
     let mut driver = venue();
     let floor = (PartTag::MAX_FLOOR, 5u32.to_le_bytes());
-    driver.tell(&[limit(1, 1, b'S', 40, 10_000).option(floor.0, floor.1)]);
-    driver.tell(&[set_state(1, b'V'), limit(2, 1, b'B', 28, 10_000)]);
-    let said = driver.tell(&[set_state(1, b'T')]);
+    driver.send(&[limit(1, 1, b'S', 40, 10_000).option(floor.0, floor.1)]);
+    driver.send(&[set_state(1, b'V'), limit(2, 1, b'B', 28, 10_000)]);
+    let output = driver.send(&[set_state(1, b'T')]);
     let wanted = [
         "2: executed #1 28 @10000 H match 1",
         "1: executed #1 28 @10000 H match 1",
@@ -149,12 +151,12 @@ fn reserves_take_part_whole() {
         "1: restated #1 R shows 5",
         "-: 1 is T",
     ];
-    assert_eq!(lines(&said), wanted);
+    assert_eq!(lines(&output), wanted);
 }
 
 #[test]
-fn each_state_takes_its_orders() {
-    // For each state: a day order, an immediate one, and one for each auction; 0 = accepted.
+fn each_state_accepts_its_order_types() {
+    // For each state: a day order, an IOC order, and one order for each auction; 0 = accepted.
     let table: [(u8, [u16; 5]); 7] = [
         (b'C', [0x02, 0x02, 0x02, 0x02, 0x02]),
         (b'P', [0, 0x0F, 0, 0x14, 0]),
@@ -171,7 +173,7 @@ fn each_state_takes_its_orders() {
             _ => &[state],
         };
         for step in way {
-            driver.tell(&[set_state(1, *step)]);
+            driver.send(&[set_state(1, *step)]);
         }
         let view = driver.machine.auction(InstrumentId(1)).unwrap();
         assert_eq!(view.state as u8, state);
@@ -185,33 +187,33 @@ fn each_state_takes_its_orders() {
             for_auction(limit(1, 5, b'B', 5, 10_000), b'C'),
         ];
         for (order, wanted) in orders.into_iter().zip(wanted) {
-            let said = lines(&driver.tell(&[order]));
+            let output = lines(&driver.send(&[order]));
             let state = state as char;
             match wanted {
-                0 => assert!(said[0].contains("accepted"), "{state}: {said:?}"),
+                0 => assert!(output[0].contains("accepted"), "{state}: {output:?}"),
                 why => assert!(
-                    said[0].ends_with(&format!("0x{why:02X}")),
-                    "{state}: {said:?}"
+                    output[0].ends_with(&format!("0x{why:02X}")),
+                    "{state}: {output:?}"
                 ),
             }
         }
     }
 }
 
-/// The schedule alone leads from pre-open to the close. The random end is within its limit, and a second run gives the
-/// same.
+/// The schedule alone leads from pre-open to the close. The random end is within its limit and is
+/// reproducible.
 #[test]
-fn a_day_by_its_schedule() {
+fn schedule_drives_the_day() {
     let play = || {
         let mut driver = venue();
-        driver.tell(&[set_schedule(1, [10, 20, 30, 40, 50], 5), set_state(1, b'C')]);
+        driver.send(&[set_schedule(1, [10, 20, 30, 40, 50], 5), set_state(1, b'C')]);
         let mut seen = Vec::new();
         while let Some(next) = driver.machine.next_deadline() {
             assert!(next.0 > driver.timestamp);
             driver.timestamp = next.0 - 1;
-            let said = driver.tell(&[]);
+            let output = driver.send(&[]);
             let state = driver.machine.auction(InstrumentId(1)).unwrap().state;
-            seen.push((next.0, state, said.len()));
+            seen.push((next.0, state, output.len()));
         }
         (seen, driver.machine.digest())
     };
@@ -236,17 +238,17 @@ fn a_day_by_its_schedule() {
 #[test]
 fn a_halt_outlasts_the_schedule_and_ends_through_an_auction() {
     let mut driver = venue();
-    driver.tell(&[set_schedule(1, [0, 0, 0, 40, 50], 0), set_state(1, b'H')]);
+    driver.send(&[set_schedule(1, [0, 0, 0, 40, 50], 0), set_state(1, b'H')]);
     driver.timestamp = 45 * MS;
-    assert_eq!(driver.tell(&[]), []);
-    driver.tell(&[start_auction(1, b'V', 1, 0), limit(1, 1, b'B', 5, 10_000)]);
-    driver.tell(&[limit(2, 1, b'S', 5, 10_000)]);
+    assert_eq!(driver.send(&[]), []);
+    driver.send(&[start_auction(1, b'V', 1, 0), limit(1, 1, b'B', 5, 10_000)]);
+    driver.send(&[limit(2, 1, b'S', 5, 10_000)]);
     driver.timestamp += MS;
-    let said = driver.tell(&[]);
-    assert_eq!(lines(&said)[0], "1: executed #1 5 @10000 H match 1");
-    assert_eq!(lines(&said)[3], "-: 1 is T");
+    let output = driver.send(&[]);
+    assert_eq!(lines(&output)[0], "1: executed #1 5 @10000 H match 1");
+    assert_eq!(lines(&output)[3], "-: 1 is T");
     driver.timestamp = 50 * MS;
-    assert_eq!(lines(&driver.tell(&[])), ["-: 1 is C"]);
+    assert_eq!(lines(&driver.send(&[])), ["-: 1 is C"]);
 }
 
 fn collared(action: &str) -> Driver {
@@ -255,52 +257,52 @@ fn collared(action: &str) -> Driver {
         .option(PartTag::STATIC_COLLAR, 1_000u32.to_le_bytes())
         .option(PartTag::COLLAR_ACTION, action)
         .option(PartTag::AUCTION_DURATION, 3u32.to_le_bytes());
-    driver.tell(&[define, set_reference(1, 10_000)]);
-    driver.tell(&[limit(1, 1, b'S', 5, 11_000), limit(1, 2, b'S', 5, 11_100)]);
+    driver.send(&[define, set_reference(1, 10_000)]);
+    driver.send(&[limit(1, 1, b'S', 5, 11_000), limit(1, 2, b'S', 5, 11_100)]);
     driver
 }
 
 #[test]
 fn a_collar_rejects_limits_and_stops_the_market() {
     let mut driver = collared("R");
-    let said = driver.tell(&[limit(2, 1, b'B', 10, 11_100)]);
-    assert_eq!(lines(&said), ["2: rejected #1 0x1D"]);
-    let said = driver.tell(&[limit(2, 2, b'B', 10, 2_000_000_000)]);
-    assert_eq!(lines(&said)[1], "1: executed #1 5 @11000 A match 1");
-    assert_eq!(lines(&said)[3..], ["2: canceled #2 5 K"]);
+    let output = driver.send(&[limit(2, 1, b'B', 10, 11_100)]);
+    assert_eq!(lines(&output), ["2: rejected #1 0x1D"]);
+    let output = driver.send(&[limit(2, 2, b'B', 10, 2_000_000_000)]);
+    assert_eq!(lines(&output)[1], "1: executed #1 5 @11000 A match 1");
+    assert_eq!(lines(&output)[3..], ["2: canceled #2 5 K"]);
 }
 
 #[test]
 fn a_collar_calls_an_auction() {
     let mut driver = collared("V");
-    let said = driver.tell(&[limit(2, 1, b'B', 10, 11_100)]);
+    let output = driver.send(&[limit(2, 1, b'B', 10, 11_100)]);
     assert_eq!(
-        lines(&said)[3..],
+        lines(&output)[3..],
         ["-: 1 is V", "-: 1 would trade 5 @11100, 0 N over"]
     );
     driver.timestamp += 3 * MS;
-    let said = driver.tell(&[]);
-    assert_eq!(lines(&said)[0], "2: executed #1 5 @11100 H match 2");
+    let output = driver.send(&[]);
+    assert_eq!(lines(&output)[0], "2: executed #1 5 @11100 H match 2");
 }
 
-/// Checks the official prices, and that yesterday's close is the next day's reference.
+/// Checks the official prices, and that the closing price becomes the next day's reference price.
 #[test]
 fn the_close_is_the_next_days_reference() {
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         limit(1, 1, b'S', 5, 10_300),
         limit(2, 1, b'B', 5, 10_300),
         for_auction(limit(1, 2, b'S', 7, 10_000), b'C'),
         for_auction(limit(2, 2, b'B', 7, 10_000), b'C'),
     ]);
-    driver.tell(&[set_state(1, b'L')]);
-    // The close of the day ends the auction.
-    let said = driver.tell(&[close_day()]);
-    assert_eq!(lines(&said)[0], "2: executed #2 7 @10000 C match 2");
+    driver.send(&[set_state(1, b'L')]);
+    // Closing the day ends the auction.
+    let output = driver.send(&[close_day()]);
+    assert_eq!(lines(&output)[0], "2: executed #2 7 @10000 C match 2");
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
     assert_eq!((prices.last_price, prices.closing_price), (10_000, 10_000));
     assert_eq!((prices.open_price, prices.high_price), (10_300, 10_300));
-    driver.tell(&[open_day(20_250_102)]);
+    driver.send(&[open_day(20_250_102)]);
     let prices = driver.machine.statistics(InstrumentId(1)).unwrap();
     assert_eq!((prices.volume, prices.previous_close_price), (0, 10_000));
     let view = driver.machine.auction(InstrumentId(1)).unwrap();
@@ -326,13 +328,14 @@ fn illegal_changes_are_refused_and_counted() {
     ];
     let count = cases.len() as u64;
     for case in cases {
-        assert_eq!(driver.tell(std::slice::from_ref(&case)), [], "{case:?}");
+        assert_eq!(driver.send(std::slice::from_ref(&case)), [], "{case:?}");
     }
     assert_eq!(driver.machine.counters().refused, refused + count);
 }
 
-/// Story: a hidden order came during an auction. The quote was the same after it as before, so no pegged order was tried against
-/// the hidden one. A node that started from a snapshot tried, traded, and was another one from then on.
+/// Regression: a hidden order arrived during an auction. The quote was unchanged afterwards, so no
+/// pegged order was matched against the hidden one. A node that started from a snapshot did match
+/// them, and diverged.
 #[test]
 fn a_pegged_order_trades_with_a_hidden_one_that_came_during_an_auction() {
     let order = |session, number, side, price, shown| {
@@ -341,7 +344,7 @@ fn a_pegged_order_trades_with_a_hidden_one_that_came_during_an_auction() {
         command(session, 1, body)
     };
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         order(1, 1, b'B', 10_000, b'Y'),
         order(1, 2, b'S', 10_400, b'Y'),
         order(2, 1, b'B', 10_400, b'N')
@@ -351,22 +354,23 @@ fn a_pegged_order_trades_with_a_hidden_one_that_came_during_an_auction() {
         order(3, 1, b'S', 10_200, b'N'),
     ]);
     let mut started = driver.copy();
-    let said = driver.tell(&[set_state(1, b'T')]);
+    let output = driver.send(&[set_state(1, b'T')]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "-: 1 is T",
             "3: executed #1 10 @10200 J match 1",
             "2: executed #1 10 @10200 R match 1",
         ]
     );
-    assert_eq!(started.tell(&[set_state(1, b'T')]), said);
+    assert_eq!(started.send(&[set_state(1, b'T')]), output);
 }
 
-/// Story: the last pegged order was cancelled, a hidden one came, and then another pegged one. When the quote was again that of
-/// the first pegged order, the second one was not tried against the hidden order, except on a node that had started since.
+/// Regression: the last pegged order was cancelled, then a hidden order and another pegged order
+/// arrived. When the quote returned to the value cached for the first pegged order, the second was
+/// not matched against the hidden order, except on a node that had restarted in between.
 #[test]
-fn a_new_pegged_order_forgets_what_was_true_of_earlier_ones() {
+fn new_pegged_order_invalidates_cached_quote() {
     let order = |session, number, side, price, shown| {
         let mut body = enter(number, side, 10, price);
         body.display = shown;
@@ -378,7 +382,7 @@ fn a_new_pegged_order_forgets_what_was_true_of_earlier_ones() {
             .option(PartTag::PEG_OFFSET, (-100i32).to_le_bytes())
     };
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         order(1, 1, b'S', 10_400, b'Y'),
         pegged(1),
         order(1, 2, b'B', 9_000, b'Y'),
@@ -388,14 +392,14 @@ fn a_new_pegged_order_forgets_what_was_true_of_earlier_ones() {
         pegged(2),
     ]);
     let mut started = driver.copy();
-    let said = driver.tell(&[command(1, 1, cancel(3, 0))]);
+    let output = driver.send(&[command(1, 1, cancel(3, 0))]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "1: canceled #3 10 U",
             "3: executed #1 10 @10300 J match 1",
             "2: executed #2 10 @10300 R match 1",
         ]
     );
-    assert_eq!(started.tell(&[command(1, 1, cancel(3, 0))]), said);
+    assert_eq!(started.send(&[command(1, 1, cancel(3, 0))]), output);
 }

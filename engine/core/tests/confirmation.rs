@@ -1,4 +1,5 @@
-//! A venue can ask for a second operator before a rule of matching changes.
+//! The two-person rule: a venue can require a second operator's confirmation before a matching rule
+//! changes.
 
 use crate::common::*;
 use lockstep_core::Feature;
@@ -9,11 +10,11 @@ use lockstep_record::*;
 const MINUTE: u64 = 60_000_000_000;
 
 fn refusal(driver: &mut Driver, who: &str, command: Command) -> Option<Refusal> {
-    let asked = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    let asked = asked.option(PartTag::OPERATOR, who);
-    match driver.tell(&[asked]).last() {
-        Some(Said::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
-        other => panic!("no answer: {other:?}"),
+    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
+    let request = request.option(PartTag::OPERATOR, who);
+    match driver.send(&[request]).last() {
+        Some(Output::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
+        other => panic!("no result: {other:?}"),
     }
 }
 
@@ -24,7 +25,7 @@ fn operators(operators: u8) -> Command {
     })
 }
 
-/// `feature`: 0 for the way back to one operator.
+/// `feature`: 0 confirms the return to one operator.
 fn confirm(feature: u32) -> Command {
     operator(ConfirmFeature {
         feature,
@@ -54,26 +55,26 @@ fn an_activation_has_no_effect_until_another_user_confirms_it() {
     assert_eq!(refusal(&mut driver, other, confirm(1)), None);
     assert_eq!(quantity_max(&driver), 100);
     assert_eq!(refusal(&mut driver, other, confirm(1)), none);
-    // The way back is quick.
+    // A revert needs no confirmation.
     assert_eq!(refusal(&mut driver, other, revert("quantity_max")), None);
     assert_eq!(quantity_max(&driver), 999_999);
     driver.reload().unwrap();
 }
 
 #[test]
-fn what_nobody_confirms_is_void_and_can_be_withdrawn() {
+fn unconfirmed_change_expires_and_can_be_withdrawn() {
     let mut driver = venue();
     let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotAsked));
     let limit = || activate("quantity_max", 100);
     refusal(&mut driver, one, operators(2));
     refusal(&mut driver, one, limit());
     driver.timestamp += 11 * MINUTE;
-    driver.tell(&[]);
+    driver.send(&[]);
     assert_eq!(refusal(&mut driver, two, confirm(1)), none);
     assert_eq!(refusal(&mut driver, two, limit()), None);
     assert_eq!(refusal(&mut driver, one, revert("quantity_max")), None);
     assert_eq!(refusal(&mut driver, one, confirm(1)), none);
-    // One person cannot end the rule that asks for two.
+    // One operator cannot end the two-person rule.
     assert_eq!(refusal(&mut driver, one, operators(1)), None);
     assert!(driver.machine.needs_confirmation());
     let same = Some(Refusal::FeatureSameOperator);
@@ -83,8 +84,8 @@ fn what_nobody_confirms_is_void_and_can_be_withdrawn() {
     assert_eq!(quantity_max(&driver), 100);
 }
 
-/// Story: one operator made a feature final. Nobody can take that back, and yet it needed only one, while an activation needed
-/// two.
+/// Regression: one operator could make a feature final, which is irreversible, although an
+/// activation needed two.
 #[test]
 fn one_operator_cannot_make_a_feature_final() {
     let mut driver = venue();
@@ -104,17 +105,17 @@ fn one_operator_cannot_make_a_feature_final() {
     assert_eq!(refusal(&mut driver, one, confirm(1)), same);
     assert_eq!(refusal(&mut driver, two, confirm(1)), None);
     assert!(is_final(&driver));
-    // It is judged when it is confirmed.
+    // The change is validated when it is confirmed.
     assert_eq!(refusal(&mut driver, one, last()), None);
     let done = Some(Refusal::FeatureFinal);
     assert_eq!(refusal(&mut driver, two, confirm(1)), done);
     driver.reload().unwrap();
 }
 
-/// Story: a value did harm while another one waited for its confirmation. The revert dropped only the one that waited, said
-/// "applied", and the harm went on.
+/// Regression: a harmful value was in force while another was pending confirmation. The revert
+/// dropped only the pending value and reported "applied".
 #[test]
-fn a_revert_leaves_nothing_of_a_feature() {
+fn revert_removes_active_and_pending_values() {
     let mut driver = venue();
     let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotAsked));
     refusal(&mut driver, one, activate("quantity_max", 100));
@@ -130,7 +131,7 @@ fn a_revert_leaves_nothing_of_a_feature() {
         );
         assert_eq!(refusal(&mut driver, two, confirm(1)), None);
     }
-    // The value of an instrument is another matter than that of the venue.
+    // An instrument's override is independent of the venue's value.
     assert_eq!(
         refusal(&mut driver, one, activate("quantity_max", 200)),
         None
@@ -144,7 +145,8 @@ fn a_revert_leaves_nothing_of_a_feature() {
     assert_eq!(quantity_max(&driver), 200);
 }
 
-/// Story: raising a limit from 1,000 to 2,000 needed two operators, yet one alone removed it with `revert --default`.
+/// Regression: raising a limit from 1,000 to 2,000 needed two operators, but one could remove it
+/// with `revert --default`.
 #[test]
 fn one_operator_can_undo_the_latest_change_and_nothing_else() {
     let limit = |value| activate("quantity_max", value);
@@ -194,7 +196,7 @@ fn one_operator_can_undo_the_latest_change_and_nothing_else() {
             vec![own(last())],
             [500, 999_999],
         ),
-        // The instrument never had the venue's present value.
+        // The instrument never had the venue's current value.
         (
             vec![limit(900), own(limit(500)), limit(5_000)],
             0,
@@ -211,13 +213,13 @@ fn one_operator_can_undo_the_latest_change_and_nothing_else() {
     ];
     for (case, (changes, age, reverts, expected)) in cases.into_iter().enumerate() {
         let mut driver = venue();
-        driver.tell(&changes);
+        driver.send(&changes);
         refusal(&mut driver, "uid 1", operators(2));
         driver.timestamp += age;
         let mut date = 20_250_101;
         let mut in_force = |driver: &mut Driver| {
             date += 1;
-            driver.tell(&[close_day(), open_day(date)]);
+            driver.send(&[close_day(), open_day(date)]);
             driver.reload().unwrap();
             driver.machine.value_for(1, InstrumentId(1))
         };

@@ -1,4 +1,4 @@
-//! Unusual trading days: evening sessions, half days, outages, and days that are opened again. The rules are in
+//! Unusual trading days: evening sessions, half days, outages and reopened days. The rules are in
 //! `docs/matching.md`.
 
 use crate::common::*;
@@ -15,8 +15,8 @@ fn limit(session: u32, side: u8, price: u64) -> Command {
 /// A venue with orders that cross, in an auction of 5 ms.
 fn called() -> Driver {
     let mut driver = venue();
-    driver.tell(&[start_auction(1, b'V', 5, 0)]);
-    driver.tell(&[limit(1, b'B', 10_000), limit(2, b'S', 10_000)]);
+    driver.send(&[start_auction(1, b'V', 5, 0)]);
+    driver.send(&[limit(1, b'B', 10_000), limit(2, b'S', 10_000)]);
     driver
 }
 
@@ -24,52 +24,57 @@ fn state(driver: &Driver) -> TradingState {
     driver.machine.auction(InstrumentId(1)).unwrap().state
 }
 
-/// Story: auctions that were due while the venue was down traded in its first batch, before any member could come back
-/// and cancel.
+/// Regression: auctions that fell due during an outage traded in the first batch after it, before
+/// any participant could reconnect and cancel.
 #[test]
 fn an_auction_that_fell_due_in_an_outage_halts_its_instrument_instead_of_trading() {
     let mut driver = called();
     driver.timestamp += 60 * MS;
     assert_eq!(lines(&driver.term_start_after_outage()), ["-: 1 is H"]);
-    // The operator starts the auction when members are connected again.
-    driver.tell(&[start_auction(1, b'V', 5, 0)]);
+    // The operator starts the auction once participants have reconnected.
+    driver.send(&[start_auction(1, b'V', 5, 0)]);
     driver.timestamp += 5 * MS;
-    let said = lines(&driver.tell(&[]));
-    assert_eq!(said[0], "1: executed #1 5 @10000 H match 1");
+    let output = lines(&driver.send(&[]));
+    assert_eq!(output[0], "1: executed #1 5 @10000 H match 1");
 
     let mut driver = called();
     driver.timestamp += 60 * MS;
-    let said = lines(&driver.term_start());
+    let output = lines(&driver.term_start());
     assert_eq!(
-        said[0], "1: executed #1 5 @10000 H match 1",
-        "if that is wanted"
+        output[0], "1: executed #1 5 @10000 H match 1",
+        "overdue auctions trade if so configured"
     );
 }
 
 #[test]
-fn an_auction_that_is_not_due_goes_on_after_an_outage() {
+fn auction_not_yet_due_continues_after_outage() {
     let mut driver = called();
     assert!(driver.term_start_after_outage().is_empty());
     assert_eq!(state(&driver), TradingState::VolatilityAuction);
 }
 
-/// Story: the end of the day was during the outage. It would have ended the closing auction.
+/// Scenario: the end of the day, which would have uncrossed the closing auction, falls into the
+/// outage.
 #[test]
 fn a_close_that_fell_into_an_outage_does_not_trade() {
     let mut driver = venue();
-    driver.tell(&[set_state(1, b'L')]);
-    driver.tell(&[limit(1, b'B', 10_000), limit(2, b'S', 10_000)]);
-    let said = driver.tell(&[close_day().option(PartTag::AFTER_OUTAGE, [1])]);
-    let said = lines(&said);
+    driver.send(&[set_state(1, b'L')]);
+    driver.send(&[limit(1, b'B', 10_000), limit(2, b'S', 10_000)]);
+    let output = driver.send(&[close_day().option(PartTag::AFTER_OUTAGE, [1])]);
+    let output = lines(&output);
     assert!(
-        !said.iter().any(|line| line.contains("executed")),
-        "{said:?}"
+        !output.iter().any(|line| line.contains("executed")),
+        "{output:?}"
     );
-    assert!(said.contains(&"1: canceled #1 5 E".to_owned()), "{said:?}");
+    assert!(
+        output.contains(&"1: canceled #1 5 E".to_owned()),
+        "{output:?}"
+    );
     assert_eq!(state(&driver), TradingState::Halted);
 }
 
-/// Story: an operator had announced that the day closes in half an hour. The leader changed, and the day stayed open.
+/// Regression: an operator scheduled the close in half an hour. The leader changed, and the day
+/// stayed open.
 #[test]
 fn an_announced_close_and_the_last_term_that_served_clients_outlive_the_leader() {
     let hand_over = |closes_at| operator(Handover { closes_at });
@@ -81,47 +86,47 @@ fn an_announced_close_and_the_last_term_that_served_clients_outlive_the_leader()
     let mut driver = venue();
     driver.term_start();
     assert_eq!(driver.machine.handover(), handover(0, 0, 0));
-    driver.tell(&[hand_over(99)]);
+    driver.send(&[hand_over(99)]);
     assert_eq!(driver.machine.handover(), handover(2, 0, 99));
     driver.timestamp += MS;
-    driver.tell(&[]);
+    driver.send(&[]);
     let until = driver.timestamp;
-    // The next two leaders are lost before they serve anybody.
+    // The next two leaders fail before they serve a client.
     for _ in 0..2 {
         driver.timestamp += MS;
         driver.term_start();
         assert_eq!(driver.machine.handover(), handover(2, until, 99));
     }
-    driver.tell(&[close_day()]);
+    driver.send(&[close_day()]);
     assert_eq!(driver.machine.handover(), handover(2, until, 0));
     let refused = driver.machine.counters().refused;
-    driver.tell(&[hand_over(99)]);
+    driver.send(&[hand_over(99)]);
     assert_eq!(
         driver.machine.counters().refused,
         refused + 1,
         "no day is open"
     );
-    driver.tell(&[hand_over(0)]);
+    driver.send(&[hand_over(0)]);
     assert_eq!(driver.machine.handover(), handover(4, 0, 0));
 }
 
-/// Story: an auction that was interrupted at midnight became a pre-open state without an end.
+/// Regression: an auction interrupted at midnight became a pre-open state that never ended.
 #[test]
-fn a_call_that_the_end_of_the_day_cut_short_begins_anew_and_ends() {
+fn call_phase_interrupted_by_day_end_restarts() {
     let mut driver = called();
-    let said = lines(&driver.tell(&[close_day()]));
+    let output = lines(&driver.send(&[close_day()]));
     assert!(
-        !said.iter().any(|line| line.contains("executed")),
-        "{said:?}"
+        !output.iter().any(|line| line.contains("executed")),
+        "{output:?}"
     );
     driver.timestamp += 60 * MS;
-    driver.tell(&[open_day(20_250_102)]);
+    driver.send(&[open_day(20_250_102)]);
     assert_eq!(state(&driver), TradingState::VolatilityAuction);
     driver.timestamp += 4 * MS;
-    driver.tell(&[]);
+    driver.send(&[]);
     assert_eq!(state(&driver), TradingState::VolatilityAuction);
     driver.timestamp += MS;
-    driver.tell(&[]);
+    driver.send(&[]);
     assert_eq!(state(&driver), TradingState::Trading);
 }
 
@@ -141,21 +146,21 @@ fn changes(driver: &mut Driver) -> Vec<(u64, TradingState)> {
     let mut seen = Vec::new();
     while let Some(next) = driver.machine.next_deadline() {
         driver.timestamp = next.0 - 1;
-        driver.tell(&[]);
+        driver.send(&[]);
         seen.push((next.0 / MS, state(driver)));
     }
     seen
 }
 
-/// Story: all times of a schedule counted from the midnight before the opening. When an evening session began, the
-/// times of the next morning had already "passed".
+/// Regression: all times of a schedule were relative to the midnight before the opening, so the
+/// next morning's times were already past when an evening session began.
 #[test]
 fn an_evening_session_has_its_evening_before_its_morning() {
     use TradingState::{Closed, ClosingAuction, Trading};
     let mut driver = venue();
-    driver.tell(&[close_day(), set_state(1, b'C')]);
-    driver.tell(&[set_schedule(1, [0, 0, 900, 400, 500], 0)]);
-    driver.tell(&[day_times(20_250_102, 800, 0), open_day(20_250_102)]);
+    driver.send(&[close_day(), set_state(1, b'C')]);
+    driver.send(&[set_schedule(1, [0, 0, 900, 400, 500], 0)]);
+    driver.send(&[day_times(20_250_102, 800, 0), open_day(20_250_102)]);
     let wanted = [
         (900, Trading),
         (1_400, ClosingAuction),
@@ -169,20 +174,20 @@ fn an_evening_session_has_its_evening_before_its_morning() {
 fn on_a_half_day_only_the_close_is_earlier() {
     use TradingState::{Closed, ClosingAuction, Trading};
     let mut driver = venue();
-    driver.tell(&[close_day(), set_state(1, b'C')]);
-    driver.tell(&[set_schedule(1, [0, 0, 100, 400, 500], 0)]);
-    driver.tell(&[day_times(20_250_102, u32::MAX, 0), open_day(20_250_102)]);
+    driver.send(&[close_day(), set_state(1, b'C')]);
+    driver.send(&[set_schedule(1, [0, 0, 100, 400, 500], 0)]);
+    driver.send(&[day_times(20_250_102, u32::MAX, 0), open_day(20_250_102)]);
     // The calendar changes while the day is open.
-    driver.tell(&[day_times(20_250_102, u32::MAX, 200)]);
+    driver.send(&[day_times(20_250_102, u32::MAX, 200)]);
     let wanted = [(1_100, Trading), (1_200, ClosingAuction), (1_300, Closed)];
     assert_eq!(changes(&mut driver)[..3], wanted);
     let refused = driver.machine.counters().refused;
-    driver.tell(&[day_times(20_250_103, u32::MAX, 0)]);
-    driver.tell(&[day_times(20_250_102, 86_400_000, 0)]);
+    driver.send(&[day_times(20_250_103, u32::MAX, 0)]);
+    driver.send(&[day_times(20_250_102, 86_400_000, 0)]);
     assert_eq!(driver.machine.counters().refused, refused + 2);
 }
 
-/// Story: a day that was closed by mistake was lost, because its date could not be opened again.
+/// Regression: a day closed by mistake was lost, because its date could not be reopened.
 #[test]
 fn a_closed_date_opens_again_under_a_later_name() {
     let named = |session_name: &[u8; 10]| {
@@ -194,12 +199,12 @@ fn a_closed_date_opens_again_under_a_later_name() {
         })
     };
     let mut driver = venue();
-    driver.tell(&[close_day(), named(b"  20250102"), close_day()]);
+    driver.send(&[close_day(), named(b"  20250102"), close_day()]);
     for same_or_earlier in [b"  20250102", b"   ANOTHER"] {
-        assert_eq!(driver.tell(&[named(same_or_earlier)]), []);
+        assert_eq!(driver.send(&[named(same_or_earlier)]), []);
     }
-    let said = lines(&driver.tell(&[named(b" 20250102B")]));
-    assert_eq!(said[0], "-: day 20250102 opened");
+    let output = lines(&driver.send(&[named(b" 20250102B")]));
+    assert_eq!(output[0], "-: day 20250102 opened");
     assert_eq!(driver.machine.day().session_name, *b" 20250102B");
     driver.machine.check_invariants().unwrap();
 }

@@ -1,4 +1,4 @@
-//! Definitions by operators, and trading states.
+//! Operator definitions and trading states.
 
 use crate::common::*;
 use lockstep_core::inspect::TradingState;
@@ -8,7 +8,7 @@ use lockstep_record::*;
 #[test]
 fn contradictory_definitions_are_refused_and_counted() {
     let mut driver = venue();
-    driver.tell(&[command(1, 1, enter(1, b'B', 5, 10_000))]);
+    driver.send(&[command(1, 1, enter(1, b'B', 5, 10_000))]);
     let firms = |session: u32, firms: &[u32]| {
         let define = define_session(session, 1, b"NEW   ");
         let tag = PartTag::PERMITTED_FIRM;
@@ -17,17 +17,23 @@ fn contradictory_definitions_are_refused_and_counted() {
         })
     };
     let cases = [
-        ("bounds may only rise", bounds(63, 32)),
-        ("no bound is zero", bounds(64, 0)),
+        ("lowered capacity", bounds(63, 32)),
+        ("zero capacity", bounds(64, 0)),
         ("firm 0", define_firm(0, b"ZERO")),
-        ("firm beyond the bound", define_firm(9, b"NINE")),
+        ("firm id above the capacity", define_firm(9, b"NINE")),
         ("blank code", define_firm(3, b"    ")),
         ("code of another firm", define_firm(3, b"ACME")),
-        ("session beyond the bound", define_session(9, 1, b"NINE  ")),
-        ("session of no firm", define_session(4, 3, b"FOUR  ")),
+        (
+            "session id above the capacity",
+            define_session(9, 1, b"NINE  "),
+        ),
+        (
+            "session of an undefined firm",
+            define_session(4, 3, b"FOUR  "),
+        ),
         ("user of another session", define_session(4, 1, b"alice ")),
         ("blank user", define_session(4, 1, b"      ")),
-        ("permitted firm that is not there", firms(4, &[3])),
+        ("undefined permitted firm", firms(4, &[3])),
         ("too many permitted firms", firms(4, &[1; 17])),
         (
             "self-trade mode",
@@ -39,7 +45,7 @@ fn contradictory_definitions_are_refused_and_counted() {
         ),
         ("instrument 0", define_instrument(0, b"ZERO    ", 1, 1)),
         (
-            "instrument beyond the bound",
+            "instrument id above the capacity",
             define_instrument(9, b"NINE    ", 1, 1),
         ),
         (
@@ -50,7 +56,7 @@ fn contradictory_definitions_are_refused_and_counted() {
         ("tick 0", define_instrument(3, b"CCCC    ", 0, 1)),
         ("lot 0", define_instrument(3, b"CCCC    ", 1, 0)),
         (
-            "lot above any order",
+            "lot above the maximum quantity",
             define_instrument(3, b"CCCC    ", 1, 1_000_000),
         ),
         (
@@ -61,7 +67,7 @@ fn contradictory_definitions_are_refused_and_counted() {
             "symbol of a book with orders",
             define_instrument(1, b"AAAB    ", 100, 1),
         ),
-        ("state of no instrument", set_state(3, b'T')),
+        ("state of an undefined instrument", set_state(3, b'T')),
         ("unknown state", set_state(1, b'X')),
         (
             "operator's record from a session",
@@ -72,7 +78,7 @@ fn contradictory_definitions_are_refused_and_counted() {
     let refused = driver.machine.counters().refused;
     for (count, (name, case)) in (1..).zip(cases) {
         let hash_before = driver.machine.state_hash();
-        assert_eq!(driver.tell(&[case]), [], "{name}");
+        assert_eq!(driver.send(&[case]), [], "{name}");
         assert_eq!(driver.machine.counters().refused, refused + count, "{name}");
         assert_ne!(
             driver.machine.state_hash(),
@@ -83,7 +89,7 @@ fn contradictory_definitions_are_refused_and_counted() {
     assert_eq!(driver.machine.sessions().count(), 3);
     assert_eq!(driver.machine.instruments().count(), 2);
     // These changes are allowed: the lot size of a book with orders, and everything for an empty book.
-    driver.tell(&[
+    driver.send(&[
         define_instrument(1, b"AAAA    ", 100, 5),
         define_instrument(2, b"DDDD    ", 1, 1),
     ]);
@@ -96,7 +102,7 @@ fn contradictory_definitions_are_refused_and_counted() {
 }
 
 #[test]
-fn sessions_of_one_group_do_not_trade_if_they_say_so() {
+fn self_trade_group_spans_sessions() {
     let mut driver = venue();
     let grouped = |session: u32, mode: Option<&str>| {
         let user = USERS[session as usize - 1];
@@ -106,8 +112,8 @@ fn sessions_of_one_group_do_not_trade_if_they_say_so() {
             define.option(PartTag::SELF_TRADE_MODE, mode)
         })
     };
-    driver.tell(&[grouped(2, None), grouped(3, Some("B"))]);
-    let said = driver.tell(&[
+    driver.send(&[grouped(2, None), grouped(3, Some("B"))]);
+    let output = driver.send(&[
         command(2, 1, enter(1, b'S', 5, 10_000)),
         command(3, 1, enter(1, b'B', 5, 10_000)),
     ]);
@@ -115,19 +121,19 @@ fn sessions_of_one_group_do_not_trade_if_they_say_so() {
         "2: self-match #1 loses 5 of 5 @10000 A B",
         "3: self-match #1 loses 5 of 5 @10000 R B",
     ];
-    assert_eq!(lines(&said)[2..], prevented);
-    // The mode is the aggressor's: session 2 has none.
-    let said = driver.tell(&[
+    assert_eq!(lines(&output)[2..], prevented);
+    // The aggressor's mode applies, and session 2 has none.
+    let output = driver.send(&[
         command(3, 1, enter(2, b'S', 5, 10_000)),
         command(2, 1, enter(2, b'B', 5, 10_000)),
     ]);
-    assert_eq!(lines(&said)[2], "3: executed #2 5 @10000 A match 1");
+    assert_eq!(lines(&output)[2], "3: executed #2 5 @10000 A match 1");
 }
 
 #[test]
 fn cancels_work_while_an_instrument_is_halted_or_closed() {
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         command(1, 1, enter(1, b'S', 5, 10_000)),
         command(1, 1, enter(2, b'S', 5, 10_000)),
     ]);
@@ -135,14 +141,17 @@ fn cancels_work_while_an_instrument_is_halted_or_closed() {
         (b'H', "07", TradingState::Halted, 3),
         (b'C', "02", TradingState::Closed, 4),
     ] {
-        driver.tell(&[set_state(1, state)]);
+        driver.send(&[set_state(1, state)]);
         assert_eq!(driver.machine.instruments().next().unwrap().state, view);
-        // A replacement cannot be done now: rejected, number consumed, original intact.
-        let said = driver.tell(&[command(1, 1, replace(2, number, 5, 10_000))]);
-        assert_eq!(lines(&said), [format!("1: rejected #{number} 0x{reason}")]);
-        let said = driver.tell(&[command(1, 1, modify(2, b'S', 4 - (number - 3)))]);
-        assert_eq!(lines(&said).len(), 1);
+        // A replacement is rejected: its number is consumed and the original stays.
+        let output = driver.send(&[command(1, 1, replace(2, number, 5, 10_000))]);
+        assert_eq!(
+            lines(&output),
+            [format!("1: rejected #{number} 0x{reason}")]
+        );
+        let output = driver.send(&[command(1, 1, modify(2, b'S', 4 - (number - 3)))]);
+        assert_eq!(lines(&output).len(), 1);
     }
-    let said = driver.tell(&[command(1, 1, cancel(1, 0)), command(1, 1, cancel(2, 0))]);
-    assert_eq!(lines(&said), ["1: canceled #1 5 U", "1: canceled #2 3 U"]);
+    let output = driver.send(&[command(1, 1, cancel(1, 0)), command(1, 1, cancel(2, 0))]);
+    assert_eq!(lines(&output), ["1: canceled #1 5 U", "1: canceled #2 3 U"]);
 }

@@ -1,19 +1,19 @@
-//! Compares the state machine with the naive venue after each random command: events, stream numbers, visible book and
-//! invariants.
+//! Compares the state machine with the oracle after each random command: events, stream numbers,
+//! visible book and invariants.
 //!
-//! `LOCKSTEP_OPERATIONS` sets the number of commands for each mix of orders (default 100,000). A
-//! failure shrinks to a short stream. `each_planted_fault_is_seen` proves that the comparison can fail: it plants one
-//! wrong line at a time in the naive venue, and expects a difference.
+//! `LOCKSTEP_OPERATIONS` sets the number of commands for each order mix (default 100,000). A
+//! failure shrinks to a short stream. `detects_each_injected_fault` shows that the comparison can
+//! fail: it injects one fault at a time into the oracle and expects a difference.
 
 use crate::common::activate;
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault};
-use crate::common::pair::{BOUNDS, Done, Pair};
+use crate::common::pair::{BOUNDS, Coverage, Pair};
 use proptest::prelude::*;
 use proptest::test_runner::{Config, RngAlgorithm, TestCaseError, TestError, TestRng, TestRunner};
 
 const STREAM_LENGTH: usize = 400;
-/// Highest number of records in a batch: several times the machine's look-ahead.
+/// Maximum number of records in a batch: several times the machine's prefetch distance.
 const BATCH_MAX: usize = 80;
 
 fn operations() -> usize {
@@ -25,15 +25,20 @@ fn operations() -> usize {
     })
 }
 
-/// Plays the steps in batches of these sizes, again and again.
-fn run(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Done, String> {
+/// Applies the steps in batches, cycling through these sizes.
+fn run(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Coverage, String> {
     play(pair_for(steps, mix, fault), steps, sizes, mix)
 }
 
-/// The same with a work limit of 1 to 4. No order of a small venue reaches the default.
-fn run_limited(steps: &[Step], sizes: &[usize], mix: Mix, fault: Fault) -> Result<Done, String> {
+/// Applies the steps with a work limit of 1 to 4. No order of a small venue reaches the default.
+fn run_limited(
+    steps: &[Step],
+    sizes: &[usize],
+    mix: Mix,
+    fault: Fault,
+) -> Result<Coverage, String> {
     let mut pair = pair_for(steps, mix, fault);
-    pair.tell(&activate("work_max", u64::from(1 + steps[2].pick % 4)))?;
+    pair.send(&activate("work_max", u64::from(1 + steps[2].pick % 4)))?;
     play(pair, steps, sizes, mix)
 }
 
@@ -41,13 +46,13 @@ fn pair_for(steps: &[Step], mix: Mix, fault: Fault) -> Pair {
     let bounds = BOUNDS[usize::from(steps[0].pick % 2)];
     let allocation = match mix {
         Mix::All => steps[1].pick % 14,
-        Mix::Shares => steps[1].pick % 5,
+        Mix::Allocations => steps[1].pick % 5,
         Mix::Stops | Mix::Auctions | Mix::Pegs => 7,
     };
     Pair::new(fault, bounds, allocation)
 }
 
-fn play(mut pair: Pair, steps: &[Step], sizes: &[usize], mix: Mix) -> Result<Done, String> {
+fn play(mut pair: Pair, steps: &[Step], sizes: &[usize], mix: Mix) -> Result<Coverage, String> {
     let mut sizes = sizes.iter().cycle();
     let (mut at, mut compared) = (0, 0);
     while at < steps.len() {
@@ -68,16 +73,16 @@ fn play(mut pair: Pair, steps: &[Step], sizes: &[usize], mix: Mix) -> Result<Don
             pair.compare_books()?;
         }
     }
-    Ok(pair.done)
+    Ok(pair.coverage)
 }
 
-/// Sometimes moves the time, begins a new term, or continues the machine from its image.
+/// Sometimes advances the time, begins a new term, or reloads the machine from its image.
 fn between_batches(pair: &mut Pair, step: &Step) -> Result<(), String> {
     pair.pass_time(step)?;
-    if step.twist % 64 == 9 {
+    if step.variation % 64 == 9 {
         pair.reload()?;
     }
-    if step.twist % 64 == 41 {
+    if step.variation % 64 == 41 {
         pair.leaves_no_trace(step.pick)?;
     }
     Ok(())
@@ -94,38 +99,38 @@ fn runner(cases: u32, seed: &[u8; 32]) -> TestRunner {
 }
 
 #[test]
-fn the_machine_agrees_with_the_naive_venue() {
+fn matches_oracle() {
     compare(Mix::All);
 }
 
 #[test]
-fn the_machine_agrees_with_the_naive_venue_about_stops() {
+fn matches_oracle_with_stops() {
     compare(Mix::Stops);
 }
 
 #[test]
-fn the_machine_agrees_with_the_naive_venue_about_auctions() {
+fn matches_oracle_with_auctions() {
     compare(Mix::Auctions);
 }
 
 #[test]
-fn the_machine_agrees_with_the_naive_venue_about_shares() {
-    compare(Mix::Shares);
+fn matches_oracle_with_allocations() {
+    compare(Mix::Allocations);
 }
 
 #[test]
-fn the_machine_agrees_with_the_naive_venue_about_pegs() {
+fn matches_oracle_with_pegs() {
     compare(Mix::Pegs);
 }
 
-/// `each_planted_fault_is_seen` shows that guards are exceeded in these streams.
+/// `detects_each_injected_fault` shows that guards trip in these streams.
 #[test]
-fn the_machine_agrees_with_the_naive_venue_about_guards_and_reverts() {
+fn matches_oracle_with_guards_and_reverts() {
     let cases = operations().div_ceil(STREAM_LENGTH * 2) as u32;
     let steps = proptest::collection::vec(step().prop_map(Step::about_limits), STREAM_LENGTH);
     let outcome = runner(cases, b"lockstep differential stream 061").run(&steps, |steps| {
-        let done = run(&steps, &[1], Mix::All, Fault::None);
-        done.map(|_| ()).map_err(TestCaseError::fail)
+        let coverage = run(&steps, &[1], Mix::All, Fault::None);
+        coverage.map(|_| ()).map_err(TestCaseError::fail)
     });
     if let Err(error) = outcome {
         panic!("{error}");
@@ -135,105 +140,122 @@ fn the_machine_agrees_with_the_naive_venue_about_guards_and_reverts() {
 fn compare(mix: Mix) {
     let cases = operations().div_ceil(STREAM_LENGTH) as u32;
     let steps = proptest::collection::vec(step(), STREAM_LENGTH);
-    let done = std::cell::RefCell::new(Done::default());
+    let coverage = std::cell::RefCell::new(Coverage::default());
     let outcome = runner(cases, b"lockstep differential stream 001").run(&steps, |steps| {
         let one = run(&steps, &[1], mix, Fault::None).map_err(TestCaseError::fail)?;
-        done.borrow_mut().add(&one);
+        coverage.borrow_mut().add(&one);
         Ok(())
     });
     if let Err(error) = outcome {
         panic!("{error}");
     }
-    let done = done.into_inner();
-    println!("{mix:?}: {done:?}");
-    let commands = done.commands;
+    let coverage = coverage.into_inner();
+    println!("{mix:?}: {coverage:?}");
+    let commands = coverage.commands;
     let pegged = match mix {
         Mix::All => commands / 1_000,
         Mix::Pegs => commands / 60,
         _ => 0,
     };
-    assert!(done.pegged >= pegged, "hardly an order met a pegged one");
+    assert!(
+        coverage.pegged >= pegged,
+        "too few trades with pegged orders"
+    );
     let (triggered, rounds) = match mix {
         Mix::All => (commands / 400, commands / 3_000),
         Mix::Stops => (commands / 100, 0),
         Mix::Pegs => (0, 0),
-        Mix::Shares => (0, commands / 160),
+        Mix::Allocations => (0, commands / 160),
         Mix::Auctions => (commands / 2_000, 0),
     };
     assert!(
-        done.triggered >= triggered && done.chained >= triggered / 20 && done.rounds >= rounds,
-        "hardly a stop was triggered, or a price shared"
+        coverage.triggered >= triggered
+            && coverage.chained >= triggered / 20
+            && coverage.rounds >= rounds,
+        "too few triggered stops or allocations"
     );
-    assert!(done.commands >= operations());
-    assert!(done.reloads * 200 > done.commands, "{}", done.reloads);
+    assert!(coverage.commands >= operations());
     assert!(
-        done.events * 2 > done.commands,
-        "a stream that says little proves little"
+        coverage.reloads * 200 > coverage.commands,
+        "{}",
+        coverage.reloads
     );
+    assert!(coverage.events * 2 > coverage.commands, "too few events");
     let (auctions, collars) = match mix {
         Mix::All => (commands / 1_000, commands / 4_000),
         Mix::Auctions => (commands / 300, commands / 1_200),
-        Mix::Stops | Mix::Shares | Mix::Pegs => (0, 0),
+        Mix::Stops | Mix::Allocations | Mix::Pegs => (0, 0),
     };
     assert!(
-        done.uncrossed >= auctions && done.stopped >= collars,
-        "hardly an auction traded, or an order met a collar"
+        coverage.uncrossed >= auctions && coverage.stopped >= collars,
+        "too few auction trades or collar hits"
     );
     let enough = |count: &usize| *count > commands / 20_000;
     assert!(
-        mix != Mix::All || done.changed.iter().chain(&done.changed_while).all(enough),
-        "a feature hardly changed, or never in a busy venue"
+        mix != Mix::All
+            || coverage
+                .changed
+                .iter()
+                .chain(&coverage.changed_while)
+                .all(enough),
+        "too few feature changes, or none in a busy venue"
     );
-    assert!(done.without_trace * 400 > commands);
+    assert!(coverage.without_trace * 400 > commands);
     assert!(
-        mix != Mix::All || done.live_max >= BOUNDS[0].0 as usize,
-        "the open-order bound was never reached"
+        mix != Mix::All || coverage.live_max >= BOUNDS[0].0 as usize,
+        "the open-order capacity was never reached"
     );
 }
 
 #[test]
-fn the_machine_agrees_with_the_naive_venue_under_small_work_limits() {
-    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Shares, Mix::Pegs] {
+fn matches_oracle_under_small_work_limits() {
+    for mix in [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ] {
         let cases = operations().div_ceil(STREAM_LENGTH * 2) as u32;
-        let done = std::cell::RefCell::new(Done::default());
+        let coverage = std::cell::RefCell::new(Coverage::default());
         let outcome = runner(cases, b"lockstep differential stream 007").run(
             &batched(3),
             |(steps, sizes)| {
                 let one =
                     run_limited(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
-                done.borrow_mut().add(&one);
+                coverage.borrow_mut().add(&one);
                 Ok(())
             },
         );
         if let Err(error) = outcome {
             panic!("{mix:?}: {error}");
         }
-        let done = done.into_inner();
-        println!("{mix:?} with a work limit: {done:?}");
+        let coverage = coverage.into_inner();
+        println!("{mix:?} with a work limit: {coverage:?}");
         let backlogged = match mix {
-            Mix::Stops => done.commands / 500,
-            Mix::Shares => 0,
-            _ => done.commands / 10_000,
+            Mix::Stops => coverage.commands / 500,
+            Mix::Allocations => 0,
+            _ => coverage.commands / 10_000,
         };
         assert!(
-            done.limited >= done.commands / 500 && done.backlogged >= backlogged,
-            "{mix:?}: the work limit was hardly reached"
+            coverage.limited >= coverage.commands / 500 && coverage.backlogged >= backlogged,
+            "{mix:?}: the work limit was reached too rarely"
         );
     }
 }
 
-/// Each fault is a change of one line in the naive venue. If the comparison did not detect one, it would not detect the
-/// same mistake in the machine either.
+/// Each fault changes one line of the oracle. A comparison that missed it would also miss the same
+/// bug in the machine.
 #[test]
-fn each_planted_fault_is_seen() {
+fn detects_each_injected_fault() {
     for fault in FAULTS {
-        // Shares of several orders at one price are rare in the other mix.
+        // Allocations among several orders at one price are rare in the other mix.
         let mix = match fault {
-            Fault::SharesNotInLots
-            | Fault::SmallestShareIgnored
-            | Fault::RestToTheLast
+            Fault::AllocationNotInLots
+            | Fault::MinimumAllocationIgnored
+            | Fault::RemainderToLast
             | Fault::NoTopShare
-            | Fault::TopShareRoundedDown => Mix::Shares,
+            | Fault::TopShareRoundedDown => Mix::Allocations,
             _ => Mix::All,
         };
         let run = match fault {
@@ -244,7 +266,7 @@ fn each_planted_fault_is_seen() {
         };
         let is_of_guards = matches!(
             fault,
-            Fault::GuardOffByOne | Fault::GuardWindowOffByOne | Fault::EarlierValueForgotten
+            Fault::GuardOffByOne | Fault::GuardWindowOffByOne | Fault::PreviousValueDropped
         );
         let step = step().prop_map(move |step| {
             if is_of_guards {
@@ -255,7 +277,7 @@ fn each_planted_fault_is_seen() {
         });
         let steps = proptest::collection::vec(step, STREAM_LENGTH);
         let config = Config {
-            // As many as a usual run compares.
+            // As many streams as in a normal run.
             cases: 250,
             failure_persistence: None,
             max_shrink_iters: 0,
@@ -271,53 +293,62 @@ fn each_planted_fault_is_seen() {
         });
         assert!(
             matches!(outcome, Err(TestError::Fail(..))),
-            "{fault:?} was not seen"
+            "{fault:?} was not detected"
         );
-        println!("{fault:?}: seen by stream {}", streams.get());
+        println!("{fault:?}: detected by stream {}", streams.get());
     }
 }
 
-/// The records of a batch have the same time, and what they make due at this time must wait for the next batch. The
-/// comparison above has only one record in each batch, so it cannot test this. Here the batches are like a sequencer's,
-/// and the events are compared record by record.
+/// The records of a batch share one timestamp, and events that they make due at that time must wait
+/// for the next batch. The comparison above has one record per batch and cannot test this. Here the
+/// batches resemble the sequencer's, and the events are compared record by record.
 #[test]
-fn a_batch_of_many_records_agrees_with_the_naive_venue() {
-    let mut total = Done::default();
-    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Shares, Mix::Pegs] {
+fn matches_oracle_with_large_batches() {
+    let mut total = Coverage::default();
+    for mix in [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ] {
         let share = if mix == Mix::All { 1 } else { 4 };
         let cases = operations().div_ceil(STREAM_LENGTH * share) as u32;
-        let done = std::cell::RefCell::new(Done::default());
+        let coverage = std::cell::RefCell::new(Coverage::default());
         let outcome = runner(cases, b"lockstep differential stream 003").run(
             &batched(BATCH_MAX),
             |(steps, sizes)| {
                 let one = run(&steps, &sizes, mix, Fault::None).map_err(TestCaseError::fail)?;
-                done.borrow_mut().add(&one);
+                coverage.borrow_mut().add(&one);
                 Ok(())
             },
         );
         if let Err(error) = outcome {
             panic!("{mix:?}: {error}");
         }
-        let done = done.into_inner();
-        println!("{mix:?} in batches: {done:?}");
-        assert!(done.events * 3 > done.commands, "{mix:?} says little");
-        total.add(&done);
+        let coverage = coverage.into_inner();
+        println!("{mix:?} in batches: {coverage:?}");
+        assert!(
+            coverage.events * 3 > coverage.commands,
+            "{mix:?}: too few events"
+        );
+        total.add(&coverage);
     }
     assert!(total.commands >= operations());
     assert!(
         total.before_due * 4_000 > total.commands,
-        "hardly a record came while something was due"
+        "too few records while an event was due"
     );
     assert!(
         total.opened_inside * 20_000 > total.commands,
-        "hardly a day opened in the middle of a batch"
+        "too few days opened in the middle of a batch"
     );
     assert!(total.in_long_batches * 4 > total.commands);
 }
 
 /// These faults are invisible with one record in each batch.
 #[test]
-fn each_planted_fault_between_a_batch_s_records_is_seen() {
+fn detects_each_injected_fault_within_batches() {
     for fault in BATCH_FAULTS {
         let fails = |longest: usize| {
             let config = Config {
@@ -335,8 +366,8 @@ fn each_planted_fault_between_a_batch_s_records_is_seen() {
                 });
             matches!(outcome, Err(TestError::Fail(..)))
         };
-        assert!(fails(BATCH_MAX), "{fault:?} was not seen");
-        assert!(!fails(1), "{fault:?} is no fault of a batch");
+        assert!(fails(BATCH_MAX), "{fault:?} was not detected");
+        assert!(!fails(1), "{fault:?} is detected with one record per batch");
     }
 }
 
@@ -352,25 +383,26 @@ proptest! {
 
     /// The same records give the same events, digest and state hash.
     #[test]
-    fn two_runs_are_the_same(steps in proptest::collection::vec(step(), 200)) {
+    fn runs_are_deterministic(steps in proptest::collection::vec(step(), 200)) {
         let play = || {
             let mut pair = Pair::new(Fault::None, BOUNDS[0], steps[0].pick % 14);
             for step in &steps {
                 let command = step.command(&pair.oracle);
-                pair.tell(&command).map_err(TestCaseError::fail)?;
+                pair.send(&command).map_err(TestCaseError::fail)?;
             }
             Ok::<_, TestCaseError>((pair.driver.machine.digest(), pair.driver.machine.state_hash()))
         };
         prop_assert_eq!(play()?, play()?);
     }
 
-    /// The machine prefetches for later records of a batch: in a large venue for many, in a small one for two. Whatever
-    /// these records are, and whatever bytes follow the batch, both give the same events.
+    /// The machine prefetches for later records of a batch: many in a large venue, two in a small
+    /// one. Both must produce the same events, regardless of these records and of the bytes that
+    /// follow the batch.
     #[test]
-    fn looking_ahead_changes_nothing(
+    fn prefetching_does_not_change_events(
         steps in proptest::collection::vec(step(), 400),
         sizes in proptest::collection::vec(1..60usize, 8),
-        coming in proptest::collection::vec(any::<u8>(), 0..2000),
+        next_batch in proptest::collection::vec(any::<u8>(), 0..2000),
     ) {
         let levels_max = BOUNDS[usize::from(steps[0].pick % 2)].1;
         let allocation = steps[0].pick % 14;
@@ -379,11 +411,11 @@ proptest! {
         let mut commands = Vec::new();
         for step in &steps {
             let command = step.command(&alone.oracle);
-            alone.tell(&command).map_err(TestCaseError::fail)?;
+            alone.send(&command).map_err(TestCaseError::fail)?;
             commands.push(command);
         }
         let (mut far, mut near) = (pair(1 << 17), pair((1 << 17) - 1));
-        far.driver.coming = coming;
+        far.driver.next_batch = next_batch;
         let mut rest = &commands[..];
         let mut events = 0;
         for size in sizes.iter().cycle() {
@@ -392,14 +424,13 @@ proptest! {
                 break;
             }
             rest = after;
-            let said = far.driver.tell(batch);
-            events += said.len();
-            prop_assert_eq!(said, near.driver.tell(batch));
+            let output = far.driver.send(batch);
+            events += output.len();
+            prop_assert_eq!(output, near.driver.send(batch));
         }
         prop_assert_eq!(far.driver.machine.digest(), near.driver.machine.digest());
-        // Story: one stream in some thousands has few events, because its first commands stop the venue. It made a
-        // whole run fail. Such a stream proves little, so it does not count. If there were many of them, the run would
-        // fail.
+        // One stream in a few thousand has few events, because its first commands stop the venue.
+        // Such a stream is discarded. The run fails if there are many of them.
         prop_assume!(events > 40);
     }
 }

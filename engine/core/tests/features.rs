@@ -1,4 +1,4 @@
-//! Features: the rules of matching change at one record of the log, and can go back.
+//! Features: matching rules change at one record of the log, and can be reverted.
 
 use crate::common::*;
 use lockstep_core::image::LoadError;
@@ -21,19 +21,19 @@ fn of_one_firm(counts: Guarded, reason: u16, most: u32, window: u64) -> Guard {
 }
 
 fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let asked = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.tell(&[asked]).last() {
-        Some(Said::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
-        other => panic!("no answer: {other:?}"),
+    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
+    match driver.send(&[request]).last() {
+        Some(Output::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
+        other => panic!("no result: {other:?}"),
     }
 }
 
-/// Story: an activation must hold from one place of the log on, also in the middle of a batch, because batches are
-/// sealed before the ones in front of them are applied.
+/// An activation must take effect at one log position, even in the middle of a batch, because
+/// batches are sealed before their predecessors are applied.
 #[test]
-fn a_value_holds_from_the_record_after_it() {
+fn value_applies_from_the_next_record() {
     let mut driver = venue();
-    let said = driver.tell(&[
+    let output = driver.send(&[
         order(1, 500),
         activate("quantity_max", 499),
         order(2, 500),
@@ -42,7 +42,7 @@ fn a_value_holds_from_the_record_after_it() {
         order(4, 500),
     ]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "1: accepted #1 B 500 AAAA @10000 tif 0 ref 1",
             "-: feature 1: 999999 -> 499 A",
@@ -54,12 +54,12 @@ fn a_value_holds_from_the_record_after_it() {
     );
 }
 
-/// Story: a leader sealed 100 batches under the old set while the activation was on its way. If each header had to name
-/// the set in force, every node would have stopped at the first of them.
+/// Scenario: a leader seals 100 batches under the old feature set while the activation is in
+/// flight. If each header had to name the set in force, every node would stop at the first of them.
 #[test]
-fn a_batch_header_only_states_a_set() {
+fn feature_set_in_batch_header_is_informational() {
     let mut driver = venue();
-    driver.tell(&[activate("quantity_max", 499)]);
+    driver.send(&[activate("quantity_max", 499)]);
     for stated in [0, 1, u64::MAX, driver.machine.features().set_version] {
         let mut batch = driver.batch(BatchKind::Commands, 0);
         batch.feature_set_version = stated;
@@ -68,43 +68,44 @@ fn a_batch_header_only_states_a_set() {
 }
 
 #[test]
-fn a_revert_leaves_the_state_as_if_nothing_had_been() {
+fn revert_restores_the_original_state() {
     let (mut changed, mut same) = (venue(), venue());
     let firm = || define_firm(1, b"ACME");
     for feature in &REGISTRY {
         let value = feature.highest.min(feature.lowest.max(101));
-        changed.tell(&[activate(feature.name, value), firm()]);
-        same.tell(&[firm(), firm()]);
+        changed.send(&[activate(feature.name, value), firm()]);
+        same.send(&[firm(), firm()]);
         assert!(content(&changed.machine) != content(&same.machine));
     }
     assert_ne!(changed.machine.features().set_version, 0);
     for feature in REGISTRY.iter().rev() {
-        changed.tell(&[revert(feature.name)]);
-        same.tell(&[firm()]);
+        changed.send(&[revert(feature.name)]);
+        same.send(&[firm()]);
     }
     assert!(content(&changed.machine) == content(&same.machine));
     assert_eq!(changed.machine.features(), same.machine.features());
 }
 
-/// Story: a lowered `quantity_max` left larger orders in the book, and the next snapshot could not be loaded.
+/// Regression: a lowered `quantity_max` left larger orders in the book, and the next snapshot could
+/// not be loaded.
 #[test]
 fn orders_above_a_new_value_stay_trade_and_survive_a_snapshot() {
     let mut driver = venue();
-    driver.tell(&[risk_bounds(4, 8, 2)]);
+    driver.send(&[risk_bounds(4, 8, 2)]);
     let sell = |number, price| command(1, 1, enter(number, b'S', 500, price));
-    driver.tell(&[sell(1, 30_000), sell(2, 40_000), sell(3, 50_000)]);
-    driver.tell(&[activate("quantity_max", 100), activate("price_max", 20_000)]);
+    driver.send(&[sell(1, 30_000), sell(2, 40_000), sell(3, 50_000)]);
+    driver.send(&[activate("quantity_max", 100), activate("price_max", 20_000)]);
     driver.reload().unwrap();
-    let said = driver.tell(&[
+    let output = driver.send(&[
         sell(4, 30_000),
         command(1, 1, cancel(2, 0)),
-        // A replacement is a new order. As always, one that is not legal ends the original.
+        // A replacement is validated as a new order. As usual, an invalid one cancels the original.
         command(1, 1, replace(3, 5, 500, 20_000)),
         // A market order, which may trade at any price.
         command(2, 1, enter(1, b'B', 100, 2_000_000_000)),
     ]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "1: rejected #4 0x13",
             "1: canceled #2 500 U",
@@ -115,14 +116,14 @@ fn orders_above_a_new_value_stay_trade_and_survive_a_snapshot() {
         ]
     );
     driver.reload().unwrap();
-    // What counts against limits goes with the order, although the highest price is another one now.
-    driver.tell(&[command(1, 1, cancel(1, 0))]);
+    // The order releases the exposure that it added, although the maximum price has changed since.
+    driver.send(&[command(1, 1, cancel(1, 0))]);
     let exposure = driver.machine.session_counted(SessionId(1)).unwrap();
     assert_eq!((exposure.open_orders, exposure.open_notional), (0, 0));
 }
 
 #[test]
-fn what_cannot_take_effect_is_refused_with_its_reason() {
+fn invalid_feature_commands_are_refused_with_a_reason() {
     let mut driver = venue();
     let mut refused = |command| refusal(&mut driver, command);
     assert_eq!(
@@ -143,7 +144,7 @@ fn what_cannot_take_effect_is_refused_with_its_reason() {
         Some(Refusal::FeatureLot)
     );
     assert_eq!(refused(activate("quantity_max", 10)), None);
-    // A client that got no answer asks again: there is one effect.
+    // A client retries after a lost response: the command takes effect once.
     assert_eq!(refused(activate("quantity_max", 10)), same);
     let default = Some(Refusal::FeatureDefault);
     assert_eq!(refused(activate("quantity_max", 999_999)), default);
@@ -161,8 +162,8 @@ fn what_cannot_take_effect_is_refused_with_its_reason() {
     );
 }
 
-/// Story: old nodes ignored a command that new nodes applied, and traded by other rules from then on (tikv#8967). And one
-/// server of eight gave an old flag its old meaning (Knight Capital, 2012).
+/// Scenario: old nodes ignored a command that new nodes applied, and diverged (tikv#8967). One
+/// server of eight gave a reused flag its old meaning (Knight Capital, 2012).
 #[test]
 fn a_feature_that_this_binary_lacks_stops_it_by_name() {
     let error = |change: fn(&mut Command)| {
@@ -184,7 +185,7 @@ fn a_feature_that_this_binary_lacks_stops_it_by_name() {
     for part in ["speed_bump", "number 99", "release 7.1", "record 13"] {
         assert!(unknown.to_string().contains(part), "{unknown}");
     }
-    // The same number with another name, range, type or default is another feature.
+    // The same number with a different name, range, type or default is a different feature.
     let others: [fn(&mut Command); 5] = [
         |command| command.parts[0].2 = b"other".to_vec(),
         |command| command.parts.clear(),
@@ -207,11 +208,11 @@ fn edit(command: &mut Command) -> &mut command::ActivateFeature {
     }
 }
 
-/// A snapshot of a newer binary is refused by name, and a forged one does not load.
+/// A newer binary's snapshot is refused with the feature's name, and a forged one does not load.
 #[test]
 fn an_image_names_the_features_that_it_needs() {
     let mut driver = venue();
-    driver.tell(&[activate("looks_max", 7)]);
+    driver.send(&[activate("looks_max", 7)]);
     let load = |change: &dyn Fn(&mut [u8])| {
         let mut image = SavedImage::of(&driver.machine);
         change(&mut image.0[1].1);
@@ -254,13 +255,13 @@ fn a_planned_change_waits_for_its_time_or_the_next_day() {
         refusal(&mut driver, at(activate("looks_max", 5), now)),
         Some(Refusal::FeatureTime)
     );
-    let said = driver.tell(&[
+    let output = driver.send(&[
         at(activate("quantity_max", 100), now + 1_000),
         at(activate("price_max", 500), 0),
         order(1, 500),
     ]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             format!("-: feature 1: 999999 -> 100 P {}", now + 1_000),
             "-: feature 2: 1999999900 -> 500 P".to_owned(),
@@ -268,21 +269,21 @@ fn a_planned_change_waits_for_its_time_or_the_next_day() {
         ]
     );
     driver.reload().unwrap();
-    // An idle leader makes an empty batch at this time.
+    // An idle leader seals an empty batch at this time.
     assert_eq!(driver.machine.next_deadline(), Some(Timestamp(now + 1_000)));
     driver.timestamp = now + 999;
-    assert_eq!(lines(&driver.tell(&[])), ["-: feature 1: 999999 -> 100 A"]);
+    assert_eq!(lines(&driver.send(&[])), ["-: feature 1: 999999 -> 100 A"]);
     assert_eq!(driver.machine.next_deadline(), None);
     assert_eq!(
-        lines(&driver.tell(&[order(2, 101)])),
+        lines(&driver.send(&[order(2, 101)])),
         ["1: rejected #2 0x13"]
     );
-    let said = driver.tell(&[
+    let output = driver.send(&[
         close_day(),
         at(revert("quantity_max"), 0),
         open_day(20_250_102),
     ]);
-    let changes = lines(&said)
+    let changes = lines(&output)
         .into_iter()
         .filter(|line| line.contains("feature"));
     let changes: Vec<_> = changes.collect();
@@ -297,52 +298,52 @@ fn a_planned_change_waits_for_its_time_or_the_next_day() {
 }
 
 #[test]
-fn a_plan_can_be_dropped_or_replaced_and_becomes_void_with_the_state() {
+fn plan_can_be_dropped_replaced_or_invalidated() {
     let mut driver = venue();
     let untouched = content(&driver.machine);
-    driver.tell(&[at(activate("quantity_max", 100), 0)]);
+    driver.send(&[at(activate("quantity_max", 100), 0)]);
     assert!(content(&driver.machine) != untouched);
-    let said = driver.tell(&[revert("quantity_max")]);
-    assert_eq!(lines(&said), ["-: feature 1: 999999 -> 999999 D"]);
+    let output = driver.send(&[revert("quantity_max")]);
+    assert_eq!(lines(&output), ["-: feature 1: 999999 -> 999999 D"]);
     assert!(content(&driver.machine) == untouched);
-    // In the meantime an instrument gets a larger lot: the change is not possible any more.
+    // Meanwhile an instrument's lot size grows, which invalidates the change.
     let soon = driver.timestamp + 10;
-    driver.tell(&[
+    driver.send(&[
         at(activate("quantity_max", 100), soon),
         define_instrument(2, b"BBBB    ", 5, 200),
     ]);
     driver.timestamp = soon;
     assert_eq!(
-        lines(&driver.tell(&[])),
+        lines(&driver.send(&[])),
         ["-: feature 1: 999999 -> 999999 D FeatureLot"]
     );
-    // The last command counts.
-    let said = driver.tell(&[at(activate("looks_max", 9), 0), activate("looks_max", 8)]);
-    assert_eq!(said.len(), 3);
+    // The last command wins.
+    let output = driver.send(&[at(activate("looks_max", 9), 0), activate("looks_max", 8)]);
+    assert_eq!(output.len(), 3);
     let state = driver
         .machine
         .feature_state(Feature::of_name("looks_max").unwrap());
     assert!(state.active.is_some() && state.planned.is_none());
 }
 
-/// Story: a venue notices a bad change only when members call. A bound over what the machine counts ends it at that
-/// record, on every node.
+/// Without a guard, a venue notices a bad change only when participants complain. A guard reverts
+/// it at the same record on every node.
 #[test]
-fn a_guard_takes_its_feature_back_after_the_record_that_exceeds_it() {
+fn guard_reverts_after_the_record_that_trips_it() {
     let guard = |most, window| of_one_firm(Guarded::Rejects, 0x13, most, window).bytes();
     let guarded =
         |most| activate("quantity_max", 100).option(PartTag::FEATURE_GUARD, guard(most, 1_000_000));
     let mut driver = venue();
-    driver.tell(&[guarded(2), order(1, 101), order(2, 101)]);
+    driver.send(&[guarded(2), order(1, 101), order(2, 101)]);
     driver.reload().unwrap();
     // A reject for another reason does not count.
-    let said = driver.tell(&[
+    let output = driver.send(&[
         command(1, 1, enter(3, b'B', 1, 33)),
         order(4, 101),
         order(5, 101),
     ]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "1: rejected #3 0x1D",
             "1: rejected #4 0x13",
@@ -350,11 +351,11 @@ fn a_guard_takes_its_feature_back_after_the_record_that_exceeds_it() {
             "1: accepted #5 B 101 AAAA @10000 tif 0 ref 1",
         ]
     );
-    // In each window it counts from 0.
-    driver.tell(&[guarded(1)]);
+    // The count restarts in each window.
+    driver.send(&[guarded(1)]);
     for number in 6..16 {
         driver.timestamp += 1_000_000;
-        assert_eq!(driver.tell(&[order(number, 101)]).len(), 1);
+        assert_eq!(driver.send(&[order(number, 101)]).len(), 1);
     }
     let wrong = activate("looks_max", 5).option(PartTag::FEATURE_GUARD, guard(1, 0));
     assert_eq!(refusal(&mut driver, wrong), Some(Refusal::FeatureGuard));
@@ -371,8 +372,8 @@ fn a_post_only_order_rests_at_the_next_price_instead_of_being_cancelled() {
         let order = command(2, 1, enter(number, side, 10, price));
         order.option(PartTag::POST_ONLY, "P")
     };
-    driver.tell(&[command(1, 1, enter(1, b'S', 10, 10_000))]);
-    let said = driver.tell(&[
+    driver.send(&[command(1, 1, enter(1, b'S', 10, 10_000))]);
+    let output = driver.send(&[
         post(1, b'B', 10_200),
         activate("post_only_reprice", 1),
         post(2, b'B', 10_200),
@@ -382,7 +383,7 @@ fn a_post_only_order_rests_at_the_next_price_instead_of_being_cancelled() {
         post(4, b'B', 10_200),
     ]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "2: accepted #1 B 10 AAAA @10200 tif 0 ref 2 post=P",
             "2: canceled #1 10 G",
@@ -407,15 +408,15 @@ fn an_allocation_changes_while_orders_rest() {
     };
     let sell =
         |session, number, quantity| command(session, 1, enter(number, b'S', quantity, 10_000));
-    driver.tell(&[sell(1, 1, 100), sell(2, 1, 300)]);
+    driver.send(&[sell(1, 1, 100), sell(2, 1, 300)]);
     assert_eq!(
         refusal(&mut driver, shares(b"P")),
         Some(Refusal::LiveOrders)
     );
-    driver.tell(&[activate("live_allocation", 1), shares(b"P")]);
+    driver.send(&[activate("live_allocation", 1), shares(b"P")]);
     let traded = |driver: &mut Driver, number| {
-        let said = driver.tell(&[command(3, 1, enter(number, b'B', 40, 10_000))]);
-        let added = lines(&said)
+        let output = driver.send(&[command(3, 1, enter(number, b'B', 40, 10_000))]);
+        let added = lines(&output)
             .into_iter()
             .filter(|line| line.contains(" A match"));
         added.map(|line| line[..16].to_owned()).collect::<Vec<_>>()
@@ -424,7 +425,7 @@ fn an_allocation_changes_while_orders_rest() {
         traded(&mut driver, 1),
         ["1: executed #1 1", "2: executed #1 3"]
     );
-    driver.tell(&[shares(b"F"), revert("live_allocation")]);
+    driver.send(&[shares(b"F"), revert("live_allocation")]);
     assert_eq!(traded(&mut driver, 2), ["1: executed #1 4"]);
     assert_eq!(
         refusal(&mut driver, shares(b"P")),
@@ -433,18 +434,18 @@ fn an_allocation_changes_while_orders_rest() {
 }
 
 #[test]
-fn a_final_feature_keeps_its_value_for_ever() {
+fn final_feature_cannot_change() {
     let mut driver = venue();
     let guard = of_one_firm(Guarded::Rejects, 0, 0, 1_000).bytes();
     let inactive = Some(Refusal::FeatureInactive);
     assert_eq!(refusal(&mut driver, finalise("looks_max")), inactive);
-    driver.tell(&[
+    driver.send(&[
         activate("quantity_max", 100).option(PartTag::FEATURE_GUARD, guard),
         at(revert("quantity_max"), 0),
     ]);
-    // Story: the planned change was dropped, and the history did not show it.
+    // Regression: the history did not show that the planned change was dropped.
     assert_eq!(
-        lines(&driver.tell(&[finalise("quantity_max")])),
+        lines(&driver.send(&[finalise("quantity_max")])),
         ["-: feature 1: 100 -> 100 D", "-: feature 1: 100 -> 100 F"]
     );
     driver.reload().unwrap();
@@ -459,13 +460,13 @@ fn a_final_feature_keeps_its_value_for_ever() {
     for command in commands {
         assert_eq!(refusal(&mut driver, command), is_final);
     }
-    // Its guard does not act any more, and the planned revert is gone.
-    driver.tell(&[order(1, 101), close_day(), open_day(20_250_102)]);
+    // Its guard is disarmed, and the planned revert is dropped.
+    driver.send(&[order(1, 101), close_day(), open_day(20_250_102)]);
     assert_eq!(driver.machine.features().quantity_max, 100);
 }
 
 #[test]
-fn a_feature_comes_after_the_one_that_it_needs_and_goes_before_it() {
+fn dependencies_order_activations_and_reverts() {
     let mut driver = venue();
     let mut refused = |command| refusal(&mut driver, command);
     let (first, second) = ("post_only_reprice", "reprice_ticks_max");
@@ -485,14 +486,15 @@ fn a_feature_comes_after_the_one_that_it_needs_and_goes_before_it() {
     assert_eq!(refused(finalise(second)), needs);
 }
 
-/// Story: `reprice_ticks_max` could not be planned for the same opening as `post_only_reprice`, so repricing began without its limit.
+/// Regression: `reprice_ticks_max` could not be planned for the same opening as
+/// `post_only_reprice`, so repricing began without its limit.
 #[test]
 fn dependent_features_begin_and_end_at_the_same_opening() {
     let mut driver = venue();
     let (first, second) = ("post_only_reprice", "reprice_ticks_max");
     let soon = driver.timestamp + 1_000;
     let needs = Some(Refusal::FeatureNeeds);
-    driver.tell(&[at(activate(first, 1), soon)]);
+    driver.send(&[at(activate(first, 1), soon)]);
     for too_early in [soon - 1, 0] {
         assert_eq!(
             refusal(&mut driver, at(activate(second, 5), too_early)),
@@ -500,28 +502,28 @@ fn dependent_features_begin_and_end_at_the_same_opening() {
         );
     }
     let open = |driver: &mut Driver, date| {
-        let said = lines(&driver.tell(&[close_day(), open_day(date)]));
-        let changes = said.into_iter().filter(|line| line.contains("feature"));
+        let output = lines(&driver.send(&[close_day(), open_day(date)]));
+        let changes = output.into_iter().filter(|line| line.contains("feature"));
         changes.collect::<Vec<_>>()
     };
-    driver.tell(&[at(activate(first, 1), 0)]);
+    driver.send(&[at(activate(first, 1), 0)]);
     // Any time may come before the opening.
     let later = at(activate(second, 5), soon + 1_000_000);
     assert_eq!(refusal(&mut driver, later), needs);
-    driver.tell(&[at(activate(second, 5), 0)]);
+    driver.send(&[at(activate(second, 5), 0)]);
     assert_eq!(
         open(&mut driver, 20_250_102),
         ["-: feature 5: 0 -> 1 A", "-: feature 8: 1999999900 -> 5 A"]
     );
-    driver.tell(&[at(revert(second), 0), at(revert(first), 0)]);
+    driver.send(&[at(revert(second), 0), at(revert(first), 0)]);
     assert_eq!(
         open(&mut driver, 20_250_103),
         ["-: feature 8: 5 -> 1999999900 R", "-: feature 5: 1 -> 0 R"]
     );
 }
 
-/// Stories: `price_max=0.0001` was accepted, and then even an order at one tick was rejected. `--without 9` was accepted on a
-/// venue without such a node.
+/// Regressions: `price_max=0.0001` was accepted, after which even an order at one tick was
+/// rejected. `--without 9` was accepted in a cluster without that node.
 #[test]
 fn a_price_limit_below_a_tick_and_an_unknown_node_are_refused() {
     let mut driver = venue();
@@ -536,9 +538,9 @@ fn a_price_limit_below_a_tick_and_an_unknown_node_are_refused() {
     assert_eq!(refused(without), Some(Refusal::FeatureNode));
 }
 
-/// Orders of a kind that only the feature knows have no older form.
+/// Feature-only orders cannot be represented without the feature.
 #[test]
-fn a_revert_cancels_what_the_rules_without_the_feature_do_not_know() {
+fn revert_cancels_feature_only_orders() {
     let mut driver = venue();
     let professional = |number, body: fn(&mut command::EnterOrder)| {
         let mut order = enter(number, b'B', 10, 10_000);
@@ -547,7 +549,7 @@ fn a_revert_cancels_what_the_rules_without_the_feature_do_not_know() {
     };
     let name = "professional_customers";
     let until = u64::MAX.to_le_bytes();
-    let said = driver.tell(&[
+    let output = driver.send(&[
         professional(1, |_| {}),
         activate(name, 1),
         professional(2, |_| {}),
@@ -555,15 +557,15 @@ fn a_revert_cancels_what_the_rules_without_the_feature_do_not_know() {
         professional(4, |order| order.time_in_force = b'6')
             .option(PartTag::EXPIRE_DATE_TIME, until),
     ]);
-    assert_eq!(lines(&said)[0], "1: rejected #1 0x0F");
+    assert_eq!(lines(&output)[0], "1: rejected #1 0x0F");
     let feature = Feature::of_name(name).unwrap();
     let places = 0..driver.machine.order_places();
     let tried = places.filter_map(|place| driver.machine.try_order(feature, place));
     let count = |wanted| tried.clone().filter(|tried| *tried == wanted).count();
     assert_eq!([OrderTrial::Kept, OrderTrial::NoOldForm].map(count), [1, 2]);
-    let said = driver.tell(&[revert(name)]);
+    let output = driver.send(&[revert(name)]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "-: feature 9: 1 -> 0 R",
             "1: canceled #2 10 W",
@@ -571,7 +573,7 @@ fn a_revert_cancels_what_the_rules_without_the_feature_do_not_know() {
         ]
     );
     // Between days no stream can report the cancel, so it waits for the next day.
-    driver.tell(&[
+    driver.send(&[
         activate(name, 1),
         professional(5, |order| order.time_in_force = b'6')
             .option(PartTag::EXPIRE_DATE_TIME, until),
@@ -579,17 +581,20 @@ fn a_revert_cancels_what_the_rules_without_the_feature_do_not_know() {
         revert(name),
     ]);
     driver.reload().unwrap();
-    let said = lines(&driver.tell(&[open_day(20_250_102)]));
-    assert!(said.contains(&"1: canceled #5 10 W".to_owned()), "{said:?}");
-    // It is gone before the day reports the orders that it has taken over.
+    let output = lines(&driver.send(&[open_day(20_250_102)]));
     assert!(
-        !said.iter().any(|line| line.contains("restated")),
-        "{said:?}"
+        output.contains(&"1: canceled #5 10 W".to_owned()),
+        "{output:?}"
+    );
+    // The order is cancelled before the day restates the carried-over orders.
+    assert!(
+        !output.iter().any(|line| line.contains("restated")),
+        "{output:?}"
     );
 }
 
 #[test]
-fn an_instrument_can_have_a_value_of_its_own() {
+fn instrument_can_override_a_value() {
     let mut driver = venue();
     let untouched = content(&driver.machine);
     let lot_10 = |number, quantity| {
@@ -597,15 +602,15 @@ fn an_instrument_can_have_a_value_of_its_own() {
         body.symbol = *b"BBBB    ";
         command(1, 1, body)
     };
-    driver.tell(&[
+    driver.send(&[
         activate("quantity_max", 100),
         only_for(2, activate("quantity_max", 50)),
         only_for(1, activate("quantity_max", 200)),
     ]);
     driver.reload().unwrap();
-    let said = driver.tell(&[order(1, 200), order(2, 201), lot_10(3, 60), lot_10(4, 50)]);
+    let output = driver.send(&[order(1, 200), order(2, 201), lot_10(3, 60), lot_10(4, 50)]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "1: accepted #1 B 200 AAAA @10000 tif 0 ref 1",
             "1: rejected #2 0x13",
@@ -625,24 +630,24 @@ fn an_instrument_can_have_a_value_of_its_own() {
     let inactive = Some(Refusal::FeatureInactive);
     assert_eq!(refused(only_for(2, revert("looks_max"))), inactive);
     let mut other = venue();
-    other.tell(&[
+    other.send(&[
         only_for(2, activate("quantity_max", 50)),
         only_for(2, revert("quantity_max")),
     ]);
     assert!(content(&other.machine) == untouched);
-    // The value ends with its instrument.
+    // The override ends with its instrument.
     let retire = operator(command::RetireInstrument {
         instrument: 2,
         _reserved: [0; 4],
     });
-    other.tell(&[only_for(2, activate("quantity_max", 50)), retire]);
+    other.send(&[only_for(2, activate("quantity_max", 50)), retire]);
     other.reload().unwrap();
-    other.tell(&[close_day(), open_day(20_250_102)]);
+    other.send(&[close_day(), open_day(20_250_102)]);
     assert_eq!(other.machine.features().set_version, 0);
     other.reload().unwrap();
 }
 
-/// Entries that were released. Logs refer to them for ever: never change a line here, only add lines.
+/// Released entries. Logs refer to them permanently: only add lines here, never change one.
 #[test]
 fn released_features_never_change() {
     let released = [
@@ -681,28 +686,28 @@ fn released_features_never_change() {
     let entries: Vec<_> = REGISTRY.iter().map(entry).collect();
     assert_eq!(
         entries, released,
-        "a released feature changed, or a new one is not here"
+        "a released feature changed, or a new one is not listed"
     );
 }
 
-/// Story: `quantity_max=400` was in force, and another operator planned 50. The only way to keep 400 was a revert, and that
-/// lifted the limit at once.
+/// Regression: `quantity_max=400` was in force, and another operator planned 50. The only way to
+/// drop the plan was a revert, which lifted the limit immediately.
 #[test]
 fn a_plan_can_be_dropped_without_the_value_in_force() {
     let mut driver = venue();
-    driver.tell(&[activate("quantity_max", 400)]);
+    driver.send(&[activate("quantity_max", 400)]);
     let before = content(&driver.machine);
     let drop = || revert("quantity_max").option(PartTag::FEATURE_PLAN, [1]);
-    let said = driver.tell(&[at(activate("quantity_max", 50), 0), drop()]);
-    assert_eq!(lines(&said)[1], "-: feature 1: 400 -> 400 D");
+    let output = driver.send(&[at(activate("quantity_max", 50), 0), drop()]);
+    assert_eq!(lines(&output)[1], "-: feature 1: 400 -> 400 D");
     assert!(content(&driver.machine) == before);
     let inactive = Some(Refusal::FeatureInactive);
     assert_eq!(refusal(&mut driver, drop()), inactive);
     assert_eq!(driver.machine.features().quantity_max, 400);
 }
 
-/// Story: a new value had ended the guard of the old one. The guard could not be given again, because the feature had its
-/// value already.
+/// Regression: a new value had removed the old value's guard. The guard could not be set again,
+/// because the feature already had that value.
 #[test]
 fn a_feature_in_force_can_get_other_guards() {
     let guarded = |value, most| {
@@ -710,9 +715,9 @@ fn a_feature_in_force_can_get_other_guards() {
         activate("quantity_max", value).option(PartTag::FEATURE_GUARD, guard.bytes())
     };
     let mut driver = venue();
-    driver.tell(&[guarded(100, 5), activate("quantity_max", 90)]);
-    let said = driver.tell(&[at(activate("quantity_max", 80), 0), guarded(90, 0)]);
-    assert_eq!(lines(&said)[1], "-: feature 1: 90 -> 90 A");
+    driver.send(&[guarded(100, 5), activate("quantity_max", 90)]);
+    let output = driver.send(&[at(activate("quantity_max", 80), 0), guarded(90, 0)]);
+    assert_eq!(lines(&output)[1], "-: feature 1: 90 -> 90 A");
     let same = Some(Refusal::FeatureUnchanged);
     assert_eq!(refusal(&mut driver, guarded(90, 0)), same);
     let state = driver
@@ -720,9 +725,9 @@ fn a_feature_in_force_can_get_other_guards() {
         .feature_state(Feature::of_name("quantity_max").unwrap());
     assert!(state.planned.is_some() && state.active.unwrap().guards.iter().count() == 1);
     driver.reload().unwrap();
-    let said = driver.tell(&[order(1, 91)]);
+    let output = driver.send(&[order(1, 91)]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "1: rejected #1 0x13",
             "-: feature 1: 90 -> 90 D",
@@ -731,7 +736,8 @@ fn a_feature_in_force_can_get_other_guards() {
     );
 }
 
-/// Story: a change was planned for the next day. The day was closed by mistake and opened again, and the change came on that day.
+/// Regression: a change was planned for the next day. The day was closed by mistake and reopened,
+/// which applied the change.
 #[test]
 fn a_day_that_is_opened_again_is_not_the_next_one() {
     let mut driver = venue();
@@ -739,9 +745,9 @@ fn a_day_that_is_opened_again_is_not_the_next_one() {
     if let Request::DayOpen(body) = &mut again.request {
         body.session_name = *b"20250101B ";
     }
-    driver.tell(&[at(activate("quantity_max", 50), 0), close_day(), again]);
+    driver.send(&[at(activate("quantity_max", 50), 0), close_day(), again]);
     assert_eq!(driver.machine.features().quantity_max, 999_999);
-    driver.tell(&[close_day(), open_day(20_250_102)]);
+    driver.send(&[close_day(), open_day(20_250_102)]);
     assert_eq!(driver.machine.features().quantity_max, 50);
 }
 
@@ -749,21 +755,22 @@ fn revert_last(name: &str) -> Command {
     revert(name).option(PartTag::FEATURE_LAST, [1])
 }
 
-/// Story: a venue had a highest price of 130 for a long time. It tried another one with a guard. The guard fired at night, and then there was
-/// no highest price at all. No operator had chosen that.
+/// Regression: a venue with a long-standing maximum price of 130 tried another value with a guard.
+/// The guard tripped at night and removed the maximum price altogether, which no operator had
+/// chosen.
 #[test]
-fn a_guard_takes_back_its_own_change_and_not_those_before() {
+fn guard_reverts_only_its_own_change() {
     let mut driver = venue();
     let guarded = |value, counts| {
         let guard = of_one_firm(counts, 0, 0, 1_000_000).bytes();
         activate("quantity_max", value).option(PartTag::FEATURE_GUARD, guard)
     };
-    driver.tell(&[activate("quantity_max", 100), guarded(50, Guarded::Rejects)]);
+    driver.send(&[activate("quantity_max", 100), guarded(50, Guarded::Rejects)]);
     driver.reload().unwrap();
-    // The first order breaks the previous limit too, so the change did not cause its reject.
-    let said = driver.tell(&[order(1, 101), order(2, 51), order(3, 101)]);
+    // The first order also violates the previous limit, so the change did not cause its reject.
+    let output = driver.send(&[order(1, 101), order(2, 51), order(3, 101)]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "1: rejected #1 0x13",
             "1: rejected #2 0x13",
@@ -771,7 +778,8 @@ fn a_guard_takes_back_its_own_change_and_not_those_before() {
             "1: rejected #3 0x13",
         ]
     );
-    // An operator gives the same command just after the guard, or sets another guard. Neither may remove the limit.
+    // An operator reverts just after the guard, or sets another guard. Neither may remove the
+    // limit.
     driver.reload().unwrap();
     for command in [revert_last("quantity_max"), guarded(100, Guarded::Rejects)] {
         assert_eq!(
@@ -779,20 +787,20 @@ fn a_guard_takes_back_its_own_change_and_not_those_before() {
             Some(Refusal::FeatureRestored)
         );
     }
-    // In the meantime, an instrument has got a larger lot than the previous value. The limit stays.
+    // Meanwhile an instrument's lot size has grown above the previous value. The limit stays.
     let sell = |number, price| command(2, 1, enter(number, b'S', 1, price));
-    driver.tell(&[
+    driver.send(&[
         guarded(300, Guarded::TradesThrough),
         define_instrument(2, b"BBBB    ", 5, 200),
     ]);
     let mut trade_through = |number, quantity| {
-        let said = driver.tell(&[
+        let output = driver.send(&[
             sell(2 * number, 9_000),
             sell(2 * number + 1, 9_100),
             order(number, quantity),
             command(1, 1, cancel(number, 0)),
         ]);
-        lines(&said)
+        lines(&output)
             .into_iter()
             .find(|line| line.contains("feature"))
     };
@@ -801,51 +809,51 @@ fn a_guard_takes_back_its_own_change_and_not_those_before() {
     assert_eq!(warned, "-: feature 1: 300 -> 300 W FeatureLot");
 }
 
-/// Story: an instrument's limit was 1,000, then 500. The revert removed it altogether.
+/// Regression: an instrument's limit was 1,000, then 500. The revert removed it altogether.
 #[test]
 fn a_revert_restores_the_previous_value_of_an_instrument() {
     let mut driver = venue();
     let own = |value| only_for(1, activate("quantity_max", value));
     let last = || only_for(1, revert_last("quantity_max"));
-    driver.tell(&[own(1_000), own(500)]);
+    driver.send(&[own(1_000), own(500)]);
     driver.reload().unwrap();
-    let said = driver.tell(&[last()]);
-    assert_eq!(lines(&said), ["-: feature 1 of 1: 500 -> 1000 R"]);
+    let output = driver.send(&[last()]);
+    assert_eq!(lines(&output), ["-: feature 1 of 1: 500 -> 1000 R"]);
     driver.reload().unwrap();
     assert_eq!(refusal(&mut driver, last()), Some(Refusal::FeatureRestored));
-    let said = driver.tell(&[only_for(1, revert("quantity_max")), own(7), last()]);
-    assert_eq!(lines(&said)[0], "-: feature 1 of 1: 1000 -> 999999 R");
-    assert_eq!(lines(&said)[2], "-: feature 1 of 1: 7 -> 999999 R");
+    let output = driver.send(&[only_for(1, revert("quantity_max")), own(7), last()]);
+    assert_eq!(lines(&output)[0], "-: feature 1 of 1: 1000 -> 999999 R");
+    assert_eq!(lines(&output)[2], "-: feature 1 of 1: 7 -> 999999 R");
 }
 
 #[test]
-fn an_operator_takes_back_the_last_change_or_all() {
+fn operator_reverts_last_change_or_all() {
     let mut driver = venue();
     let untouched = content(&driver.machine);
-    driver.tell(&[activate("looks_max", 5), revert_last("looks_max")]);
+    driver.send(&[activate("looks_max", 5), revert_last("looks_max")]);
     assert!(content(&driver.machine) == untouched);
-    driver.tell(&[activate("looks_max", 5), activate("looks_max", 6)]);
-    let said = driver.tell(&[revert_last("looks_max"), revert("looks_max")]);
+    driver.send(&[activate("looks_max", 5), activate("looks_max", 6)]);
+    let output = driver.send(&[revert_last("looks_max"), revert("looks_max")]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         ["-: feature 4: 6 -> 5 R", "-: feature 4: 5 -> 1000 R"]
     );
     assert!(content(&driver.machine) == untouched);
-    driver.tell(&[activate("looks_max", 5)]);
+    driver.send(&[activate("looks_max", 5)]);
     let later = at(revert_last("looks_max"), 0);
     assert_eq!(refusal(&mut driver, later), Some(Refusal::Value));
 }
 
-/// Story: a change was planned and announced for the next day. Another operator took back the present value, and the plan ended
-/// with it. Nothing said so.
+/// Regression: a change was planned and announced for the next day. Another operator reverted the
+/// current value, which dropped the plan without an event.
 #[test]
 fn a_plan_that_another_command_ends_is_reported() {
     let mut driver = venue();
     let plan = |value| at(activate("looks_max", value), 0);
-    driver.tell(&[activate("looks_max", 10), plan(20)]);
-    let said = driver.tell(&[plan(30), revert("looks_max")]);
+    driver.send(&[activate("looks_max", 10), plan(20)]);
+    let output = driver.send(&[plan(30), revert("looks_max")]);
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "-: feature 4: 10 -> 10 D",
             "-: feature 4: 10 -> 30 P",
@@ -855,18 +863,18 @@ fn a_plan_that_another_command_ends_is_reported() {
     );
 }
 
-/// Story: an instrument with a limit of its own was retired, and defined again on the next day. It had no limit any more, and no record
-/// of changes said so.
+/// Regression: an instrument with an override was retired and redefined on the next day. The
+/// override was gone, and the change history did not show it.
 #[test]
 fn the_value_of_a_retired_instrument_ends_with_an_event() {
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         only_for(2, activate("quantity_max", 50)),
         crate::risk::retire(2),
         close_day(),
     ]);
-    let said = lines(&driver.tell(&[open_day(20_250_102)]));
-    let ended = said.iter().filter(|line| line.contains("feature"));
+    let output = lines(&driver.send(&[open_day(20_250_102)]));
+    let ended = output.iter().filter(|line| line.contains("feature"));
     assert_eq!(
         ended.collect::<Vec<_>>(),
         ["-: feature 1 of 2: 50 -> 999999 E"]

@@ -1,4 +1,4 @@
-//! Guards: no single participant can change the rules for everybody.
+//! Guards: no single participant can change the rules for the whole venue.
 
 use crate::common::*;
 use lockstep_core::{Guard, Guarded};
@@ -29,7 +29,7 @@ impl Venue {
         let logins = commands.len() - USERS.len();
         commands.splice(logins..logins, third);
         commands.push(guarded("quantity_max", 50_000, guard));
-        driver.tell(&commands);
+        driver.send(&commands);
         assert_eq!(
             driver.machine.session(SessionId(3)).unwrap().firm,
             FirmId(3)
@@ -44,9 +44,9 @@ impl Venue {
         for _ in 0..count {
             self.number += 1;
             let order = command(session, 1, enter(self.number, b'B', quantity, 10_000));
-            let said = lines(&self.driver.tell(&[order]));
-            assert!(said[0].contains("rejected"), "{said:?}");
-            changes.extend(said.into_iter().skip(1));
+            let output = lines(&self.driver.send(&[order]));
+            assert!(output[0].contains("rejected"), "{output:?}");
+            changes.extend(output.into_iter().skip(1));
         }
         changes
     }
@@ -55,8 +55,9 @@ impl Venue {
 const NOTHING: [&str; 0] = [];
 const REVERTED: [&str; 1] = ["-: feature 1: 50000 -> 999999 G"];
 
-/// Story: an operator killed a runaway session. Its next 1,001 orders were rejected because it was killed. That exceeded the guard
-/// of the manual's example: the size limit was gone, and a second guard cancelled the orders of another firm.
+/// Regression: an operator killed a runaway session, so its next 1,001 orders were rejected. That
+/// tripped the guard in the manual's example: the size limit was removed, and a second guard
+/// cancelled another firm's orders.
 #[test]
 fn rejects_that_the_change_did_not_cause_are_not_counted() {
     let guard = Guard {
@@ -72,7 +73,7 @@ fn rejects_that_the_change_did_not_cause_are_not_counted() {
     });
     venue
         .driver
-        .tell(&[guarded("professional_customers", 1, guard), kill]);
+        .send(&[guarded("professional_customers", 1, guard), kill]);
     for quantity in [1, 60_000] {
         assert_eq!(venue.reject(1, 2, quantity), NOTHING);
     }
@@ -80,8 +81,9 @@ fn rejects_that_the_change_did_not_cause_are_not_counted() {
     assert_eq!(venue.reject(2, 1, 60_000), REVERTED);
 }
 
-/// The order is larger than the previous value of each feature. But `looks_max` does not limit quantities, and an instrument with
-/// its own `quantity_max` is not affected by the venue's.
+/// The order exceeds the previous value of each feature. However, `looks_max` does not limit
+/// quantities, and an instrument that overrides `quantity_max` is not affected by the venue's
+/// value.
 #[test]
 fn trades_that_the_change_did_not_permit_are_not_counted() {
     let guard = Guard {
@@ -96,19 +98,20 @@ fn trades_that_the_change_did_not_permit_are_not_counted() {
         ([raise("quantity_max"), vec![own]].concat(), 0),
     ] {
         let mut driver = Driver::default();
-        driver.tell(&[small_venue(), changes].concat());
-        let said = lines(&driver.tell(&[
+        driver.send(&[small_venue(), changes].concat());
+        let output = lines(&driver.send(&[
             command(2, 1, enter(1, b'S', 1, 9_000)),
             command(2, 1, enter(2, b'S', 1, 9_100)),
             command(1, 1, enter(1, b'B', 101, 10_000)),
         ]));
-        let count = |text| said.iter().filter(|line| line.contains(text)).count();
-        assert_eq!(count("1: executed"), 2, "{said:?}");
-        assert_eq!(count("feature"), expected, "{said:?}");
+        let count = |text| output.iter().filter(|line| line.contains(text)).count();
+        assert_eq!(count("1: executed"), 2, "{output:?}");
+        assert_eq!(count("feature"), expected, "{output:?}");
     }
 }
 
-/// Story: a participant disliked the new limit, and sent oversized orders until the guard removed it.
+/// Scenario: a participant objects to the new limit and sends oversized orders so that the guard
+/// removes it.
 #[test]
 fn one_firm_cannot_exceed_a_guard_even_while_others_are_rejected_too() {
     let mut venue = Venue::new(rejects(1_000));
@@ -129,7 +132,7 @@ fn a_session_that_names_several_firms_is_one_participant() {
     });
     let for_other = command(1, 1, enter(1, b'B', 60_000, 10_000)).option(PartTag::FIRM, "BEST");
     assert_eq!(
-        lines(&venue.driver.tell(&[for_other])),
+        lines(&venue.driver.send(&[for_other])),
         ["1: rejected #1 0x13"]
     );
     venue.number = 1;
@@ -137,7 +140,8 @@ fn a_session_that_names_several_firms_is_one_participant() {
     assert_eq!(venue.reject(2, 1, 60_000), REVERTED);
 }
 
-/// Story: a guard for the first day of a limit was still armed months later, and could not be removed.
+/// Regression: a guard for the first day of a limit was still armed months later, and could not be
+/// removed.
 #[test]
 fn a_guard_expires_and_can_be_renewed_or_removed() {
     let guard = Guard {
@@ -149,10 +153,10 @@ fn a_guard_expires_and_can_be_renewed_or_removed() {
     assert_eq!(venue.reject(1, 1, 60_000), NOTHING);
     let renew = || guarded("quantity_max", 50_000, guard);
     let remove = activate("quantity_max", 50_000).option(PartTag::FEATURE_NO_GUARDS, [1]);
-    let said = venue.driver.tell(&[renew(), remove]);
-    assert_eq!(lines(&said), ["-: feature 1: 50000 -> 50000 A"; 2]);
+    let output = venue.driver.send(&[renew(), remove]);
+    assert_eq!(lines(&output), ["-: feature 1: 50000 -> 50000 A"; 2]);
     assert_eq!(venue.reject(1, 1, 60_000), NOTHING);
-    venue.driver.tell(&[renew()]);
+    venue.driver.send(&[renew()]);
     assert_eq!(venue.reject(1, 1, 60_000), REVERTED);
 }
 

@@ -5,9 +5,9 @@ use lockstep_record::command::*;
 use lockstep_record::event::*;
 use lockstep_record::*;
 
-fn accepted(said: &[Said]) -> (u32, u64, u64) {
-    match said.last() {
-        Some(Said::Control(Control::LoginAccepted {
+fn accepted(output: &[Output]) -> (u32, u64, u64) {
+    match output.last() {
+        Some(Output::Control(Control::LoginAccepted {
             epoch,
             first_number,
             next_number,
@@ -17,9 +17,9 @@ fn accepted(said: &[Said]) -> (u32, u64, u64) {
     }
 }
 
-fn rejected(said: &[Said]) -> LoginRejectReason {
-    match said {
-        [Said::Control(Control::LoginRejected { reason, .. })] => *reason,
+fn rejected(output: &[Output]) -> LoginRejectReason {
+    match output {
+        [Output::Control(Control::LoginRejected { reason, .. })] => *reason,
         other => panic!("not rejected: {other:?}"),
     }
 }
@@ -27,16 +27,17 @@ fn rejected(said: &[Said]) -> LoginRejectReason {
 #[test]
 fn a_day_begins_and_ends_on_every_stream() {
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         command(1, 1, enter(1, b'B', 5, 10_000)),
         command(2, 1, enter(1, b'S', 7, 10_200)),
         command(1, 1, enter(2, b'B', 5, 10_100)),
         command(3, 1, enter(1, b'B', 5, 10_100)),
     ]);
-    let said = driver.tell(&[close_day()]);
-    // Bids then asks, best price first, then first come; then the end on every stream; then the control.
+    let output = driver.send(&[close_day()]);
+    // Bids then asks, in price-time priority; then the end of day on every stream; then the control
+    // event.
     assert_eq!(
-        lines(&said)[..7],
+        lines(&output)[..7],
         [
             "1: canceled #2 5 E",
             "3: canceled #1 5 E",
@@ -48,61 +49,65 @@ fn a_day_begins_and_ends_on_every_stream() {
         ]
     );
     assert_eq!(
-        said[7],
-        Said::Control(Control::DayClosed {
+        output[7],
+        Output::Control(Control::DayClosed {
             session_name: *b"     DAY01"
         })
     );
-    assert_eq!(numbers(&said, 1), [4, 5, 6]);
-    // The streams are over: what still arrives from the old connections is stale.
+    assert_eq!(numbers(&output, 1), [4, 5, 6]);
+    // The streams have ended, so requests from the old connections are stale.
     let stale = driver.machine.counters().stale;
-    assert_eq!(driver.tell(&[command(1, 1, enter(3, b'B', 5, 10_000))]), []);
+    assert_eq!(driver.send(&[command(1, 1, enter(3, b'B', 5, 10_000))]), []);
     assert_eq!(driver.machine.counters().stale, stale + 1);
     assert_eq!(
-        rejected(&driver.tell(&[login(1, &USERS[0], 0)])),
+        rejected(&driver.send(&[login(1, &USERS[0], 0)])),
         LoginRejectReason::SessionNotAvailable
     );
-    // L10: who names the day that is over may read its stream, and is no connection of the session's.
+    // A login that names the closed day may read its stream, but does not become the session's
+    // connection.
     let mut named = login(1, &USERS[0], 2);
     let Request::Login(body) = &mut named.request else {
-        unreachable!("a login was made");
+        unreachable!("the command is a login");
     };
     body.requested_session = *b"DAY01     ";
     let mut beyond = named.clone();
     let Request::Login(body) = &mut beyond.request else {
-        unreachable!("a login was made");
+        unreachable!("the command is a login");
     };
     body.requested_number = 8;
-    let said = driver.tell(&[named]);
-    assert_eq!(accepted(&said), (1, 2, 7));
+    let output = driver.send(&[named]);
+    assert_eq!(accepted(&output), (1, 2, 7));
     assert!(!driver.machine.session(SessionId(1)).unwrap().connected);
-    assert_eq!(driver.tell(&[command(1, 1, enter(3, b'B', 5, 10_000))]), []);
+    assert_eq!(driver.send(&[command(1, 1, enter(3, b'B', 5, 10_000))]), []);
     assert_eq!(
-        rejected(&driver.tell(&[beyond])),
+        rejected(&driver.send(&[beyond])),
         LoginRejectReason::SessionNotAvailable
     );
-    // A new day: numbers begin again, references and match numbers do not.
-    let said = driver.tell(&[open_day(20_250_102), login(1, &USERS[0], 1)]);
+    // On a new day, stream numbers restart; references and match numbers do not.
+    let output = driver.send(&[open_day(20_250_102), login(1, &USERS[0], 1)]);
     assert_eq!(
-        lines(&said)[1..4],
+        lines(&output)[1..4],
         ["1: system S", "2: system S", "3: system S"]
     );
-    assert_eq!(numbers(&said, 1), [1]);
-    assert_eq!(accepted(&said), (2, 1, 2));
-    let said = driver.tell(&[command(1, 2, enter(1, b'B', 5, 10_000))]);
-    assert_eq!(lines(&said), ["1: accepted #1 B 5 AAAA @10000 tif 0 ref 5"]);
+    assert_eq!(numbers(&output, 1), [1]);
+    assert_eq!(accepted(&output), (2, 1, 2));
+    let output = driver.send(&[command(1, 2, enter(1, b'B', 5, 10_000))]);
+    assert_eq!(
+        lines(&output),
+        ["1: accepted #1 B 5 AAAA @10000 tif 0 ref 5"]
+    );
 }
 
 #[test]
-fn a_day_opens_once_forward_and_after_its_midnight() {
+fn days_open_in_order_and_after_midnight() {
     let mut driver = venue();
     let refused = |driver: &mut Driver, command: Command| {
         let before = driver.machine.counters().refused;
-        assert_eq!(driver.tell(&[command]), []);
+        assert_eq!(driver.send(&[command]), []);
         assert_eq!(driver.machine.counters().refused, before + 1);
     };
     refused(&mut driver, open_day(20_250_102));
-    driver.tell(&[close_day()]);
+    driver.send(&[close_day()]);
     refused(&mut driver, close_day());
     refused(&mut driver, open_day(20_250_101));
     let later = |midnight, session_name| {
@@ -117,25 +122,25 @@ fn a_day_opens_once_forward_and_after_its_midnight() {
     refused(&mut driver, later(u64::MAX, *b"     DAY02"));
     refused(&mut driver, later(0, *b"       \0\0\0"));
     driver.timestamp = 1_000;
-    let said = driver.tell(&[later(400, *b"     DAY02")]);
-    assert!(matches!(&said[1], Said::Event { time_ns: 601, .. }));
+    let output = driver.send(&[later(400, *b"     DAY02")]);
+    assert!(matches!(&output[1], Output::Event { time_ns: 601, .. }));
     assert!(driver.machine.day().open);
 }
 
 #[test]
-fn a_login_asks_for_a_number_of_the_day() {
+fn login_validates_requested_sequence_number() {
     let mut driver = venue();
-    driver.tell(&[command(1, 1, enter(1, b'B', 5, 10_000))]);
+    driver.send(&[command(1, 1, enter(1, b'B', 5, 10_000))]);
     // Its stream holds 1 (start of day) and 2 (accepted); 3 is next.
-    assert_eq!(accepted(&driver.tell(&[login(1, &USERS[0], 0)])), (2, 3, 3));
-    assert_eq!(accepted(&driver.tell(&[login(1, &USERS[0], 1)])), (3, 1, 3));
-    assert_eq!(accepted(&driver.tell(&[login(1, &USERS[0], 3)])), (4, 3, 3));
-    let beyond = driver.tell(&[login(1, &USERS[0], 4)]);
+    assert_eq!(accepted(&driver.send(&[login(1, &USERS[0], 0)])), (2, 3, 3));
+    assert_eq!(accepted(&driver.send(&[login(1, &USERS[0], 1)])), (3, 1, 3));
+    assert_eq!(accepted(&driver.send(&[login(1, &USERS[0], 3)])), (4, 3, 3));
+    let beyond = driver.send(&[login(1, &USERS[0], 4)]);
     assert_eq!(rejected(&beyond), LoginRejectReason::SessionNotAvailable);
-    // A refused login leaves the connection that is there.
+    // A rejected login does not affect the existing connection.
     assert_eq!(
         driver
-            .tell(&[command(1, 4, enter(2, b'B', 5, 10_000))])
+            .send(&[command(1, 4, enter(2, b'B', 5, 10_000))])
             .len(),
         1
     );
@@ -158,25 +163,25 @@ fn a_login_names_its_session_and_user() {
         b"          ",
         b"\0\0\0\0\0\0\0\0\0\0",
     ] {
-        accepted(&driver.tell(&[ask(name, b"alice ", 1)]));
+        accepted(&driver.send(&[ask(name, b"alice ", 1)]));
     }
-    let said = driver.tell(&[ask(b"     DAY02", b"ALICE ", 1)]);
-    assert_eq!(rejected(&said), LoginRejectReason::SessionNotAvailable);
+    let output = driver.send(&[ask(b"     DAY02", b"ALICE ", 1)]);
+    assert_eq!(rejected(&output), LoginRejectReason::SessionNotAvailable);
     for (user, session) in [
         (b"BOB   ", 1),
         (b"ALICE ", 7),
         (b"ALICE ", 0),
         (b"ALICE ", 4_000_000_000),
     ] {
-        let said = driver.tell(&[ask(b"          ", user, session)]);
-        assert_eq!(rejected(&said), LoginRejectReason::NotAuthorized);
+        let output = driver.send(&[ask(b"          ", user, session)]);
+        assert_eq!(rejected(&output), LoginRejectReason::NotAuthorized);
     }
 }
 
 #[test]
 fn the_newest_login_wins_and_the_old_connection_is_stale() {
     let mut driver = venue();
-    let said = driver.tell(&[login_from(1, &USERS[0], 0, 77)]);
+    let output = driver.send(&[login_from(1, &USERS[0], 0, 77)]);
     let ended = Control::ConnectionEnded {
         gateway: Gateway(GATEWAY),
         connection: 1,
@@ -184,8 +189,8 @@ fn the_newest_login_wins_and_the_old_connection_is_stale() {
         epoch: ConnectionEpoch(1),
         why: ConnectionEnd::Superseded,
     };
-    assert_eq!(said[0], Said::Control(ended));
-    assert_eq!(accepted(&said).0, 2);
+    assert_eq!(output[0], Output::Control(ended));
+    assert_eq!(accepted(&output).0, 2);
     let stale = driver.machine.counters().stale;
     let old: [Command; 3] = [
         command(1, 1, enter(1, b'B', 5, 10_000)),
@@ -200,24 +205,24 @@ fn the_newest_login_wins_and_the_old_connection_is_stale() {
         ),
         command(1, 1, Logout { connection: 1 }),
     ];
-    assert_eq!(driver.tell(&old), []);
+    assert_eq!(driver.send(&old), []);
     assert_eq!(driver.machine.counters().stale, stale + 3);
     assert!(driver.machine.session(SessionId(1)).unwrap().connected);
-    let said = driver.tell(&[command(1, 2, Logout { connection: 77 })]);
+    let output = driver.send(&[command(1, 2, Logout { connection: 77 })]);
     assert!(matches!(
-        said[..],
-        [Said::Control(Control::ConnectionEnded {
+        output[..],
+        [Output::Control(Control::ConnectionEnded {
             connection: 77,
             why: ConnectionEnd::Logout,
             ..
         })]
     ));
-    assert_eq!(driver.tell(&[command(1, 2, enter(1, b'B', 5, 10_000))]), []);
+    assert_eq!(driver.send(&[command(1, 2, enter(1, b'B', 5, 10_000))]), []);
     assert_eq!(driver.machine.last_user_ref(SessionId(1), 0), 0);
 }
 
 #[test]
-fn orders_outlive_their_connection_unless_the_session_says_otherwise() {
+fn orders_survive_disconnect_unless_cancel_on_disconnect() {
     let mut driver = venue();
     let gone = |epoch, reason| {
         command(
@@ -230,14 +235,14 @@ fn orders_outlive_their_connection_unless_the_session_says_otherwise() {
             },
         )
     };
-    driver.tell(&[
+    driver.send(&[
         command(1, 1, enter(1, b'B', 5, 10_000)),
         command(1, 1, enter(2, b'B', 6, 10_100)),
     ]);
-    assert_eq!(driver.tell(&[gone(1, 1)]), []);
-    // Its orders trade while it is away, and its stream goes on.
-    let said = driver.tell(&[command(2, 1, enter(1, b'S', 1, 10_100))]);
-    assert_eq!(numbers(&said, 1), [4]);
+    assert_eq!(driver.send(&[gone(1, 1)]), []);
+    // Its orders trade while it is disconnected, and its stream continues.
+    let output = driver.send(&[command(2, 1, enter(1, b'S', 1, 10_100))]);
+    assert_eq!(numbers(&output, 1), [4]);
     let on = DefineSession {
         session: 1,
         firm: 1,
@@ -246,34 +251,34 @@ fn orders_outlive_their_connection_unless_the_session_says_otherwise() {
         order_entry: 1,
         _reserved: [0; 8],
     };
-    driver.tell(&[operator(on), login(1, &USERS[0], 0)]);
-    // Not for a newer login, a new term or the node's own stop.
-    driver.tell(&[login(1, &USERS[0], 0)]);
-    assert_eq!(driver.tell(&[gone(3, 5)]), []);
-    driver.tell(&[login(1, &USERS[0], 0)]);
+    driver.send(&[operator(on), login(1, &USERS[0], 0)]);
+    // A newer login, a new term and the node's own shutdown cancel nothing.
+    driver.send(&[login(1, &USERS[0], 0)]);
+    assert_eq!(driver.send(&[gone(3, 5)]), []);
+    driver.send(&[login(1, &USERS[0], 0)]);
     driver.term_start();
     assert!(!driver.machine.session(SessionId(1)).unwrap().connected);
     assert_eq!(driver.machine.open_order_count(), 2);
-    driver.tell(&[login(1, &USERS[0], 0)]);
+    driver.send(&[login(1, &USERS[0], 0)]);
     assert_eq!(
         driver.machine.session(SessionId(1)).unwrap().epoch,
         ConnectionEpoch(5)
     );
-    let said = driver.tell(&[gone(5, 1)]);
-    assert_eq!(lines(&said), ["1: canceled #1 5 Z", "1: canceled #2 5 Z"]);
+    let output = driver.send(&[gone(5, 1)]);
+    assert_eq!(lines(&output), ["1: canceled #1 5 Z", "1: canceled #2 5 Z"]);
 }
 
 #[test]
 fn a_session_defined_during_the_day_begins_its_stream_with_it() {
     let mut driver = venue();
-    let said = driver.tell(&[define_session(4, 1, b"dave  ")]);
-    assert_eq!(lines(&said), ["4: system S"]);
-    assert_eq!(driver.tell(&[define_session(4, 2, b"DAVE  ")]), []);
-    assert_eq!(accepted(&driver.tell(&[login(4, b"Dave  ", 1)])), (1, 1, 2));
+    let output = driver.send(&[define_session(4, 1, b"dave  ")]);
+    assert_eq!(lines(&output), ["4: system S"]);
+    assert_eq!(driver.send(&[define_session(4, 2, b"DAVE  ")]), []);
+    assert_eq!(accepted(&driver.send(&[login(4, b"Dave  ", 1)])), (1, 1, 2));
 }
 
-/// Story: a day was closed by mistake and opened again as the session `20250103B`. Clients that had missed the end of
-/// the first session could not get its stream, on that day or later.
+/// Regression: a day was closed by mistake and reopened as the session `20250103B`. Clients that
+/// had missed the end of the first session could not retrieve its stream, on that day or later.
 #[test]
 fn each_session_of_a_date_that_was_opened_again_can_be_read() {
     let mut driver = venue();
@@ -288,37 +293,38 @@ fn each_session_of_a_date_that_was_opened_again_can_be_read() {
     let ask = |driver: &mut Driver, name: &[u8; 10]| {
         let mut named = login(1, &USERS[0], 1);
         let Request::Login(body) = &mut named.request else {
-            unreachable!("a login was made");
+            unreachable!("the command is a login");
         };
         body.requested_session = *name;
-        rejected(&driver.tell(&[named]))
+        rejected(&driver.send(&[named]))
     };
     let earlier = LoginRejectReason::EarlierSession;
     let unavailable = LoginRejectReason::SessionNotAvailable;
-    driver.tell(&[close_day(), open(20_250_103, b"  20250103")]);
-    driver.tell(&[close_day(), open(20_250_103, b" 20250103B")]);
+    driver.send(&[close_day(), open(20_250_103, b"  20250103")]);
+    driver.send(&[close_day(), open(20_250_103, b" 20250103B")]);
     assert_eq!(ask(&mut driver, b"  20250103"), earlier);
     assert_eq!(ask(&mut driver, b" 20250103C"), unavailable);
-    driver.tell(&[close_day(), open(20_250_106, b"  20250106")]);
+    driver.send(&[close_day(), open(20_250_106, b"  20250106")]);
     assert_eq!(ask(&mut driver, b" 20250103B"), earlier);
     for name in [b" 20250106B", b" 20250103A", b"20250103BC"] {
         assert_eq!(ask(&mut driver, name), unavailable, "{name:?}");
     }
 }
 
-/// Story: a client that was disconnected at midnight asked for the day before, and was refused like a stranger. It
-/// could never get the messages that it had missed.
+/// Regression: a client that was disconnected at midnight requested the previous day and was
+/// rejected as if that day had never existed. It could not retrieve the messages that it had
+/// missed.
 #[test]
 fn an_earlier_day_is_distinguished_from_one_that_never_existed() {
     let mut driver = venue();
-    driver.tell(&[close_day(), open_day(20_250_103)]);
+    driver.send(&[close_day(), open_day(20_250_103)]);
     let mut ask = |user: &[u8; 6], name: &[u8; 10]| {
         let mut named = login(1, user, 1);
         let Request::Login(body) = &mut named.request else {
-            unreachable!("a login was made");
+            unreachable!("the command is a login");
         };
         body.requested_session = *name;
-        rejected(&driver.tell(&[named]))
+        rejected(&driver.send(&[named]))
     };
     let earlier = LoginRejectReason::EarlierSession;
     let unavailable = LoginRejectReason::SessionNotAvailable;
@@ -337,30 +343,31 @@ fn an_earlier_day_is_distinguished_from_one_that_never_existed() {
         ask(&USERS[1], b"  20250101"),
         LoginRejectReason::NotAuthorized
     );
-    // It is no connection of the session's: the live one, its orders and its epoch stay.
+    // This does not become the session's connection: the live connection, its orders and its epoch
+    // are unaffected.
     assert_eq!(driver.machine.session(SessionId(1)).unwrap().epoch.0, 1);
-    // The session is given to somebody else: the streams of the user before are not his to read.
-    driver.tell(&[define_session(1, 1, b"DORA  ")]);
+    // After a reassignment, the new user must not read the previous user's streams.
+    driver.send(&[define_session(1, 1, b"DORA  ")]);
     let mut ask = |name: &[u8; 10]| {
         let mut named = login(1, b"DORA  ", 1);
         let Request::Login(body) = &mut named.request else {
-            unreachable!("a login was made");
+            unreachable!("the command is a login");
         };
         body.requested_session = *name;
-        rejected(&driver.tell(&[named]))
+        rejected(&driver.send(&[named]))
     };
     assert_eq!(ask(b"  20250101"), unavailable);
-    driver.tell(&[close_day(), open_day(20_250_106)]);
+    driver.send(&[close_day(), open_day(20_250_106)]);
     let mut named = login(1, b"DORA  ", 1);
     let Request::Login(body) = &mut named.request else {
-        unreachable!("a login was made");
+        unreachable!("the command is a login");
     };
     body.requested_session = *b"  20250103";
-    assert_eq!(rejected(&driver.tell(&[named.clone()])), unavailable);
-    driver.tell(&[close_day(), open_day(20_250_107)]);
+    assert_eq!(rejected(&driver.send(&[named.clone()])), unavailable);
+    driver.send(&[close_day(), open_day(20_250_107)]);
     let Request::Login(body) = &mut named.request else {
-        unreachable!("a login was made");
+        unreachable!("the command is a login");
     };
     body.requested_session = *b"  20250106";
-    assert_eq!(rejected(&driver.tell(&[named])), earlier);
+    assert_eq!(rejected(&driver.send(&[named])), earlier);
 }

@@ -1,4 +1,4 @@
-//! Bounds, batches and records in a log: which errors stop the node, and which do not.
+//! Capacity limits, batches and records in a log: which errors stop the node and which do not.
 
 use crate::common::*;
 use lockstep_core::{ApplyError, Capacity, StateMachine};
@@ -7,7 +7,7 @@ use lockstep_record::event::*;
 use lockstep_record::*;
 
 #[test]
-fn bounds_beyond_the_node_stop_it() {
+fn limits_above_node_capacity_stop_the_node() {
     let capacity = Capacity {
         open_orders_max: 63,
         ..Capacity::default()
@@ -26,37 +26,37 @@ fn bounds_beyond_the_node_stop_it() {
         held: 63,
     };
     assert_eq!(error, wanted);
-    // The state is not to be used any more.
+    // The state must not be used after the error.
     let again = driver.try_apply(BatchKind::Commands, &Records::default());
     assert_eq!(again.unwrap_err(), ApplyError::Stopped);
 }
 
 #[test]
-fn raised_bounds_keep_what_is_there() {
+fn raising_limits_preserves_state() {
     let mut driver = venue();
     let commands: Vec<_> = (1..=64)
         .map(|n| command(1, 1, enter(n, b'B', n, 10_000 + u64::from(n % 20) * 100)))
         .collect();
-    driver.tell(&commands);
+    driver.send(&commands);
     let orders: Vec<_> = driver
         .machine
         .book_orders(InstrumentId(1), Side::Buy)
         .collect();
     assert_eq!(orders.len(), 64);
-    let said = driver.tell(&[command(1, 1, enter(65, b'B', 1, 10_000))]);
-    assert_eq!(lines(&said), ["1: rejected #65 0x0F"]);
-    driver.tell(&[bounds(1_000, 100)]);
+    let output = driver.send(&[command(1, 1, enter(65, b'B', 1, 10_000))]);
+    assert_eq!(lines(&output), ["1: rejected #65 0x0F"]);
+    driver.send(&[bounds(1_000, 100)]);
     assert!(
         driver
             .machine
             .book_orders(InstrumentId(1), Side::Buy)
             .eq(orders)
     );
-    let said = driver.tell(&[
+    let output = driver.send(&[
         command(1, 1, enter(66, b'B', 1, 10_000)),
         command(1, 1, cancel(3, 0)),
     ]);
-    assert_eq!(lines(&said)[1], "1: canceled #3 3 U");
+    assert_eq!(lines(&output)[1], "1: canceled #3 3 U");
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn batches_must_continue_the_log() {
         ("has term", |b| b.term.0 = 0),
         ("has time", |b| b.timestamp.0 -= 1),
     ];
-    for (what, change) in cases {
+    for (expected, change) in cases {
         let mut driver = venue();
         let mut batch = good(&mut driver);
         change(&mut batch);
@@ -81,7 +81,7 @@ fn batches_must_continue_the_log() {
             .to_string();
         // u32::MAX records in no bytes: the first is missing.
         let short = batch.record_count != 0 && error.contains("record 13");
-        assert!(error.contains(what) || short, "{what}: {error}");
+        assert!(error.contains(expected) || short, "{expected}: {error}");
     }
 }
 
@@ -129,7 +129,7 @@ fn unknown_records_follow_their_policy() {
         halted(68, 9, 32),
         ApplyError::HaltPolicy { version: 9, .. }
     ));
-    // A known kind and version with another body is damage, not evolution.
+    // A known kind and version with a different body is corruption, not schema evolution.
     assert!(matches!(
         halted(68, 1, 40),
         ApplyError::BodyLength { length: 40, .. }
@@ -142,8 +142,8 @@ fn unknown_records_follow_their_policy() {
     assert!(matches!(error, ApplyError::HaltPart { tag: 500, .. }));
 }
 
-/// Story: a leader with a newer release wrote requests of a new kind, which asked for a reject. The client waited for an
-/// answer for ever.
+/// Regression: a leader with a newer release wrote requests of a new kind with the reject policy.
+/// The client never received a response.
 #[test]
 fn requests_of_an_unknown_kind_are_rejected_by_their_number() {
     let mut driver = venue();
@@ -157,29 +157,29 @@ fn requests_of_an_unknown_kind_are_rejected_by_their_number() {
         });
         records
     };
-    let mut tell = |records: &Records| {
-        let said = driver.try_apply(BatchKind::Commands, records).unwrap();
-        lines(&said)
+    let mut send = |records: &Records| {
+        let output = driver.try_apply(BatchKind::Commands, records).unwrap();
+        lines(&output)
     };
     let request = command(1, 1, cancel(5, 0));
     let on_channel = request.clone().option(PartTag::USER_REF_IDX, [4]);
-    assert_eq!(tell(&of_kind(40, request.clone())), ["1: rejected #5 0x0F"]);
-    // The number is used up, and the same request sent again gets no second answer.
-    assert!(tell(&of_kind(40, request)).is_empty());
-    assert_eq!(tell(&of_kind(40, on_channel)), ["1: rejected #5/4 0x0F"]);
+    assert_eq!(send(&of_kind(40, request.clone())), ["1: rejected #5 0x0F"]);
+    // The number is consumed, so a resubmission gets no second response.
+    assert!(send(&of_kind(40, request)).is_empty());
+    assert_eq!(send(&of_kind(40, on_channel)), ["1: rejected #5/4 0x0F"]);
     let of_old_connection = command(1, 0, cancel(6, 0));
-    assert!(tell(&of_kind(40, of_old_connection)).is_empty());
-    // A newer version of a known kind has its number at the known place.
+    assert!(send(&of_kind(40, of_old_connection)).is_empty());
+    // A newer version of a known kind has its number at the known offset.
     let mut newer = Records::default();
     command(2, 1, enter(9, b'B', 1, 10_000)).with_bytes(|bytes| {
         let mut bytes = bytes.to_vec();
         bytes[6] = 2;
         newer.push(&bytes);
     });
-    assert_eq!(tell(&newer), ["2: rejected #9 0x0F"]);
+    assert_eq!(send(&newer), ["2: rejected #9 0x0F"]);
     let command = close_day().option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
     assert_eq!(
-        tell(&of_kind(4_000, command)),
+        send(&of_kind(4_000, command)),
         ["-: operator's request 7: Some(UnknownKind)"]
     );
 }

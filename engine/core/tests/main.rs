@@ -1,8 +1,8 @@
-//! Tests the state machine from outside: commands in, events out.
+//! Black-box tests of the state machine: commands in, events out.
 //!
-//! All files form one program, which is built and linked once: `cargo test --workspace --test machine -- auctions::`
-//! runs the tests of one file. Only `scale.rs` and `work.rs` are programs of their own, because they measure their
-//! whole process.
+//! All files form one test binary, which is built and linked once:
+//! `cargo test --workspace --test machine -- auctions::` runs the tests of one file. `scale.rs` and
+//! `work.rs` are separate binaries, because they measure their whole process.
 
 mod common;
 
@@ -19,10 +19,10 @@ mod features;
 mod guards;
 mod lifecycle;
 mod log;
-mod members;
+mod membership;
 mod migration;
 mod notional;
-mod operator_answers;
+mod operator_results;
 mod rejects;
 mod released;
 mod risk;

@@ -1,4 +1,5 @@
-//! The migration of live orders: they get a new field while the venue trades, and nobody can see how far it is.
+//! Online migration of live orders: they get a new field while the venue trades, and the progress
+//! is not observable.
 
 use crate::common::*;
 use lockstep_record::PartTag;
@@ -6,7 +7,7 @@ use lockstep_record::batch::BatchKind;
 use std::time::{Duration, Instant};
 
 const FEATURE: &str = "reduced_percent_min";
-/// More than a step of the sweep has, so that it needs several batches.
+/// More than one slice of the sweep, so that it needs several batches.
 const ORDERS: u32 = 9_000;
 
 /// A venue with many resting orders of 100 shares.
@@ -16,20 +17,21 @@ fn busy_venue() -> Driver {
         if let Request::SetBounds(body) = &mut command.request {
             (body.open_orders_max, body.price_levels_max) = (20_000, 100);
         }
-        driver.tell(&[command]);
+        driver.send(&[command]);
     }
     let order = |number| command(1, 1, enter(number, b'B', 100, 10_000));
-    driver.tell(&(1..=ORDERS).map(order).collect::<Vec<_>>());
-    let said = driver.tell(&one_of_each_kind());
-    assert_eq!(said.len(), KINDS as usize, "{:?}", lines(&said));
+    driver.send(&(1..=ORDERS).map(order).collect::<Vec<_>>());
+    let output = driver.send(&one_of_each_kind());
+    assert_eq!(output.len(), KINDS as usize, "{:?}", lines(&output));
     // Some orders are partly filled.
-    driver.tell(&[command(2, 1, enter(9_000, b'S', 130, 10_000))]);
+    driver.send(&[command(2, 1, enter(9_000, b'S', 130, 10_000))]);
     driver
 }
 
 const KINDS: u32 = 8;
 
-/// Story: an upgrade crashed only where transfers were pending (tigerbeetle#3808). So there is every kind of live order.
+/// Creates every kind of live order. In another system, an upgrade crashed only where transfers
+/// were pending (tigerbeetle#3808).
 fn one_of_each_kind() -> Vec<Command> {
     let order = |number: u32, change: fn(&mut lockstep_record::command::EnterOrder)| {
         let mut body = enter(number, b'S', 100, 20_000);
@@ -53,10 +55,10 @@ fn one_of_each_kind() -> Vec<Command> {
     ]
 }
 
-/// Goes to the time of the planned activation, which the next batch carries out.
+/// Advances to the time of the planned activation, which the next batch applies.
 fn wait_for_activation(driver: &mut Driver) {
     while driver.machine.is_migrating() {
-        driver.tell(&[]);
+        driver.send(&[]);
     }
     let at = driver.machine.next_deadline().unwrap();
     driver.timestamp = at.0 - 1;
@@ -80,25 +82,26 @@ fn trade(at: u32) -> Vec<Command> {
     commands
 }
 
-/// Story: a node that started from a snapshot had missed an initialisation, and differed at the next upgrade
-/// (greenfield-cosmos-sdk#391). And a sweep in another order gave other hashes (cosmos-sdk#10189).
+/// Scenario: a node that started from a snapshot missed an initialisation and diverged at the next
+/// upgrade (greenfield-cosmos-sdk#391). A different sweep order produced different hashes
+/// (cosmos-sdk#10189).
 #[test]
-fn a_start_from_a_snapshot_at_every_batch_of_a_migration_ends_equal() {
+fn restart_at_any_batch_of_a_migration_converges() {
     let mut driver = busy_venue();
-    driver.tell(&[activate(FEATURE, 40)]);
+    driver.send(&[activate(FEATURE, 40)]);
     let mut started = vec![driver.copy()];
     wait_for_activation(&mut driver);
     let (timestamp, index) = (driver.timestamp, driver.index);
-    // The copy has made no batches while the memory was taken.
+    // The copy applied no batches while the memory was being allocated.
     while started[0].index < index {
-        started[0].tell(&[]);
+        started[0].send(&[]);
     }
     started[0].timestamp = timestamp;
     let mut batches = 0;
     for at in 0.. {
-        let said = driver.tell(&trade(at));
+        let output = driver.send(&trade(at));
         for other in &mut started {
-            assert_eq!(other.tell(&trade(at)), said);
+            assert_eq!(other.send(&trade(at)), output);
         }
         if !driver.machine.is_migrating() {
             break;
@@ -107,7 +110,7 @@ fn a_start_from_a_snapshot_at_every_batch_of_a_migration_ends_equal() {
         started.push(driver.copy());
     }
     assert!(batches >= 3, "the sweep had only {batches} batches");
-    // Another activation after a revert, with a start in between.
+    // Another activation after a revert, with a restart in between.
     let more = [
         &[revert(FEATURE)][..],
         &trade(50),
@@ -115,29 +118,29 @@ fn a_start_from_a_snapshot_at_every_batch_of_a_migration_ends_equal() {
         &trade(60),
     ];
     for commands in more {
-        let said = driver.tell(commands);
+        let output = driver.send(commands);
         for other in &mut started {
-            assert_eq!(other.tell(commands), said);
+            assert_eq!(other.send(commands), output);
         }
     }
     let until = driver.timestamp + 300_000_000;
     driver.timestamp = until;
-    let said = driver.tell(&trade(70));
+    let output = driver.send(&trade(70));
     for other in &mut started {
         other.timestamp = until;
-        assert_eq!(other.tell(&trade(70)), said);
+        assert_eq!(other.send(&trade(70)), output);
         assert_eq!(other.machine.state_hash(), driver.machine.state_hash());
         assert_eq!(other.machine.digest(), driver.machine.digest());
     }
 }
 
 #[test]
-fn a_revert_at_any_time_leaves_the_state_as_if_nothing_had_been() {
+fn revert_during_migration_restores_the_original_state() {
     let (mut changed, mut same) = (busy_venue(), busy_venue());
     let firm = || define_firm(1, b"ACME");
     let both = |changed: &mut Driver, same: &mut Driver, command: Command| {
-        changed.tell(&[command]);
-        same.tell(&[firm()]);
+        changed.send(&[command]);
+        same.send(&[firm()]);
         same.timestamp = changed.timestamp;
     };
     // Before the activation, after it, and in the middle of the sweep.
@@ -146,10 +149,10 @@ fn a_revert_at_any_time_leaves_the_state_as_if_nothing_had_been() {
         both(&mut changed, &mut same, activate(FEATURE, 50));
         if let Some(batches) = batches {
             wait_for_activation(&mut changed);
-            changed.tell(&[]);
+            changed.send(&[]);
             assert_ne!(changed.machine.features().reduced_percent_min, 0);
             for _ in 0..batches {
-                changed.tell(&[]);
+                changed.send(&[]);
             }
             assert!(changed.machine.is_migrating());
         }
@@ -161,25 +164,25 @@ fn a_revert_at_any_time_leaves_the_state_as_if_nothing_had_been() {
     }
 }
 
-/// An order that is touched before the sweep reaches it is migrated first: its first quantity is the one before the
-/// reduction.
+/// An order that is modified before the sweep reaches it is migrated first: its initial quantity is
+/// the one before the reduction.
 #[test]
 fn a_client_cannot_reduce_an_order_too_far() {
     let mut driver = busy_venue();
     let (last, reduced) = (ORDERS, ORDERS - 1);
-    driver.tell(&[command(1, 1, cancel(reduced, 60)), activate(FEATURE, 50)]);
+    driver.send(&[command(1, 1, cancel(reduced, 60)), activate(FEATURE, 50)]);
     wait_for_activation(&mut driver);
-    let said = driver.tell(&[
+    let output = driver.send(&[
         command(1, 1, cancel(last, 60)),
         command(1, 1, cancel(last, 50)),
         command(1, 1, cancel(last, 49)),
-        // It had 60 shares at the activation.
+        // Its quantity was 60 at the activation.
         command(1, 1, cancel(reduced, 30)),
         command(1, 1, modify(reduced, b'B', 29)),
     ]);
     assert!(driver.machine.is_migrating());
     assert_eq!(
-        lines(&said),
+        lines(&output),
         [
             "-: feature 7: 0 -> 50 A",
             "1: canceled #9000 40 U",
@@ -191,10 +194,10 @@ fn a_client_cannot_reduce_an_order_too_far() {
     );
 }
 
-/// Measures how long the migration of a million live orders keeps the venue from its work. The least of several rounds
-/// counts for each batch, because another process may interrupt one of them.
+/// Measures how long the migration of a million live orders blocks the engine. Each batch's time is
+/// the minimum of several rounds, because another process may preempt one of them.
 #[test]
-#[ignore = "measures, and needs 300 MB"]
+#[ignore = "benchmark; needs 300 MB"]
 fn a_million_orders_are_migrated_in_short_batches() {
     const MILLION: u32 = 1_000_000;
     let mut least: Vec<Duration> = Vec::new();
@@ -205,7 +208,7 @@ fn a_million_orders_are_migrated_in_short_batches() {
             if let Request::SetBounds(body) = &mut command.request {
                 (body.open_orders_max, body.price_levels_max) = (MILLION, 100);
             }
-            driver.tell(&[command]);
+            driver.send(&[command]);
         }
         for from in (1..=MILLION).step_by(1_000) {
             let mut records = Records::default();
@@ -248,7 +251,7 @@ fn a_million_orders_are_migrated_in_short_batches() {
     let longest = least.iter().max().unwrap();
     let total: Duration = least.iter().sum();
     println!(
-        "{} batches, the longest {longest:?}, all together {total:?}; the first with memory {first_memory:?}",
+        "{} batches, longest {longest:?}, total {total:?}; first with allocation {first_memory:?}",
         least.len()
     );
 }

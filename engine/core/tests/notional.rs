@@ -1,7 +1,8 @@
-//! Notional limits bound what executes.
+//! Notional limits cap the executed value.
 //!
-//! Story: a sell was valued at its limit price, so 1,000 at 0.01 traded 95,000,000 under a limit of 100,000. A market
-//! order was valued at the highest price, so a buy worth 3,000 was rejected.
+//! Regression: a sell was valued at its limit price, so 1,000 at 0.01 traded 95,000,000 under a
+//! limit of 100,000. A market order was valued at the maximum price, so a buy worth 3,000 was
+//! rejected.
 
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::Fault;
@@ -32,13 +33,13 @@ fn limits(scope: u8, id: u32, (order_notional_max, open_notional_max): (u64, u64
     })
 }
 
-/// Runs a scenario under each kind of notional limit. Session 1 may trade 100,000: 10 at 10,000. The scenario gets the
-/// reason of a reject.
+/// Runs a scenario under each kind of notional limit. Session 1 may trade 100,000: 10 at 10,000.
+/// The scenario receives the expected reject reason.
 fn under_each_limit(scenario: impl Fn(&mut Driver, &str)) {
     for scope in [b'S', b'F'] {
         for (values, reason) in [((100_000, 0), "0x30"), ((0, 100_000), "0x1F")] {
             let mut driver = venue();
-            driver.tell(&[limits(scope, 1, values)]);
+            driver.send(&[limits(scope, 1, values)]);
             scenario(&mut driver, reason);
         }
     }
@@ -56,10 +57,10 @@ fn hidden(session: u32, number: u32, side: u8, quantity: u32, price: u64) -> Com
     command(session, 1, body)
 }
 
-/// What session 1 is sent, without Accepted, Priority Update and the numbers of matches.
+/// The messages to session 1, without Accepted, Priority Update and match numbers.
 fn outcome(driver: &mut Driver, commands: &[Command]) -> Vec<String> {
-    let said = lines(&driver.tell(commands));
-    let own = said.iter().filter_map(|line| line.strip_prefix("1: "));
+    let output = lines(&driver.send(commands));
+    let own = output.iter().filter_map(|line| line.strip_prefix("1: "));
     own.filter(|line| !line.starts_with("accepted") && !line.starts_with("active"))
         .map(|line| line.split(" match").next().unwrap().to_owned())
         .collect()
@@ -68,10 +69,10 @@ fn outcome(driver: &mut Driver, commands: &[Command]) -> Vec<String> {
 #[test]
 fn o25_a_sell_is_valued_at_the_bid() {
     under_each_limit(|driver, reason| {
-        driver.tell(&[order(2, 1, b'B', 100, 10_000)]);
+        driver.send(&[order(2, 1, b'B', 100, 10_000)]);
         for (number, price) in [(1, 100), (2, MARKET)] {
-            let said = outcome(driver, &[order(1, number, b'S', 11, price)]);
-            assert_eq!(said, [format!("rejected #{number} {reason}")]);
+            let output = outcome(driver, &[order(1, number, b'S', 11, price)]);
+            assert_eq!(output, [format!("rejected #{number} {reason}")]);
         }
         let replaced = [
             order(1, 3, b'S', 1, 20_000),
@@ -81,8 +82,8 @@ fn o25_a_sell_is_valued_at_the_bid() {
             outcome(driver, &replaced),
             [format!("rejected #4 {reason}")]
         );
-        let said = outcome(driver, &[command(1, 1, replace(3, 5, 10, 100))]);
-        assert_eq!(said[1..], ["executed #5 10 @10000 R"]);
+        let output = outcome(driver, &[command(1, 1, replace(3, 5, 10, 100))]);
+        assert_eq!(output[1..], ["executed #5 10 @10000 R"]);
     });
 }
 
@@ -97,9 +98,9 @@ fn a_sell_does_not_trade_with_a_hidden_bid_above_its_cap() {
 #[test]
 fn o26_a_market_buy_trades_up_to_its_cap() {
     under_each_limit(|driver, _| {
-        driver.tell(&[order(2, 1, b'S', 5, 9_000), order(2, 2, b'S', 50, 10_100)]);
-        let said = outcome(driver, &[order(1, 1, b'B', 1, MARKET)]);
-        assert_eq!(said, ["executed #1 1 @9000 R"]);
+        driver.send(&[order(2, 1, b'S', 5, 9_000), order(2, 2, b'S', 50, 10_100)]);
+        let output = outcome(driver, &[order(1, 1, b'B', 1, MARKET)]);
+        assert_eq!(output, ["executed #1 1 @9000 R"]);
         let fill_or_kill = EnterOrder {
             time_in_force: b'3',
             ..enter(2, b'B', 10, MARKET)
@@ -107,8 +108,8 @@ fn o26_a_market_buy_trades_up_to_its_cap() {
         let fill_or_kill =
             command(1, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 10u32.to_le_bytes());
         assert_eq!(outcome(driver, &[fill_or_kill]), ["canceled #2 10 I"]);
-        let said = outcome(driver, &[order(1, 3, b'B', 10, MARKET)]);
-        assert_eq!(said, ["executed #3 4 @9000 R", "canceled #3 6 N"]);
+        let output = outcome(driver, &[order(1, 3, b'B', 10, MARKET)]);
+        assert_eq!(output, ["executed #3 4 @9000 R", "canceled #3 6 N"]);
     });
 }
 
@@ -136,12 +137,12 @@ fn a_stop_is_valued_at_its_trigger_and_checked_again_when_it_acts() {
 fn a_pegged_order_that_rose_above_its_cap_is_cancelled_and_fills_no_minimum() {
     under_each_limit(|driver, _| {
         let peg = hidden(1, 1, b'S', 10, 100).option(PartTag::PRICE_TYPE, "M");
-        driver.tell(&[
+        driver.send(&[
             order(2, 1, b'B', 1, 9_000),
             order(2, 2, b'S', 1, 31_000),
             peg,
         ]);
-        driver.tell(&[hidden(2, 3, b'S', 1, 19_000)]);
+        driver.send(&[hidden(2, 3, b'S', 1, 19_000)]);
         let fill_or_kill = EnterOrder {
             time_in_force: b'3',
             ..enter(1, b'B', 5, 20_000)
@@ -149,7 +150,7 @@ fn a_pegged_order_that_rose_above_its_cap_is_cancelled_and_fills_no_minimum() {
         let fill_or_kill =
             command(3, 1, fill_or_kill).option(PartTag::MIN_QUANTITY, 5u32.to_le_bytes());
         assert_eq!(
-            lines(&driver.tell(&[fill_or_kill]))[1..],
+            lines(&driver.send(&[fill_or_kill]))[1..],
             ["3: canceled #1 5 I"]
         );
         assert_eq!(
@@ -162,7 +163,7 @@ fn a_pegged_order_that_rose_above_its_cap_is_cancelled_and_fills_no_minimum() {
 #[test]
 fn a_post_only_sell_is_not_repriced_above_its_cap() {
     under_each_limit(|driver, _| {
-        driver.tell(&[
+        driver.send(&[
             activate("post_only_reprice", 1),
             order(2, 1, b'B', 1, 10_000),
         ]);
@@ -174,23 +175,23 @@ fn a_post_only_sell_is_not_repriced_above_its_cap() {
 #[test]
 fn the_orders_of_an_auction_must_fit_the_open_notional_together() {
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         limits(b'F', 1, (0, 100_000)),
         set_state(1, b'H'),
         set_state(1, b'P'),
     ]);
-    driver.tell(&[
+    driver.send(&[
         order(1, 1, b'S', 6, 100),
         order(1, 2, b'S', 6, 100),
         order(2, 1, b'B', 100, 10_000),
     ]);
-    let said = outcome(&mut driver, &[set_state(1, b'T')]);
-    assert_eq!(said, ["canceled #2 6 N", "executed #1 6 @10000 O"]);
+    let output = outcome(&mut driver, &[set_state(1, b'T')]);
+    assert_eq!(output, ["canceled #2 6 N", "executed #1 6 @10000 O"]);
 }
 
 /// Each cancel raises the price above the cap of one more order. Without the doubling, this takes a round per order.
 #[test]
-fn a_chain_of_cancels_in_an_auction_is_cut_short() {
+fn auction_cancel_chain_takes_few_rounds() {
     let mut pair = Pair::new(Fault::None, (200, 100), 7);
     let mut commands = vec![
         limits(b'S', 1, (1_000_000, 0)),
@@ -211,29 +212,31 @@ fn a_chain_of_cancels_in_an_auction_is_cut_short() {
     ]);
     commands.extend([order(1, 21, b'S', 1, 100), order(1, 22, b'S', 50, 100)]);
     for command in &commands {
-        pair.tell(command).unwrap();
+        pair.send(command).unwrap();
     }
     pair.events = Some(Vec::new());
-    pair.tell(&set_state(1, b'T')).unwrap();
-    let said = lines(&pair.events.unwrap());
-    let cancelled = said.iter().filter(|line| line.ends_with(" N"));
-    assert_eq!(cancelled.count(), 21, "{said:#?}");
+    pair.send(&set_state(1, b'T')).unwrap();
+    let output = lines(&pair.events.unwrap());
+    let cancelled = output.iter().filter(|line| line.ends_with(" N"));
+    assert_eq!(cancelled.count(), 21, "{output:#?}");
     assert!(
-        said.iter()
+        output
+            .iter()
             .any(|line| line.starts_with("1: executed #21 1 "))
     );
 }
 
-/// The limits of the random streams: about 30 and 90 at their usual prices.
+/// The limits for the random streams: quantities of about 30 and 90 at their usual prices.
 const ORDER_MAX: u64 = 3_050_000;
 const OPEN_MAX: u64 = 9_000_000;
 
-/// Plays random steps, with many market orders and sells far below the bids, under limits of each session (`S`) or firm
-/// (`F`). Compares with the naive venue, and sums the executions. Returns the number of cancels for a notional limit.
+/// Applies random steps, with many market orders and sells far below the bids, under per-session
+/// (`S`) or per-firm (`F`) limits. Compares with the oracle and sums the executions. Returns the
+/// number of cancels for a notional limit.
 fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usize, String> {
     let mut pair = Pair::new(Fault::None, (BOUNDS[1].0, 60), steps[0].pick % 14);
     for id in 1..=3 {
-        pair.tell(&limits(scope, id, enforced))?;
+        pair.send(&limits(scope, id, enforced))?;
     }
     let (mut by_order, mut cancels) = (BTreeMap::new(), 0);
     for step in steps {
@@ -241,7 +244,7 @@ fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usi
         pair.pass_time(step)?;
         let mut command = step.command_of(&pair.oracle, mix);
         match &mut command.request {
-            // The property needs limits that stay, and that cover every firm.
+            // The property requires constant limits that cover every firm.
             Request::SetLimits(_) | Request::DefineFirm(_) => {}
             request => {
                 let price = if step.side >= 4 && step.price % 2 == 0 {
@@ -254,30 +257,32 @@ fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usi
                     Request::ReplaceOrder(body) if step.price < 6 => body.price = price,
                     _ => {}
                 }
-                pair.tell(&command)?;
+                pair.send(&command)?;
             }
         }
         let mut in_auction = BTreeMap::new();
-        for said in pair.events.take().unwrap() {
-            let (session, what) = match said {
-                Said::Event { session, what, .. } => (session, what),
-                Said::Control(Control::Uncrossed { .. }) => {
+        for output in pair.events.take().unwrap() {
+            let (session, message) = match output {
+                Output::Event {
+                    session, message, ..
+                } => (session, message),
+                Output::Control(Control::Uncrossed { .. }) => {
                     in_auction.clear();
                     continue;
                 }
-                Said::Control(_) => continue,
+                Output::Control(_) => continue,
             };
-            let executed = match what {
-                What::Accepted(terms) | What::Replaced(_, terms) => {
+            let executed = match message {
+                Message::Accepted(terms) | Message::Replaced(_, terms) => {
                     by_order.remove(&(session, terms.user_ref.index, terms.user_ref.number));
                     continue;
                 }
-                What::Executed(executed) => executed,
-                What::ExecutedWith(with) => with.executed,
+                Message::Executed(executed) => executed,
+                Message::ExecutedWith(with) => with.executed,
                 other => {
                     let reason = CancelReason::NotionalLimit;
                     cancels +=
-                        usize::from(matches!(other, What::Canceled(c) if c.reason == reason));
+                        usize::from(matches!(other, Message::Canceled(c) if c.reason == reason));
                     continue;
                 }
             };
@@ -316,7 +321,13 @@ fn play(steps: &[Step], mix: Mix, scope: u8, enforced: (u64, u64)) -> Result<usi
 fn executed_notional_never_exceeds_the_limit() {
     let mut runner = TestRunner::deterministic();
     let streams = proptest::collection::vec(step(), 400);
-    for mix in [Mix::All, Mix::Stops, Mix::Auctions, Mix::Shares, Mix::Pegs] {
+    for mix in [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ] {
         let (mut cancels, mut violations) = (0, 0);
         for stream in 0..40 {
             let steps = streams.new_tree(&mut runner).unwrap().current();
@@ -324,7 +335,7 @@ fn executed_notional_never_exceeds_the_limit() {
             let played = play(&steps, mix, scope, (ORDER_MAX, OPEN_MAX));
             cancels += played.unwrap_or_else(|error| panic!("{mix:?} {stream}: {error}"));
             if violations == 0 {
-                // The check can fail: it does if the venue enforces higher limits.
+                // Negative control: the check fails if the venue enforces higher limits.
                 let played = play(&steps, mix, scope, (2 * ORDER_MAX, 2 * OPEN_MAX));
                 violations +=
                     usize::from(played.is_err_and(|error| error.starts_with("over the limit")));
@@ -335,7 +346,8 @@ fn executed_notional_never_exceeds_the_limit() {
     }
 }
 
-/// Story: the check of an auction visited every sell twice without an event, so the node took the engine for hung.
+/// Regression: an auction's notional check visited every sell twice without an event, so the node
+/// considered the engine hung.
 #[test]
 fn the_check_of_an_auction_reports_progress() {
     #[derive(Default)]
@@ -349,14 +361,14 @@ fn the_check_of_an_auction_reports_progress() {
     }
     const SELLS: u32 = 10;
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         limits(b'F', 1, (0, 1_000_000)),
         set_state(1, b'H'),
         set_state(1, b'P'),
         order(2, 1, b'B', 100, 10_000),
     ]);
     for number in 1..=SELLS {
-        driver.tell(&[order(1, number, b'S', 1, 100)]);
+        driver.send(&[order(1, number, b'S', 1, 100)]);
     }
     let mut records = Records::default();
     set_state(1, b'T').write(&mut records);

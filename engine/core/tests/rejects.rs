@@ -1,7 +1,7 @@
-//! The checks of a new order, one row each, in their order.
+//! The checks of a new order, one row each, in evaluation order.
 //!
-//! One test breaks a single rule for each row. A second test breaks two neighbouring rules at once, and expects the
-//! reason of the earlier one.
+//! One test violates a single rule for each row. A second test violates two adjacent rules at once
+//! and expects the reason of the earlier one.
 
 use crate::common::*;
 use lockstep_record::command::EnterOrder;
@@ -21,7 +21,7 @@ fn add(command: &mut Command, tag: PartTag, value: impl AsRef<[u8]>) {
     *command = command.clone().option(tag, value);
 }
 
-/// Name, reason, and a change that breaks the rule. The rows are in the order of the checks.
+/// Name, reason, and a change that violates the rule. The rows are in evaluation order.
 const ROWS: &[(&str, u16, Break)] = &[
     ("closed instrument", 0x02, |c| body(c).symbol = *b"CLOSED  "),
     ("session's entry disabled", 0x0F, |c| c.session = 3),
@@ -38,7 +38,7 @@ const ROWS: &[(&str, u16, Break)] = &[
     ("side as an option of an entry", 0x0F, |c| {
         add(c, PartTag::SIDE, "B")
     }),
-    ("stop kind that nobody knows", 0x0F, |c| {
+    ("unknown stop kind", 0x0F, |c| {
         add(c, PartTag::STOP_KIND, "X")
     }),
     ("firm not authorized", 0x0C, |c| {
@@ -63,7 +63,7 @@ const ROWS: &[(&str, u16, Break)] = &[
         body(c).time_in_force = b'6';
         add(c, PartTag::EXPIRE_TIME, 86_400u32.to_le_bytes());
     }),
-    ("expiry that has passed", 0x0F, |c| {
+    ("expiry in the past", 0x0F, |c| {
         body(c).time_in_force = b'6';
         add(c, PartTag::EXPIRE_DATE_TIME, 1u64.to_le_bytes());
     }),
@@ -73,7 +73,7 @@ const ROWS: &[(&str, u16, Break)] = &[
     ("max floor off lot", 0x04, |c| {
         add(c, PartTag::MAX_FLOOR, 15u32.to_le_bytes())
     }),
-    ("max floor that would be displayed too often", 0x04, |c| {
+    ("max floor with too many refreshes", 0x04, |c| {
         body(c).quantity = 1_010;
         add(c, PartTag::MAX_FLOOR, 10u32.to_le_bytes());
     }),
@@ -85,11 +85,11 @@ const ROWS: &[(&str, u16, Break)] = &[
         add(c, PartTag::MAX_FLOOR, 10u32.to_le_bytes());
         add(c, PartTag::RANDOM_RESERVES, 10u32.to_le_bytes());
     }),
-    ("price type that there is not", 0x05, |c| {
+    ("unknown price type", 0x05, |c| {
         add(c, PartTag::PRICE_TYPE, "Q")
     }),
     ("displayed peg", 0x11, |c| add(c, PartTag::PRICE_TYPE, "P")),
-    ("peg offset of no peg", 0x11, |c| {
+    ("peg offset without a peg", 0x11, |c| {
         add(c, PartTag::PEG_OFFSET, 5i32.to_le_bytes())
     }),
     ("peg offset off tick", 0x11, |c| {
@@ -127,7 +127,7 @@ const ROWS: &[(&str, u16, Break)] = &[
     ("stop price too high", 0x1D, |c| {
         add(c, PartTag::STOP_PRICE, 2_000_000_000u64.to_le_bytes())
     }),
-    ("stop price of no stop", 0x1D, |c| {
+    ("stop price without a stop", 0x1D, |c| {
         add(c, PartTag::STOP_KIND, "N");
         add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
     }),
@@ -135,10 +135,10 @@ const ROWS: &[(&str, u16, Break)] = &[
         body(c).time_in_force = b'3';
         add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
     }),
-    ("trail offset of no trailing stop", 0x1D, |c| {
+    ("trail offset without a trailing stop", 0x1D, |c| {
         add(c, PartTag::TRAIL_OFFSET, 10i32.to_le_bytes())
     }),
-    ("trailing stop from nowhere", 0x1D, |c| {
+    ("trailing stop without a starting price", 0x1D, |c| {
         add(c, PartTag::STOP_KIND, "T");
         add(c, PartTag::TRAIL_OFFSET, 10i32.to_le_bytes());
     }),
@@ -146,7 +146,7 @@ const ROWS: &[(&str, u16, Break)] = &[
         add(c, PartTag::STOP_KIND, "T");
         add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
     }),
-    ("trail offset that is negative", 0x1D, |c| {
+    ("negative trail offset", 0x1D, |c| {
         add(c, PartTag::STOP_KIND, "T");
         add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
         add(c, PartTag::TRAIL_OFFSET, (-10i32).to_le_bytes());
@@ -156,16 +156,17 @@ const ROWS: &[(&str, u16, Break)] = &[
         add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
         add(c, PartTag::TRAIL_OFFSET, 11i32.to_le_bytes());
     }),
-    // In this test the venue has room for only one more order.
+    // In this test the venue has capacity for only one more order.
     ("engine full", 0x0F, |c| body(c).user_ref_num = 3),
 ];
 
-/// BBBB trades in ticks of 5 and lots of 10; session 3 may not enter; room for two orders.
+/// BBBB has tick size 5 and lot size 10; entry is disabled for session 3; the capacity is two
+/// orders.
 fn ready() -> Driver {
     let mut driver = Driver::default();
     let mut commands = small_venue();
     commands[0] = bounds(2, 2);
-    driver.tell(&commands);
+    driver.send(&commands);
     let closed = lockstep_record::command::DefineSession {
         session: 3,
         firm: 2,
@@ -174,7 +175,7 @@ fn ready() -> Driver {
         order_entry: 0,
         _reserved: [0; 8],
     };
-    driver.tell(&[
+    driver.send(&[
         operator(closed),
         define_instrument(3, b"CLOSED  ", 5, 10),
         set_state(3, b'C'),
@@ -191,11 +192,11 @@ fn good(number: u32) -> Command {
 }
 
 fn outcome(driver: &mut Driver, command: &Command) -> Option<RejectReason> {
-    let said = driver.tell(std::slice::from_ref(command));
-    match &said[..] {
+    let output = driver.send(std::slice::from_ref(command));
+    match &output[..] {
         [
-            Said::Event {
-                what: What::Rejected(rejected),
+            Output::Event {
+                message: Message::Rejected(rejected),
                 ..
             },
         ] => {
@@ -206,8 +207,8 @@ fn outcome(driver: &mut Driver, command: &Command) -> Option<RejectReason> {
             Some(rejected.reason)
         }
         [
-            Said::Event {
-                what: What::Accepted(_),
+            Output::Event {
+                message: Message::Accepted(_),
                 ..
             },
             ..,
@@ -233,7 +234,7 @@ fn each_check_rejects_with_its_reason_and_consumes_the_number() {
         let given = outcome(&mut driver, &command);
         assert_eq!(given.map(|given| given as u16), Some(*reason), "{name}");
         assert_eq!(
-            driver.tell(&[command.clone()]),
+            driver.send(&[command.clone()]),
             [],
             "{name}: the number is used"
         );
@@ -251,7 +252,7 @@ fn the_first_failing_check_decides() {
         let [(name, reason, first), (next, _, second)] = pair else {
             unreachable!()
         };
-        // If two rules need the same field, both cannot be broken at once.
+        // Two rules on the same field cannot be violated at once.
         let mut command = good(3);
         second(&mut command);
         let only_second = command.clone();
@@ -285,7 +286,7 @@ fn the_first_failing_check_decides() {
 #[test]
 fn an_order_that_violates_no_rule_is_accepted() {
     let variants: &[(&str, Break)] = &[
-        ("as it is", |_| {}),
+        ("unchanged", |_| {}),
         ("highest price", |c| body(c).price = 1_999_999_900),
         ("largest quantity in lots", |c| body(c).quantity = 999_990),
         ("attributable", |c| body(c).display = b'A'),
@@ -323,7 +324,7 @@ fn an_order_that_violates_no_rule_is_accepted() {
             add(c, PartTag::STOP_PRICE, 10_000u64.to_le_bytes());
             add(c, PartTag::TRAIL_OFFSET, 10i32.to_le_bytes());
         }),
-        ("a stop that is none", |c| {
+        ("stop options without a stop", |c| {
             add(c, PartTag::STOP_KIND, "N");
             add(c, PartTag::STOP_PRICE, [0; 8]);
             add(c, PartTag::TRAIL_OFFSET, [0; 4]);
@@ -343,9 +344,9 @@ fn an_order_that_violates_no_rule_is_accepted() {
     }
 }
 
-/// Orders that cannot rest need no room.
+/// Orders that cannot rest need no slot.
 #[test]
-fn a_full_engine_still_trades_what_does_not_rest() {
+fn full_engine_accepts_orders_that_cannot_rest() {
     let mut driver = ready();
     fill(&mut driver);
     let mut sell = good(3);
@@ -356,11 +357,11 @@ fn a_full_engine_still_trades_what_does_not_rest() {
 }
 
 #[test]
-fn a_full_ladder_takes_orders_at_the_prices_it_has() {
+fn full_ladder_accepts_orders_at_existing_prices() {
     let mut driver = Driver::default();
     let mut commands = small_venue();
     commands[0] = bounds(10, 1);
-    driver.tell(&commands);
+    driver.send(&commands);
     let at = |number, price| {
         let mut order = good(number);
         body(&mut order).price = price;
@@ -373,18 +374,19 @@ fn a_full_ladder_takes_orders_at_the_prices_it_has() {
     );
     assert_eq!(outcome(&mut driver, &at(3, 10_000)), None);
     // The original shares its level with another order: no level is freed for the new price.
-    let said = driver.tell(&[command(1, 1, replace(3, 4, 10, 10_005))]);
-    assert_eq!(said[0].to_string(), "1: rejected #4 0x0F");
-    // Alone on its level, it takes the level along.
-    driver.tell(&[command(1, 1, cancel(1, 0))]);
-    let said = driver.tell(&[command(1, 1, replace(3, 5, 10, 10_005))]);
+    let output = driver.send(&[command(1, 1, replace(3, 4, 10, 10_005))]);
+    assert_eq!(output[0].to_string(), "1: rejected #4 0x0F");
+    // It is alone on its level, so the replacement frees that level.
+    driver.send(&[command(1, 1, cancel(1, 0))]);
+    let output = driver.send(&[command(1, 1, replace(3, 5, 10, 10_005))]);
     assert_eq!(
-        said[0].to_string(),
+        output[0].to_string(),
         "1: replaced #3 by #5 B 10 BBBB @10005 tif 0 ref 3"
     );
 }
 
-/// Story: every price from 200,000 up meant "market". A sell at 250,000 filled at 95,000, and a buy at -5 at 3,000.
+/// Regression: every price from 200,000 up meant "market". A sell at 250,000 filled at 95,000, and
+/// a buy at -5 at 3,000.
 #[test]
 fn o21_only_two_prices_mean_market() {
     let minus_five = (-50_000i64).cast_unsigned();
@@ -402,7 +404,7 @@ fn o21_only_two_prices_mean_market() {
     ];
     for price in invalid {
         let mut driver = venue();
-        driver.tell(&[
+        driver.send(&[
             command(2, 1, enter(1, b'B', 10, 9_000)),
             command(2, 1, enter(2, b'S', 10, 11_000)),
         ]);
@@ -425,16 +427,16 @@ fn o21_only_two_prices_mean_market() {
                 .option(PartTag::STOP_PRICE, price.to_le_bytes()),
         ];
         for (number, order) in (1..).zip(orders) {
-            let said = lines(&driver.tell(&[order]));
-            assert_eq!(said, [format!("1: rejected #{number} 0x1D")], "{price}");
+            let output = lines(&driver.send(&[order]));
+            assert_eq!(output, [format!("1: rejected #{number} 0x1D")], "{price}");
         }
         // An invalid replacement cancels its original (row R3).
-        driver.tell(&[command(1, 1, enter(7, b'S', 1, 12_000))]);
-        let said = driver.tell(&[command(1, 1, replace(7, 8, 1, price))]);
-        assert_eq!(lines(&said), ["1: canceled #7 1 U"], "{price}");
+        driver.send(&[command(1, 1, enter(7, b'S', 1, 12_000))]);
+        let output = driver.send(&[command(1, 1, replace(7, 8, 1, price))]);
+        assert_eq!(lines(&output), ["1: canceled #7 1 U"], "{price}");
         for (number, market) in [(9, 2_000_000_000), (10, 0x7FFF_FFFF)] {
-            let said = lines(&driver.tell(&[command(1, 1, enter(number, b'S', 1, market))]));
-            assert!(said[2].starts_with(&format!("1: executed #{number} 1 @9000")));
+            let output = lines(&driver.send(&[command(1, 1, enter(number, b'S', 1, market))]));
+            assert!(output[2].starts_with(&format!("1: executed #{number} 1 @9000")));
         }
     }
 }

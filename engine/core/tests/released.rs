@@ -1,21 +1,22 @@
-//! What a release has matched, every later build matches in the same way. A change of the rules without a feature fails here.
+//! Every later build must match a release's logs identically. A rule change that is not gated by a
+//! feature fails here.
 //!
 //! `released/*.log` has the records of short days, and the digest of all events after each batch:
 //!
-//! - random days of the differential test. Each planted fault of the naive venue changes one rule, and at least one day shows it;
+//! - random days of the differential test. Each oracle fault changes one rule, and at least one day detects it;
 //! - in `*-written.log` all scenarios of `scenarios/*.txt`, and a day with the kinds of records that random days lack.
 //!
-//! **These files never change.** After the naive venue has got a new feature, or a fault that no day shows, this adds a file with
-//! what the others lack:
+//! **These files never change.** After the oracle gains a feature, or a fault that no day detects,
+//! this command adds a file with the missing days:
 //!
 //! ```sh
-//! cargo test -p lockstep-core --test machine -- --ignored choose_the_days
+//! cargo test -p lockstep-core --test machine -- --ignored generate_release_days
 //! ```
 
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::fault::{BATCH_FAULTS, FAULTS, Fault, RARE_FAULTS};
 use crate::common::pair::{BOUNDS, Pair};
-use crate::common::released::{Stream, all, encode, folder};
+use crate::common::released::{Stream, all, directory, encode};
 use crate::common::scenario;
 use crate::common::*;
 use crate::scenarios;
@@ -30,11 +31,11 @@ use proptest::test_runner::{Config, RngAlgorithm, TestRng, TestRunner};
 use std::collections::BTreeSet;
 use std::convert::identity;
 
-/// At the end of the name of a file whose days were written by hand.
+/// File name suffix for hand-written days.
 const WRITTEN: &str = "-written";
 
 #[test]
-fn every_release_is_matched_as_it_was() {
+fn released_logs_replay_identically() {
     let mut records = 0;
     for (release, streams) in all() {
         for (day, stream) in streams.iter().enumerate() {
@@ -64,7 +65,7 @@ fn every_release_is_matched_as_it_was() {
 }
 
 #[test]
-fn the_days_have_each_kind_of_record() {
+fn released_days_cover_every_record_kind() {
     let mut kinds = BTreeSet::new();
     let streams = all().into_iter().flat_map(|(_, streams)| streams);
     for (_, records, _) in streams.flat_map(|stream| stream.batches) {
@@ -82,7 +83,7 @@ fn the_days_have_each_kind_of_record() {
     assert!(lacking.is_empty(), "no day has {lacking:?}");
 }
 
-/// Plays the records to the machine and to a naive venue with a fault. Returns whether they differ.
+/// Applies the records to the machine and to an oracle with a fault. Returns whether they differ.
 fn shows(stream: &[(BatchInfo, Records)], fault: Fault) -> bool {
     let mut pair = Pair::before_all(Driver::default(), fault);
     for (batch, records) in stream {
@@ -101,11 +102,11 @@ fn shows(stream: &[(BatchInfo, Records)], fault: Fault) -> bool {
             return true;
         }
     }
-    // What no event shows is in the state hash.
+    // The state hash covers what no event reveals.
     pair.compare_books().is_err()
 }
 
-/// Days that are searched for one that shows a fault.
+/// Number of days searched for one that detects a fault.
 const DAYS_DRAWN_MAX: usize = 3_000;
 
 fn faults() -> impl Iterator<Item = Fault> {
@@ -114,7 +115,8 @@ fn faults() -> impl Iterator<Item = Fault> {
 
 type Log = Vec<(BatchInfo, Records)>;
 
-/// The days that were written by hand, or the random ones. The naive venue does not know all that is in the first.
+/// Returns the hand-written days or the random ones. The oracle does not implement everything in
+/// the hand-written days.
 fn logs(are_written: bool) -> Vec<Log> {
     let files = all().into_iter();
     let files = files.filter(|(name, _)| name.ends_with(WRITTEN) == are_written);
@@ -127,27 +129,27 @@ fn logs(are_written: bool) -> Vec<Log> {
     files.flat_map(|(_, streams)| streams).map(log).collect()
 }
 
-/// Without this, a rule could be changed that no day needs.
+/// Ensures that no rule can change without changing the result of some day.
 #[test]
-fn the_days_show_a_change_of_each_rule() {
+fn released_days_detect_every_fault() {
     let logs = logs(false);
     assert!(logs.iter().all(|log| !shows(log, Fault::None)));
     for fault in faults() {
         assert!(
             logs.iter().any(|log| shows(log, fault)),
-            "{fault:?} is not shown"
+            "{fault:?} is not detected"
         );
     }
 }
 
-/// A random day as a log. `longest`: most records in a batch.
+/// A random day as a log, with at most `longest` records per batch.
 fn day(runner: &mut TestRunner, mix: Mix, longest: u16, shape: fn(Step) -> Step) -> Log {
     let mut draw = || shape(step().new_tree(runner).unwrap().current());
     let first = draw();
     let bounds = BOUNDS[usize::from(first.pick % 2)];
     let allocation = match mix {
         Mix::All => first.quantity % 14,
-        Mix::Shares => first.quantity % 5,
+        Mix::Allocations => first.quantity % 5,
         Mix::Stops | Mix::Auctions | Mix::Pegs => 7,
     };
     let mut pair = Pair::with(Driver::logging(), Fault::None, bounds, allocation);
@@ -164,7 +166,7 @@ fn day(runner: &mut TestRunner, mix: Mix, longest: u16, shape: fn(Step) -> Step)
     pair.driver.log.take().unwrap()
 }
 
-/// Leaves out batches as long as the day still shows the fault. The places in the log are given again.
+/// Removes batches as long as the day still detects the fault, and reassigns the log positions.
 fn shortened(log: &[(BatchInfo, Records)], fault: Fault) -> Log {
     let place = |kept: Vec<(BatchInfo, Records)>| {
         let mut first = 1;
@@ -197,12 +199,12 @@ fn shortened(log: &[(BatchInfo, Records)], fault: Fault) -> Log {
 fn rare() -> Log {
     let mut driver = venue_of(Driver::logging());
     let mut asked = 0u64;
-    // The state machine answers each command, and its answers are in the digest.
+    // The state machine reports a result for each command, and the results are part of the digest.
     let mut give = |who: &str, command: Command| {
         asked += 1;
         let command = command.option(PartTag::OPERATOR, who);
         let command = command.option(PartTag::OPERATOR_REQUEST, asked.to_le_bytes());
-        driver.tell(&[command]);
+        driver.send(&[command]);
     };
     give("uid 1", members([1, 2, 3, 0, 0, 0, 0]));
     for node in 1..=3 {
@@ -251,11 +253,11 @@ fn rare() -> Log {
         command(2, 1, enter(1, b'B', 61, 10_000)),
         command(2, 1, enter(2, b'B', 60, 10_000)),
     ];
-    driver.tell(&orders);
-    driver.tell(&[operator_disconnect(3)]);
-    // In the place of an order that was taken out of the log, and later.
+    driver.send(&orders);
+    driver.send(&[operator_disconnect(3)]);
+    // At the position of an order that was removed from the log, and later.
     for sequence in [driver.machine.last_sequence().0 + 1, 20] {
-        driver.tell(&[operator(SkipRecord {
+        driver.send(&[operator(SkipRecord {
             sequence,
             session: 1,
             user_ref_num: 2,
@@ -263,9 +265,9 @@ fn rare() -> Log {
             _reserved: [0; 7],
         })]);
     }
-    driver.tell(&[command(1, 1, enter(3, b'S', 1, 10_000))]);
+    driver.send(&[command(1, 1, enter(3, b'S', 1, 10_000))]);
     driver.start_timeline(7, 1 << 50);
-    driver.tell(&[close_day()]);
+    driver.send(&[close_day()]);
     driver.log.take().unwrap()
 }
 
@@ -277,14 +279,14 @@ fn write(days: &[Log], name: &str) {
     let mut bytes = Vec::new();
     days.iter().for_each(|day| encode(day, &mut bytes));
     let release = env!("CARGO_PKG_VERSION");
-    let files = (1..).map(|number| folder().join(format!("{release}-{number}{name}.log")));
+    let files = (1..).map(|number| directory().join(format!("{release}-{number}{name}.log")));
     let free = files.into_iter().find(|file| !file.exists());
     std::fs::write(free.unwrap(), bytes).unwrap();
 }
 
 #[test]
 #[ignore = "creates files that are checked in"]
-fn choose_the_days() {
+fn generate_release_days() {
     let bytes = |log: &Log| -> Vec<Vec<u8>> {
         let records = log.iter().map(|(_, records)| records);
         records
@@ -304,12 +306,18 @@ fn choose_the_days() {
     let mut drawn: Vec<Log> = Vec::new();
     let known = logs(false);
     // Whole days, also for rules that no fault changes.
-    let mixes = [Mix::All, Mix::Stops, Mix::Auctions, Mix::Shares, Mix::Pegs];
+    let mixes = [
+        Mix::All,
+        Mix::Stops,
+        Mix::Auctions,
+        Mix::Allocations,
+        Mix::Pegs,
+    ];
     let whole = mixes.into_iter().zip([2, 8].into_iter().cycle());
     let whole = whole.map(|(mix, longest)| day(&mut runner, mix, longest, identity));
     let mut days: Vec<Log> = whole.collect();
     days.retain(|day| !known.iter().map(bytes).any(|known| known == bytes(day)));
-    let mut not_shown = Vec::new();
+    let mut undetected = Vec::new();
     for fault in faults() {
         if known.iter().chain(&days).any(|day| shows(day, fault)) {
             continue;
@@ -326,12 +334,12 @@ fn choose_the_days() {
             shows(&drawn[at], fault)
         });
         let Some(at) = found else {
-            not_shown.push(fault);
+            undetected.push(fault);
             continue;
         };
         days.push(shortened(&drawn[at], fault));
         println!("{fault:?}: {} batches", days.last().unwrap().len());
     }
     write(&days, "");
-    assert!(not_shown.is_empty(), "no day shows {not_shown:?}");
+    assert!(undetected.is_empty(), "no day detects {undetected:?}");
 }

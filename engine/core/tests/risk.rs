@@ -1,7 +1,7 @@
 //! Limits, request rates, market-maker protections, positions, broken trades, grace period, tick tables and retired
 //! instruments, with one scenario for each rule.
 //!
-//! It proves rows O23 and O24 of `docs/wire-protocol.md`.
+//! Covers rows O23 and O24 of `docs/wire-protocol.md`.
 
 use crate::common::*;
 use lockstep_core::inspect::PositionView;
@@ -40,20 +40,20 @@ fn of_firm(id: u32, limits: SetLimits) -> Command {
     })
 }
 
-/// The small venue with room for positions, trades and protections.
+/// The small venue with capacity for positions, trades and protections.
 fn guarded() -> Driver {
     let mut driver = venue();
-    driver.tell(&[risk_bounds(8, 4, 3)]);
+    driver.send(&[risk_bounds(8, 4, 3)]);
     driver
 }
 
-fn say(driver: &mut Driver, session: u32, request: impl Into<Request>) -> Vec<String> {
-    lines(&driver.tell(&[command(session, 1, request)]))
+fn send_request(driver: &mut Driver, session: u32, request: impl Into<Request>) -> Vec<String> {
+    lines(&driver.send(&[command(session, 1, request)]))
 }
 
 fn reason(driver: &mut Driver, session: u32, request: impl Into<Request>) -> Option<String> {
-    let said = say(driver, session, request);
-    let rejected = said.iter().find_map(|line| line.split_once("rejected "));
+    let output = send_request(driver, session, request);
+    let rejected = output.iter().find_map(|line| line.split_once("rejected "));
     rejected.map(|(_, rest)| rest.split_once(' ').unwrap().1.to_string())
 }
 
@@ -98,14 +98,14 @@ fn o24_each_limit_of_a_session_and_of_a_firm_has_its_reason() {
     for (limits, wanted) in cases {
         for set in [of_session(1, limits), of_firm(1, limits)] {
             let mut driver = guarded();
-            // Live before the limit: it stays and counts.
-            driver.tell(&[command(1, 1, enter(1, b'B', 5, 10_000)), set.clone()]);
+            // An order that predates the limit stays and counts against it.
+            driver.send(&[command(1, 1, enter(1, b'B', 5, 10_000)), set.clone()]);
             let refused = reason(&mut driver, 1, enter(2, b'B', 10, 10_000));
             assert_eq!(refused.as_deref(), Some(wanted), "{set:?}");
             let other = reason(&mut driver, 2, enter(1, b'B', 10, 9_000));
-            assert_eq!(other, None, "{set:?} is another's");
+            assert_eq!(other, None, "{set:?} affects another session");
             // Adjusted while trading.
-            driver.tell(&[of_session(1, base), of_firm(1, base)]);
+            driver.send(&[of_session(1, base), of_firm(1, base)]);
             assert_eq!(reason(&mut driver, 1, enter(3, b'B', 10, 9_900)), None);
         }
     }
@@ -114,7 +114,7 @@ fn o24_each_limit_of_a_session_and_of_a_firm_has_its_reason() {
 #[test]
 fn a_limit_is_reached_exactly() {
     let mut driver = guarded();
-    driver.tell(&[of_session(
+    driver.send(&[of_session(
         1,
         SetLimits {
             order_quantity_max: 10,
@@ -130,7 +130,7 @@ fn a_limit_is_reached_exactly() {
         Some("0x1F")
     );
     assert_eq!(reason(&mut driver, 1, enter(3, b'B', 5, 10_000)), None);
-    // What may not rest is no open order, but its notional must fit.
+    // An order that cannot rest does not count as open, but its notional must fit.
     let ioc = EnterOrder {
         time_in_force: b'3',
         ..enter(4, b'B', 1, 10_000)
@@ -146,8 +146,8 @@ fn a_limit_is_reached_exactly() {
     };
     assert_eq!(driver.machine.session_exposure(SessionId(1)), exposure);
     assert_eq!(driver.machine.firm_exposure(FirmId(1)), exposure);
-    // A cancel makes room.
-    say(&mut driver, 1, cancel(3, 0));
+    // A cancel frees capacity.
+    send_request(&mut driver, 1, cancel(3, 0));
     assert_eq!(reason(&mut driver, 1, enter(6, b'B', 4, 10_000)), None);
     let ioc = EnterOrder {
         user_ref_num: 7,
@@ -157,9 +157,9 @@ fn a_limit_is_reached_exactly() {
 }
 
 #[test]
-fn a_replacement_counts_instead_of_its_original_which_stays_when_it_is_too_much() {
+fn replacement_over_limit_is_rejected_and_original_stays() {
     let mut driver = guarded();
-    driver.tell(&[of_session(
+    driver.send(&[of_session(
         1,
         SetLimits {
             open_orders_max: 1,
@@ -167,12 +167,12 @@ fn a_replacement_counts_instead_of_its_original_which_stays_when_it_is_too_much(
             ..NO_LIMITS
         },
     )]);
-    say(&mut driver, 1, enter(1, b'B', 10, 10_000));
+    send_request(&mut driver, 1, enter(1, b'B', 10, 10_000));
     assert_eq!(
-        say(&mut driver, 1, replace(1, 2, 11, 10_000)),
+        send_request(&mut driver, 1, replace(1, 2, 11, 10_000)),
         ["1: rejected #2 0x1F"]
     );
-    let replaced = say(&mut driver, 1, replace(1, 3, 20, 5_000));
+    let replaced = send_request(&mut driver, 1, replace(1, 3, 20, 5_000));
     assert_eq!(
         replaced,
         ["1: replaced #1 by #3 B 20 AAAA @5000 tif 0 ref 2"]
@@ -180,7 +180,7 @@ fn a_replacement_counts_instead_of_its_original_which_stays_when_it_is_too_much(
 }
 
 #[test]
-fn open_sells_make_no_room_for_buys() {
+fn open_sells_do_not_offset_buys() {
     let mut driver = guarded();
     let limits = SetLimits {
         long_max: 100,
@@ -188,9 +188,9 @@ fn open_sells_make_no_room_for_buys() {
         gross_max: 250,
         ..NO_LIMITS
     };
-    driver.tell(&[of_firm(1, limits)]);
+    driver.send(&[of_firm(1, limits)]);
     // 60 bought, 40 open to buy: 100 long at worst.
-    driver.tell(&[
+    driver.send(&[
         command(2, 1, enter(1, b'S', 60, 10_000)),
         command(1, 1, enter(1, b'B', 100, 10_000)),
     ]);
@@ -203,7 +203,7 @@ fn open_sells_make_no_room_for_buys() {
         reason(&mut driver, 1, enter(2, b'B', 1, 9_000)).as_deref(),
         Some("0x1E")
     );
-    // Sells: down to 60 short are 120 from 60 long, whatever the open buys.
+    // Selling 120 goes from 60 long to 60 short, regardless of the open buys.
     assert_eq!(
         reason(&mut driver, 1, enter(3, b'S', 121, 11_000)).as_deref(),
         Some("0x1E")
@@ -213,10 +213,10 @@ fn open_sells_make_no_room_for_buys() {
         reason(&mut driver, 1, enter(5, b'B', 1, 9_000)).as_deref(),
         Some("0x1E")
     );
-    // 60 + 40 + 120: gross has room for 30 more, another firm's position is its own.
+    // 60 + 40 + 120: the gross limit permits 30 more. Another firm has a separate position.
     let other = position(&driver.machine, 2, 1);
     assert_eq!((other.net, other.sold), (-60, 60));
-    // Another instrument is another position.
+    // Each instrument has a separate position.
     let mut on_b = enter(6, b'B', 100, 10_000);
     on_b.symbol = *b"BBBB    ";
     assert_eq!(reason(&mut driver, 1, on_b), None);
@@ -225,14 +225,14 @@ fn open_sells_make_no_room_for_buys() {
 #[test]
 fn gross_counts_both_sides_of_the_day() {
     let mut driver = guarded();
-    driver.tell(&[of_firm(
+    driver.send(&[of_firm(
         1,
         SetLimits {
             gross_max: 100,
             ..NO_LIMITS
         },
     )]);
-    driver.tell(&[
+    driver.send(&[
         command(2, 1, enter(1, b'S', 40, 10_000)),
         command(1, 1, enter(1, b'B', 40, 10_000)),
         command(1, 1, enter(2, b'S', 30, 10_500)),
@@ -254,7 +254,7 @@ fn a_position_is_carried_over_days_and_set_by_the_operator() {
             instrument: 1,
         })
     };
-    driver.tell(&[
+    driver.send(&[
         set(-500),
         of_firm(
             1,
@@ -271,16 +271,19 @@ fn a_position_is_carried_over_days_and_set_by_the_operator() {
         reason(&mut driver, 1, enter(2, b'S', 1, 10_000)).as_deref(),
         Some("0x1E")
     );
-    driver.tell(&[close_day(), open_day(20_250_102), login(1, &USERS[0], 0)]);
+    driver.send(&[close_day(), open_day(20_250_102), login(1, &USERS[0], 0)]);
     let now = position(&driver.machine, 1, 1);
     assert_eq!((now.net, now.bought, now.sold), (-510, 0, 0));
-    driver.tell(&[set(0)]);
-    let said = driver.tell(&[command(1, 2, enter(1, b'S', 1, 10_000))]);
-    assert_eq!(lines(&said), ["1: accepted #1 S 1 AAAA @10000 tif 0 ref 3"]);
-    // Extremes are positions like others.
-    driver.tell(&[set(i64::MIN), set(i64::MAX)]);
+    driver.send(&[set(0)]);
+    let output = driver.send(&[command(1, 2, enter(1, b'S', 1, 10_000))]);
+    assert_eq!(
+        lines(&output),
+        ["1: accepted #1 S 1 AAAA @10000 tif 0 ref 3"]
+    );
+    // Extreme values are valid positions.
+    driver.send(&[set(i64::MIN), set(i64::MAX)]);
     assert_eq!(position(&driver.machine, 1, 1).net, i128::from(i64::MAX));
-    driver.tell(&[
+    driver.send(&[
         command(1, 2, enter(2, b'B', 9, 9_000)),
         close_day(),
         open_day(20_250_103),
@@ -288,9 +291,9 @@ fn a_position_is_carried_over_days_and_set_by_the_operator() {
 }
 
 #[test]
-fn a_new_pair_of_firm_and_instrument_needs_room() {
+fn new_position_needs_a_free_slot() {
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         risk_bounds(1, 0, 0),
         command(1, 1, enter(1, b'B', 5, 10_000)),
     ]);
@@ -299,18 +302,18 @@ fn a_new_pair_of_firm_and_instrument_needs_room() {
         Some("0x0F")
     );
     assert_eq!(reason(&mut driver, 1, enter(2, b'B', 5, 10_000)), None);
-    driver.tell(&[risk_bounds(2, 0, 0)]);
+    driver.send(&[risk_bounds(2, 0, 0)]);
     assert_eq!(reason(&mut driver, 2, enter(2, b'B', 5, 10_000)), None);
     // Live orders of two pairs do not fit into one.
     let mut driver = venue();
-    driver.tell(&[
+    driver.send(&[
         command(1, 1, enter(1, b'B', 5, 10_000)),
         command(2, 1, enter(1, b'B', 5, 10_000)),
     ]);
     let before = driver.machine.counters().refused;
-    driver.tell(&[risk_bounds(1, 0, 0)]);
+    driver.send(&[risk_bounds(1, 0, 0)]);
     assert_eq!(driver.machine.counters().refused, before + 1);
-    driver.tell(&[risk_bounds(2, 0, 0)]);
+    driver.send(&[risk_bounds(2, 0, 0)]);
     assert_eq!(position(&driver.machine, 2, 1).open_buy, 5);
 }
 
@@ -322,27 +325,33 @@ fn o23_a_throttle_refuses_orders_and_lets_cancels_through() {
         session: 1,
         messages_max: 3,
     };
-    driver.tell(&[operator(throttle)]);
+    driver.send(&[operator(throttle)]);
     assert_eq!(reason(&mut driver, 1, enter(1, b'B', 5, 10_000)), None);
     assert_eq!(reason(&mut driver, 1, enter(2, b'B', 5, 10_000)), None);
-    say(&mut driver, 1, AccountQuery { _reserved: 0 });
+    send_request(&mut driver, 1, AccountQuery { _reserved: 0 });
     assert_eq!(
         reason(&mut driver, 1, enter(3, b'B', 5, 10_000)).as_deref(),
         Some("0x29")
     );
     assert_eq!(
-        say(&mut driver, 1, replace(2, 4, 9, 10_000)),
+        send_request(&mut driver, 1, replace(2, 4, 9, 10_000)),
         ["1: rejected #4 0x29"]
     );
-    assert_eq!(say(&mut driver, 1, cancel(2, 0)), ["1: canceled #2 5 U"]);
+    assert_eq!(
+        send_request(&mut driver, 1, cancel(2, 0)),
+        ["1: canceled #2 5 U"]
+    );
     let used = driver.machine.throttle(SessionId(1)).unwrap();
     assert_eq!((used.count, used.messages_max), (6, 3));
-    // Silence comes before it, and another session is not held.
-    assert_eq!(say(&mut driver, 1, enter(3, b'B', 5, 10_000)), [""; 0]);
+    // A silently ignored request takes precedence, and another session is not throttled.
+    assert_eq!(
+        send_request(&mut driver, 1, enter(3, b'B', 5, 10_000)),
+        [""; 0]
+    );
     assert_eq!(reason(&mut driver, 2, enter(1, b'B', 5, 9_000)), None);
     driver.timestamp += 1_000;
     assert_eq!(reason(&mut driver, 1, enter(5, b'B', 5, 10_000)), None);
-    driver.tell(&[operator(SetThrottle {
+    driver.send(&[operator(SetThrottle {
         window: 0,
         session: 1,
         messages_max: 0,
@@ -372,7 +381,7 @@ fn watch(
 fn quoting(protection: Command) -> Driver {
     let mut driver = guarded();
     let grouped = |order| command(1, 1, order).option(PartTag::GROUP_ID, 7u16.to_le_bytes());
-    driver.tell(&[
+    driver.send(&[
         protection,
         grouped(enter(1, b'B', 50, 9_900)),
         grouped(enter(2, b'S', 50, 10_100)),
@@ -384,10 +393,10 @@ fn quoting(protection: Command) -> Driver {
 #[test]
 fn a_protection_pulls_its_group_when_it_trades_too_often() {
     let mut driver = quoting(watch(1, 1, 7, 2, 0));
-    say(&mut driver, 2, enter(1, b'B', 5, 10_100));
-    let said = say(&mut driver, 2, enter(2, b'B', 5, 10_100));
+    send_request(&mut driver, 2, enter(1, b'B', 5, 10_100));
+    let output = send_request(&mut driver, 2, enter(2, b'B', 5, 10_100));
     assert_eq!(
-        said[1..],
+        output[1..],
         [
             "1: executed #2 5 @10100 A match 2",
             "2: executed #2 5 @10100 R match 2",
@@ -403,31 +412,38 @@ fn a_protection_pulls_its_group_when_it_trades_too_often() {
     let grouped = |number| {
         command(1, 1, enter(number, b'B', 5, 9_000)).option(PartTag::GROUP_ID, 7u16.to_le_bytes())
     };
-    assert_eq!(lines(&driver.tell(&[grouped(4)])), ["1: rejected #4 0x0F"]);
-    // Others of the session go on; the client's Enable resets.
+    assert_eq!(lines(&driver.send(&[grouped(4)])), ["1: rejected #4 0x0F"]);
+    // The session's other orders are unaffected; the client's Enable resets the protection.
     assert_eq!(reason(&mut driver, 1, enter(5, b'B', 5, 9_000)), None);
     let enable = EnableEntry {
         user_ref_num: 6,
         firm: *b"    ",
     };
-    assert_eq!(say(&mut driver, 1, enable), ["1: entry enabled #6"]);
-    let said = lines(&driver.tell(&[grouped(7)]));
-    assert!(said[0].starts_with("1: accepted #7"), "{said:?}");
+    assert_eq!(
+        send_request(&mut driver, 1, enable),
+        ["1: entry enabled #6"]
+    );
+    let output = lines(&driver.send(&[grouped(7)]));
+    assert!(output[0].starts_with("1: accepted #7"), "{output:?}");
 }
 
 #[test]
-fn a_protection_of_all_orders_counts_shares_in_a_window() {
+fn session_protection_counts_quantity_in_a_window() {
     let mut driver = quoting(watch(1, 0, 0, 0, 60));
-    say(&mut driver, 2, enter(1, b'B', 40, 10_100));
+    send_request(&mut driver, 2, enter(1, b'B', 40, 10_100));
     driver.timestamp += 1_000;
-    // The window is over: 59 more are not 99.
-    assert_eq!(say(&mut driver, 2, enter(2, b'S', 50, 9_900)).len(), 3);
-    // An aggressor trades to its end first; the own side as aggressor counts, too.
-    let said = say(&mut driver, 1, enter(4, b'B', 3, 9_000));
-    assert_eq!(said.len(), 1);
-    let said = say(&mut driver, 2, enter(3, b'B', 30, 10_500));
+    // The window has ended, so 59 more do not add up to 99.
     assert_eq!(
-        said[1..],
+        send_request(&mut driver, 2, enter(2, b'S', 50, 9_900)).len(),
+        3
+    );
+    // An aggressor completes before the protection trips; the session's own aggressive trades count
+    // too.
+    let output = send_request(&mut driver, 1, enter(4, b'B', 3, 9_000));
+    assert_eq!(output.len(), 1);
+    let output = send_request(&mut driver, 2, enter(3, b'B', 30, 10_500));
+    assert_eq!(
+        output[1..],
         [
             "1: executed #2 10 @10100 A match 3",
             "2: executed #3 10 @10100 R match 3",
@@ -447,23 +463,23 @@ fn a_protection_of_all_orders_counts_shares_in_a_window() {
         by_group: 0,
         _reserved: 0,
     };
-    driver.tell(&[operator(reset)]);
+    driver.send(&[operator(reset)]);
     assert_eq!(reason(&mut driver, 1, enter(6, b'B', 5, 9_000)), None);
 }
 
 #[test]
-fn protections_are_bounded_and_end() {
+fn protections_are_limited_and_removable() {
     let mut driver = guarded();
     let before = driver.machine.counters().refused;
-    driver.tell(&[
+    driver.send(&[
         watch(1, 0, 0, 1, 0),
         watch(1, 1, 7, 1, 0),
         watch(2, 0, 0, 1, 0),
     ]);
     assert_eq!(driver.machine.counters().refused, before);
-    driver.tell(&[watch(3, 0, 0, 1, 0)]);
+    driver.send(&[watch(3, 0, 0, 1, 0)]);
     assert_eq!(driver.machine.counters().refused, before + 1);
-    // In the place of another; and one that ends makes room.
+    // Replacing a protection needs no slot, and removing one frees a slot.
     let ends = SetProtection {
         window: 0,
         quantity_max: 0,
@@ -473,7 +489,7 @@ fn protections_are_bounded_and_end() {
         by_group: 0,
         _reserved: [0; 5],
     };
-    driver.tell(&[watch(1, 1, 7, 3, 0), operator(ends), watch(3, 0, 0, 1, 0)]);
+    driver.send(&[watch(1, 1, 7, 3, 0), operator(ends), watch(3, 0, 0, 1, 0)]);
     assert_eq!(driver.machine.counters().refused, before + 1);
     let groups: Vec<_> = driver
         .machine
@@ -495,18 +511,18 @@ fn break_trade(match_number: u64) -> Command {
 #[test]
 fn a_broken_trade_is_reported_to_both_sides_and_subtracted_from_their_positions() {
     let mut driver = guarded();
-    driver.tell(&[
+    driver.send(&[
         command(2, 1, enter(1, b'S', 60, 10_000)),
         command(1, 1, enter(1, b'B', 100, 10_000)),
     ]);
-    let said = lines(&driver.tell(&[break_trade(1)]));
-    assert_eq!(said, ["2: broken #1 match 1 E", "1: broken #1 match 1 E"]);
+    let output = lines(&driver.send(&[break_trade(1)]));
+    assert_eq!(output, ["2: broken #1 match 1 E", "1: broken #1 match 1 E"]);
     let now = position(&driver.machine, 1, 1);
     assert_eq!((now.net, now.bought, now.open_buy), (0, 0, 40));
-    // Once; and no order got its shares back.
+    // A trade can be broken only once, and no order's quantity is restored.
     let before = driver.machine.counters().refused;
     assert_eq!(
-        driver.tell(&[
+        driver.send(&[
             break_trade(1),
             break_trade(2),
             break_trade(0),
@@ -521,7 +537,7 @@ fn a_broken_trade_is_reported_to_both_sides_and_subtracted_from_their_positions(
 fn only_the_latest_trades_of_the_day_can_be_broken() {
     let mut driver = guarded();
     for number in 1..=6 {
-        driver.tell(&[
+        driver.send(&[
             command(2, 1, enter(number, b'S', 1, 10_000)),
             command(1, 1, enter(number, b'B', 1, 10_000)),
         ]);
@@ -532,11 +548,11 @@ fn only_the_latest_trades_of_the_day_can_be_broken() {
         .map(|number| number.0)
         .collect();
     assert_eq!(known, [3, 4, 5, 6]);
-    assert_eq!(driver.tell(&[break_trade(2)]), []);
-    assert_eq!(driver.tell(&[break_trade(3)]).len(), 2);
-    driver.tell(&[close_day(), break_trade(4), open_day(20_250_102)]);
+    assert_eq!(driver.send(&[break_trade(2)]), []);
+    assert_eq!(driver.send(&[break_trade(3)]).len(), 2);
+    driver.send(&[close_day(), break_trade(4), open_day(20_250_102)]);
     assert_eq!(driver.machine.known_trades().count(), 0);
-    assert_eq!(driver.tell(&[break_trade(5)]), []);
+    assert_eq!(driver.send(&[break_trade(5)]), []);
     assert_eq!(position(&driver.machine, 1, 1).net, 5);
 }
 
@@ -555,7 +571,7 @@ fn leaves(session: u32) -> Command {
 #[test]
 fn a_session_that_does_not_reconnect_after_a_change_of_leader_loses_its_orders() {
     let mut driver = guarded();
-    driver.tell(&[
+    driver.send(&[
         operator(SetGrace { grace: 1_000 }),
         leaves(1),
         leaves(2),
@@ -566,17 +582,18 @@ fn a_session_that_does_not_reconnect_after_a_change_of_leader_loses_its_orders()
     assert_eq!(driver.term_start(), []);
     let deadline = driver.timestamp + 1_000;
     assert_eq!(driver.machine.next_deadline(), Some(Timestamp(deadline)));
-    driver.tell(&[login(2, &USERS[1], 0)]);
+    driver.send(&[login(2, &USERS[1], 0)]);
     driver.timestamp = deadline - 2;
-    assert_eq!(driver.tell(&[]), []);
-    // Session 3 did not ask for it, session 2 is back.
-    assert_eq!(lines(&driver.tell(&[])), ["1: canceled #1 5 Z"]);
+    assert_eq!(driver.send(&[]), []);
+    // Session 3 does not use cancel-on-disconnect, and session 2 has reconnected.
+    assert_eq!(lines(&driver.send(&[])), ["1: canceled #1 5 Z"]);
     assert_eq!(driver.machine.next_deadline(), None);
 }
 
-/// The node's own stop is not the client's doing. But a client that does not come back afterwards counts as away.
+/// The node's own shutdown is not a client disconnect, but a client that does not reconnect
+/// afterwards counts as disconnected.
 #[test]
-fn the_nodes_own_stop_cancels_nothing_until_the_grace_after_it_is_over() {
+fn node_shutdown_cancels_only_after_the_grace_period() {
     let mut driver = guarded();
     let stop = Disconnect {
         connection: 1,
@@ -584,56 +601,56 @@ fn the_nodes_own_stop_cancels_nothing_until_the_grace_after_it_is_over() {
         _reserved: [0; 7],
     };
     let grace = operator(SetGrace { grace: 1_000 });
-    driver.tell(&[grace, leaves(1), command(1, 1, enter(1, b'B', 5, 9_000))]);
-    assert_eq!(say(&mut driver, 1, stop), [""; 0]);
+    driver.send(&[grace, leaves(1), command(1, 1, enter(1, b'B', 5, 9_000))]);
+    assert_eq!(send_request(&mut driver, 1, stop), [""; 0]);
     driver.timestamp += 10_000;
-    assert_eq!(driver.tell(&[]), []);
+    assert_eq!(driver.send(&[]), []);
     driver.term_start();
     driver.timestamp += 1_000;
-    assert_eq!(lines(&driver.tell(&[])), ["1: canceled #1 5 Z"]);
-    // Without a grace period: never.
+    assert_eq!(lines(&driver.send(&[])), ["1: canceled #1 5 Z"]);
+    // Without a grace period, the orders are never cancelled.
     let mut driver = guarded();
-    driver.tell(&[leaves(1), command(1, 1, enter(1, b'B', 5, 9_000))]);
+    driver.send(&[leaves(1), command(1, 1, enter(1, b'B', 5, 9_000))]);
     driver.term_start();
     driver.timestamp += 1 << 60;
-    assert_eq!(driver.tell(&[]), []);
+    assert_eq!(driver.send(&[]), []);
 }
 
-/// Story: leaders changed every few seconds, and each change began the grace period anew for everybody. The quotes of a
-/// market maker whose machine was gone traded until the end of the day.
+/// Regression: leaders changed every few seconds, and each change restarted the grace period of all
+/// sessions. The quotes of a market maker whose host had failed traded until the end of the day.
 #[test]
-fn a_further_change_of_leader_prolongs_the_grace_of_nobody_who_stayed_away() {
+fn repeated_failover_does_not_extend_the_grace_period() {
     let mut driver = guarded();
     let grace = operator(SetGrace { grace: 1_000 });
-    driver.tell(&[grace, leaves(1), leaves(2)]);
-    driver.tell(&[
+    driver.send(&[grace, leaves(1), leaves(2)]);
+    driver.send(&[
         command(1, 1, enter(1, b'B', 5, 9_000)),
         command(2, 1, enter(1, b'B', 6, 9_000)),
     ]);
     driver.term_start();
     let first = driver.timestamp + 1_000;
-    driver.tell(&[login(2, &USERS[1], 0)]);
-    // An orderly stop is the node's doing too: session 2 gets its whole time again.
+    driver.send(&[login(2, &USERS[1], 0)]);
+    // A graceful shutdown is also caused by the node, so session 2 gets a full grace period again.
     driver.timestamp += 400;
     let stop = Disconnect {
         connection: 2,
         reason: 5,
         _reserved: [0; 7],
     };
-    driver.tell(&[command(2, 2, stop)]);
+    driver.send(&[command(2, 2, stop)]);
     driver.term_start();
     let second = driver.timestamp + 1_000;
     driver.timestamp += 100;
     driver.term_start();
-    for (deadline, said) in [
+    for (deadline, output) in [
         (first, "1: canceled #1 5 Z"),
         (second, "2: canceled #1 6 Z"),
     ] {
         let next = driver.machine.next_deadline();
         assert_eq!(next, Some(Timestamp(deadline)));
         driver.timestamp = deadline - 2;
-        assert_eq!(driver.tell(&[]), []);
-        assert_eq!(lines(&driver.tell(&[])), [said]);
+        assert_eq!(driver.send(&[]), []);
+        assert_eq!(lines(&driver.send(&[])), [output]);
     }
     assert_eq!(driver.machine.next_deadline(), None);
 }
@@ -653,7 +670,7 @@ fn banded(bands: &[(u32, u32)]) -> Command {
 #[test]
 fn a_price_must_be_on_the_tick_of_its_band() {
     let mut driver = guarded();
-    driver.tell(&[banded(&[(20_000, 500), (50_000, 1_000)])]);
+    driver.send(&[banded(&[(20_000, 500), (50_000, 1_000)])]);
     let cases = [
         (19_900, None),
         (20_000, None),
@@ -666,14 +683,14 @@ fn a_price_must_be_on_the_tick_of_its_band() {
         (2_000_000_000, None),
     ];
     for (number, (price, wanted)) in (1..).zip(cases) {
-        let said = reason(&mut driver, 1, enter(number, b'B', 1, price));
-        assert_eq!(said.as_deref(), wanted, "{price}");
+        let output = reason(&mut driver, 1, enter(number, b'B', 1, price));
+        assert_eq!(output.as_deref(), wanted, "{price}");
     }
-    // Another table leaves what rests; its replacement needs a price that is allowed now.
-    driver.tell(&[banded(&[(10_000, 5_000)])]);
+    // A new table leaves resting orders alone, but a replacement needs a price that is valid now.
+    driver.send(&[banded(&[(10_000, 5_000)])]);
     assert_eq!(driver.machine.open_order_count(), 5);
     assert_eq!(
-        say(&mut driver, 1, replace(1, 20, 2, 19_900)),
+        send_request(&mut driver, 1, replace(1, 20, 2, 19_900)),
         ["1: canceled #1 1 U"]
     );
     assert_eq!(driver.machine.tick_bands(InstrumentId(1)).len(), 1);
@@ -687,7 +704,7 @@ fn a_price_must_be_on_the_tick_of_its_band() {
         &[(1, 100); 21],
     ];
     for bands in wrong {
-        driver.tell(&[banded(bands)]);
+        driver.send(&[banded(bands)]);
     }
     assert_eq!(driver.machine.counters().refused, before + 6);
     assert_eq!(driver.machine.tick_bands(InstrumentId(1)).len(), 1);
@@ -703,23 +720,23 @@ pub fn retire(instrument: u32) -> Command {
 #[test]
 fn a_retired_instrument_loses_its_orders_and_its_name_with_the_day() {
     let mut driver = guarded();
-    driver.tell(&[
+    driver.send(&[
         command(2, 1, enter(1, b'S', 5, 10_000)),
         command(1, 1, enter(1, b'B', 9, 10_000)),
     ]);
     assert_eq!(
-        lines(&driver.tell(&[retire(1)])),
+        lines(&driver.send(&[retire(1)])),
         ["1: canceled #1 4 S", "-: 1 is C"]
     );
     assert_eq!(
-        say(&mut driver, 1, enter(2, b'B', 9, 10_000)),
+        send_request(&mut driver, 1, enter(2, b'B', 9, 10_000)),
         ["1: rejected #2 0x02"]
     );
     // Neither its symbol nor its id can be used again today, nor its state be set.
     let before = driver.machine.counters().refused;
     let again = define_instrument(1, b"AAAA    ", 100, 1);
     let symbol = define_instrument(3, b"AAAA    ", 100, 1);
-    driver.tell(&[
+    driver.send(&[
         again.clone(),
         symbol.clone(),
         set_state(1, b'T'),
@@ -727,17 +744,21 @@ fn a_retired_instrument_loses_its_orders_and_its_name_with_the_day() {
         retire(9),
     ]);
     assert_eq!(driver.machine.counters().refused, before + 5);
-    // A trade of the day can still be broken; then the day ends, and it is gone with its positions.
-    assert_eq!(driver.tell(&[break_trade(1)]).len(), 2);
-    driver.tell(&[close_day()]);
-    driver.tell(&[open_day(20_250_102), login(1, &USERS[0], 0)]);
+    // A trade of the day can still be broken. After the day ends, the instrument and its positions
+    // are removed.
+    assert_eq!(driver.send(&[break_trade(1)]).len(), 2);
+    driver.send(&[close_day()]);
+    driver.send(&[open_day(20_250_102), login(1, &USERS[0], 0)]);
     assert_eq!(driver.machine.find_instrument(*b"AAAA    "), None);
     assert_eq!(driver.machine.positions().count(), 0);
-    let said = driver.tell(&[command(1, 2, enter(1, b'B', 9, 10_000))]);
-    assert_eq!(lines(&said), ["1: rejected #1 0x17"]);
-    driver.tell(&[symbol]);
-    let said = driver.tell(&[command(1, 2, enter(2, b'B', 9, 10_000))]);
-    assert_eq!(lines(&said), ["1: accepted #2 B 9 AAAA @10000 tif 0 ref 3"]);
+    let output = driver.send(&[command(1, 2, enter(1, b'B', 9, 10_000))]);
+    assert_eq!(lines(&output), ["1: rejected #1 0x17"]);
+    driver.send(&[symbol]);
+    let output = driver.send(&[command(1, 2, enter(2, b'B', 9, 10_000))]);
+    assert_eq!(
+        lines(&output),
+        ["1: accepted #2 B 9 AAAA @10000 tif 0 ref 3"]
+    );
 }
 
 /// Between days no stream could report the cancels.
@@ -749,7 +770,7 @@ fn an_instrument_with_orders_is_not_retired_between_days() {
         ..enter(1, b'B', 5, 9_000)
     };
     let till = command(1, 1, till).option(PartTag::EXPIRE_DATE_TIME, (1u64 << 60).to_le_bytes());
-    driver.tell(&[till, close_day(), retire(1), retire(2)]);
+    driver.send(&[till, close_day(), retire(1), retire(2)]);
     let views: Vec<_> = driver.machine.instruments().map(|i| i.retired).collect();
     assert_eq!(views, [false, true]);
 }
@@ -800,7 +821,7 @@ fn unknown_or_contradictory_values_are_refused() {
             scope: b'V',
             ..NO_LIMITS
         }),
-        // Positions are firms'.
+        // Positions are per firm.
         limits(SetLimits {
             id: 1,
             long_max: 1,
@@ -836,12 +857,12 @@ fn unknown_or_contradictory_values_are_refused() {
         let mut driver = guarded();
         let hash = |driver: &Driver| driver.machine.counters().refused;
         let before = hash(&driver);
-        assert_eq!(driver.tell(std::slice::from_ref(&case)), [], "{case:?}");
+        assert_eq!(driver.send(std::slice::from_ref(&case)), [], "{case:?}");
         assert_eq!(hash(&driver), before + 1, "{case:?}");
     }
-    // Position limits need positions to be kept.
+    // Position limits require position tracking.
     let mut driver = venue();
-    driver.tell(&[of_firm(
+    driver.send(&[of_firm(
         1,
         SetLimits {
             long_max: 1,

@@ -1,4 +1,5 @@
-//! A batch of any bytes gives a typed result: no panic, and the invariants hold as long as the state is in use.
+//! A batch of arbitrary bytes gives a typed result: no panic, and the invariants hold as long as
+//! the state is in use.
 
 use crate::common::flow::step;
 use crate::common::oracle::Oracle;
@@ -65,7 +66,7 @@ fn any_record() -> impl Strategy<Value = Vec<u8>> {
             record[12..16].copy_from_slice(&epoch.to_le_bytes());
             record[20..22].copy_from_slice(&(length as u16).to_le_bytes());
             record.extend(&small[..length]);
-            // One field is anything at all.
+            // One field has an arbitrary value.
             let at = 24 + usize::from(wild[0]) % length;
             record[at] = wild[1];
             let at = 24 + usize::from(wild[2]) % length;
@@ -95,7 +96,7 @@ proptest! {
             let mut one = Records::default();
             one.push(&record);
             if driver.try_apply(BatchKind::Commands, &one).is_err() {
-                // A part or kind that asks to halt; the node would stop here.
+                // A part or kind with the halt policy; the node would stop here.
                 driver = venue();
             }
             prop_assert_eq!(driver.machine.check_invariants(), Ok(()));
@@ -116,7 +117,8 @@ proptest! {
         prop_assert!(outcome.is_ok() == (whole == 0 && record_count == 0));
     }
 
-    /// Changes bytes anywhere in a good stream. The result is applied, refused or an error, never a panic.
+    /// Corrupts arbitrary bytes of a valid stream. The batch is applied, refused or fails with an
+    /// error; it never panics.
     #[test]
     fn damaged_streams_never_panic(
         steps in proptest::collection::vec(step(), 1..40),
@@ -125,12 +127,12 @@ proptest! {
         let mut oracle = Oracle::new(Fault::None);
         let mut driver = venue();
         for command in small_venue() {
-            oracle.tell(1, &command);
+            oracle.apply(1, &command);
         }
         let mut records = Records::default();
         for step in &steps {
             let command = step.command(&oracle);
-            oracle.tell(driver.timestamp + 1, &command);
+            oracle.apply(driver.timestamp + 1, &command);
             command.write(&mut records);
         }
         let mut bytes = records.with(<[u8]>::to_vec);

@@ -25,7 +25,7 @@ fn user(session: u32) -> [u8; 6] {
     format!("U{session:<5}").into_bytes().try_into().unwrap()
 }
 
-/// Resident memory of this process, in KiB; `None` where the system does not say.
+/// Resident memory of this process in KiB, or `None` if it is unavailable.
 fn resident_kib() -> Option<u64> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
     let line = status.lines().find(|line| line.starts_with("VmRSS:"))?;
@@ -33,17 +33,17 @@ fn resident_kib() -> Option<u64> {
 }
 
 /// Applies many commands in batches. The whole state is checked once at the end.
-fn tell_all(driver: &mut Driver, commands: &[Command]) -> Vec<Said> {
-    let mut said = Vec::new();
+fn send_in_batches(driver: &mut Driver, commands: &[Command]) -> Vec<Output> {
+    let mut output = Vec::new();
     for chunk in commands.chunks(500) {
         let mut records = Records::default();
         for command in chunk {
             command.write(&mut records);
         }
-        said.extend(driver.try_apply(BatchKind::Commands, &records).unwrap());
+        output.extend(driver.try_apply(BatchKind::Commands, &records).unwrap());
     }
     driver.machine.check_invariants().unwrap();
-    said
+    output
 }
 
 fn definitions() -> Vec<Command> {
@@ -98,7 +98,7 @@ fn definitions() -> Vec<Command> {
     commands
 }
 
-/// A bid in each of its instruments, away from everybody's asks.
+/// A bid in each of the session's instruments, below all asks.
 fn bids(session: u32) -> impl Iterator<Item = Command> {
     (0..ORDERS).map(move |at| {
         let mut order = enter(at + 1, b'B', 10, 10_000 + u64::from(at) * 100);
@@ -108,9 +108,9 @@ fn bids(session: u32) -> impl Iterator<Item = Command> {
 }
 
 #[derive(Default)]
-struct Kept(Vec<(Section, Vec<u8>)>);
+struct Captured(Vec<(Section, Vec<u8>)>);
 
-impl ImageSink for Kept {
+impl ImageSink for Captured {
     fn section(&mut self, section: Section) {
         self.0.push((section, Vec::new()));
     }
@@ -123,7 +123,7 @@ impl ImageSink for Kept {
 fn ten_thousand_instruments_and_a_thousand_sessions_trade() {
     let before = resident_kib();
     let mut driver = Driver::default();
-    tell_all(&mut driver, &definitions());
+    send_in_batches(&mut driver, &definitions());
     assert_eq!(driver.machine.counters().refused, 0);
     assert_eq!(driver.machine.instruments().count(), INSTRUMENTS as usize);
     match (before, resident_kib()) {
@@ -132,18 +132,18 @@ fn ten_thousand_instruments_and_a_thousand_sessions_trade() {
              100,000 positions, 50,000 trades",
             (after - before) / 1024
         ),
-        _ => println!("SKIP: /proc/self/status does not say how much memory is resident"),
+        _ => println!("SKIP: /proc/self/status does not report resident memory"),
     }
     let orders: Vec<Command> = (1..=SESSIONS).flat_map(bids).collect();
-    let said = tell_all(&mut driver, &orders);
-    assert_eq!(said.len(), orders.len());
+    let output = send_in_batches(&mut driver, &orders);
+    assert_eq!(output.len(), orders.len());
     assert_eq!(driver.machine.open_order_count(), SESSIONS * ORDERS);
     assert_eq!(
         driver.machine.open_orders(SessionId(7)).count(),
         ORDERS as usize
     );
     trade_and_change(&mut driver);
-    let mut image = Kept::default();
+    let mut image = Captured::default();
     driver.machine.write_image(&mut image);
     let sections: Vec<(Section, &[u8])> =
         image.0.iter().map(|(s, bytes)| (*s, &bytes[..])).collect();
@@ -151,7 +151,8 @@ fn ten_thousand_instruments_and_a_thousand_sessions_trade() {
     assert_eq!(loaded.state_hash(), driver.machine.state_hash());
 }
 
-/// Sells into the bids of one instrument of each hundred; some come, some change, some go.
+/// Sells into the bids of every hundredth instrument, while instruments are added, changed and
+/// retired.
 fn trade_and_change(driver: &mut Driver) {
     let mut number = ORDERS;
     let mut executions = 0;
@@ -161,7 +162,7 @@ fn trade_and_change(driver: &mut Driver) {
         sell.symbol = symbol(1 + round * 100);
         let seller = 1 + round * 3;
         let (old, new) = (2 + round * 100, INSTRUMENTS + 1 + round % 10);
-        let said = tell_all(
+        let output = send_in_batches(
             driver,
             &[
                 command(seller, 1, sell),
@@ -173,19 +174,22 @@ fn trade_and_change(driver: &mut Driver) {
                 define_instrument(1 + round * 100, &symbol(1 + round * 100), 100, 1 + round),
             ],
         );
-        let is = |said: &&Said, wanted: &str| said.to_string().contains(wanted);
-        executions += said.iter().filter(|said| is(said, "executed")).count();
+        let is = |output: &&Output, wanted: &str| output.to_string().contains(wanted);
+        executions += output
+            .iter()
+            .filter(|output| is(output, "executed"))
+            .count();
     }
     assert!(executions >= 200, "{executions} executions");
     let retired = driver.machine.instruments().filter(|i| i.retired).count();
     assert_eq!(retired, 100);
     assert!(driver.machine.positions().count() > 30_000);
-    tell_all(driver, &[close_day(), open_day(20_250_102)]);
+    send_in_batches(driver, &[close_day(), open_day(20_250_102)]);
     assert_eq!(
         driver.machine.instruments().count(),
         INSTRUMENTS as usize + 10 - 100
     );
-    // Only what was traded is carried.
+    // Only positions with trades are carried over.
     let carried = driver.machine.positions().count();
     assert!(
         (1..=2 * executions).contains(&carried),

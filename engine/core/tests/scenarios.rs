@@ -6,10 +6,10 @@
 use crate::common::scenario::{Scenario, run, scenarios};
 use std::path::PathBuf;
 
-/// Lowest number of scenarios. A run that finds fewer reads the wrong folder.
+/// Minimum number of scenarios. A run that finds fewer is reading the wrong directory.
 const SCENARIOS_MIN: usize = 44;
 
-fn folder() -> PathBuf {
+fn directory() -> PathBuf {
     [env!("CARGO_MANIFEST_DIR"), "tests", "scenarios"]
         .iter()
         .collect()
@@ -17,7 +17,7 @@ fn folder() -> PathBuf {
 
 /// All scenarios with the name of their file.
 pub fn all() -> Vec<(String, Scenario)> {
-    let mut files: Vec<PathBuf> = std::fs::read_dir(folder())
+    let mut files: Vec<PathBuf> = std::fs::read_dir(directory())
         .unwrap()
         .map(|entry| entry.unwrap().path())
         .filter(|path| path.extension().is_some_and(|end| end == "txt"))
@@ -35,7 +35,7 @@ pub fn all() -> Vec<(String, Scenario)> {
 }
 
 #[test]
-fn every_scenario_is_as_its_file_says() {
+fn all_scenarios_pass() {
     let only = std::env::var("LOCKSTEP_SCENARIO").ok();
     let all = all();
     assert!(all.len() >= SCENARIOS_MIN, "only {} scenarios", all.len());
@@ -50,8 +50,8 @@ fn every_scenario_is_as_its_file_says() {
             continue;
         }
         ran += 1;
-        if let Err(what) = run(scenario) {
-            wrong.push(format!("{name}\n  {file} {what}"));
+        if let Err(error) = run(scenario) {
+            wrong.push(format!("{name}\n  {file} {error}"));
         }
     }
     println!("{ran} scenarios of {}", all.len());
@@ -66,7 +66,7 @@ fn every_scenario_is_as_its_file_says() {
 /// Changes, removes or repeats any single expected line. The scenario must then fail.
 #[test]
 fn a_scenario_with_one_wrong_line_fails() {
-    let mut planted = 0;
+    let mut mutations = 0;
     for (file, scenario) in all().iter().step_by(4) {
         let demands: Vec<usize> = (0..scenario.lines.len())
             .filter(|&at| scenario.lines[at].1.starts_with('>'))
@@ -80,12 +80,15 @@ fn a_scenario_with_one_wrong_line_fails() {
             let mut twice = scenario.clone();
             twice.lines.insert(at, scenario.lines[at].clone());
             for other in [changed, missing, twice] {
-                assert!(run(&other).is_err(), "{file} line {number}: nobody looks");
-                planted += 1;
+                assert!(
+                    run(&other).is_err(),
+                    "{file} line {number}: mutation not detected"
+                );
+                mutations += 1;
             }
         }
     }
-    assert!(planted >= 100, "only {planted} wrong lines were tried");
+    assert!(mutations >= 100, "only {mutations} mutations were tried");
 }
 
 #[test]

@@ -1,7 +1,7 @@
-//! A cancel of many orders is done in slices, so that other sessions can trade in between.
+//! A mass cancel runs in slices, so that other sessions can trade in between.
 //!
-//! A mass cancel of 100,000 orders, or a lost connection with as many, once delayed all other clients until the last
-//! order was cancelled.
+//! Regression: a mass cancel or cancel-on-disconnect of 100,000 orders delayed all other clients
+//! until the last order was cancelled.
 
 use crate::common::*;
 use lockstep_record::command::*;
@@ -9,7 +9,8 @@ use lockstep_record::*;
 
 const ORDERS: u32 = 3_000;
 
-/// Session 1 has `ORDERS` sell orders of one share at 1.0000. The last three are stops that trigger at 2.0000.
+/// Session 1 has `ORDERS` sell orders of quantity 1 at 1.0000. The last three are stops that
+/// trigger at 2.0000.
 fn busy_venue() -> Driver {
     venue_with(ORDERS)
 }
@@ -34,7 +35,7 @@ fn venue_with(orders: u32) -> Driver {
             order.option(PartTag::STOP_PRICE, 9_000u64.to_le_bytes())
         }
     }));
-    driver.tell(&commands);
+    driver.send(&commands);
     assert_eq!(driver.machine.open_order_count(), orders);
     driver
 }
@@ -48,15 +49,15 @@ fn mass_cancel(number: u32) -> Command {
     command(1, 1, body)
 }
 
-fn canceled(said: &[Said]) -> usize {
-    let lines = lines(said);
+fn canceled(output: &[Output]) -> usize {
+    let lines = lines(output);
     lines
         .iter()
         .filter(|line| line.contains("canceled"))
         .count()
 }
 
-/// Makes empty batches while something is due, like an idle leader.
+/// Applies empty batches while work is due, like an idle leader.
 fn idle(driver: &mut Driver) -> usize {
     let mut count = 0;
     while driver
@@ -64,7 +65,7 @@ fn idle(driver: &mut Driver) -> usize {
         .next_deadline()
         .is_some_and(|at| at.0 <= driver.timestamp)
     {
-        count += canceled(&driver.tell(&[]));
+        count += canceled(&driver.send(&[]));
     }
     count
 }
@@ -72,41 +73,42 @@ fn idle(driver: &mut Driver) -> usize {
 #[test]
 fn other_sessions_trade_between_the_slices_of_a_mass_cancel() {
     let mut driver = busy_venue();
-    let said = driver.tell(&[mass_cancel(ORDERS + 1)]);
-    let first = canceled(&said);
+    let output = driver.send(&[mass_cancel(ORDERS + 1)]);
+    let first = canceled(&output);
     assert!((1_000..1_200).contains(&first), "{first}");
     // Another session trades with the next order that the cancel has not reached.
-    let order = driver.tell(&[command(2, 1, enter(1, b'B', 1, 10_000))]);
+    let order = driver.send(&[command(2, 1, enter(1, b'B', 1, 10_000))]);
     assert!(
         lines(&order)
             .iter()
             .any(|line| line.starts_with("1: executed"))
     );
     // Orders that come later are not cancelled.
-    driver.tell(&[command(1, 1, enter(ORDERS + 2, b'S', 1, 10_000))]);
+    driver.send(&[command(1, 1, enter(ORDERS + 2, b'S', 1, 10_000))]);
     driver.reload().unwrap();
     assert!(idle(&mut driver) > 1_000);
     assert_eq!(driver.machine.open_order_count(), 1);
     assert_eq!(driver.machine.next_deadline(), None);
 }
 
-/// A replacement, or the trigger of a stop, gives an order a new reference, so that it would escape the cancel.
+/// A replacement or a stop trigger gives an order a new reference, which must not let it escape the
+/// cancel.
 #[test]
-fn an_order_that_is_about_to_be_cancelled_cannot_get_away() {
+fn order_cannot_escape_a_mass_cancel_in_progress() {
     let mut driver = busy_venue();
-    driver.tell(&[mass_cancel(ORDERS + 1)]);
-    let said = driver.tell(&[command(1, 1, replace(ORDERS - 3, ORDERS + 2, 5, 20_000))]);
+    driver.send(&[mass_cancel(ORDERS + 1)]);
+    let output = driver.send(&[command(1, 1, replace(ORDERS - 3, ORDERS + 2, 5, 20_000))]);
     assert!(
-        lines(&said).iter().all(|line| line.contains("canceled")),
+        lines(&output).iter().all(|line| line.contains("canceled")),
         "{:?}",
-        lines(&said)
+        lines(&output)
     );
     // A trade at 0.9000 triggers the stops.
-    let said = driver.tell(&[
+    let output = driver.send(&[
         command(2, 1, enter(1, b'B', 1, 9_000)),
         command(3, 1, enter(1, b'S', 1, 9_000)),
     ]);
-    let lines = lines(&said);
+    let lines = lines(&output);
     assert!(lines.iter().any(|line| line.contains("executed")));
     assert!(
         lines.iter().all(|line| !line.contains("active")),
@@ -117,9 +119,9 @@ fn an_order_that_is_about_to_be_cancelled_cannot_get_away() {
 }
 
 #[test]
-fn a_lost_connection_s_orders_go_in_slices_and_all_before_the_day_ends() {
+fn cancel_on_disconnect_runs_in_slices_and_ends_before_the_close() {
     let mut driver = busy_venue();
-    let said = driver.tell(&[command(
+    let output = driver.send(&[command(
         1,
         1,
         Disconnect {
@@ -128,76 +130,78 @@ fn a_lost_connection_s_orders_go_in_slices_and_all_before_the_day_ends() {
             _reserved: [0; 7],
         },
     )]);
-    let first = canceled(&said);
+    let first = canceled(&output);
     assert!((1_000..1_200).contains(&first), "{first}");
-    let said = driver.tell(&[close_day()]);
-    assert_eq!(first + canceled(&said), ORDERS as usize);
+    let output = driver.send(&[close_day()]);
+    assert_eq!(first + canceled(&output), ORDERS as usize);
     assert_eq!(driver.machine.open_order_count(), 0);
 }
 
-/// Each cancel in progress needs room in the state, so their number is limited.
+/// Each mass cancel in progress takes a slot in the state, so their number is limited.
 #[test]
 fn a_ninth_mass_cancel_at_the_same_time_is_rejected() {
     const MANY: u32 = 15_000;
     let mut driver = venue_with(MANY);
     // Each cancel matches only this one bid, and has to visit all orders before it.
-    driver.tell(&[command(1, 1, enter(MANY + 1, b'B', 1, 5_000))]);
+    driver.send(&[command(1, 1, enter(MANY + 1, b'B', 1, 5_000))]);
     let after = (2..=2_000).map(|at| command(1, 1, enter(MANY + at, b'S', 1, 10_000)));
-    driver.tell(&after.collect::<Vec<_>>());
+    driver.send(&after.collect::<Vec<_>>());
     let cancels: Vec<Command> = (2_001..=2_020)
         .map(|at| mass_cancel(MANY + at).option(PartTag::SIDE, "B"))
         .collect();
-    let said = lines(&driver.tell(&cancels));
+    let output = lines(&driver.send(&cancels));
     assert!(
-        said.iter()
+        output
+            .iter()
             .any(|line| line.contains("rejected") && line.contains("0x0F")),
-        "{said:?}"
+        "{output:?}"
     );
     idle(&mut driver);
-    let said = driver.tell(&[mass_cancel(MANY + 2_030)]);
-    assert!(canceled(&said) >= 1_000);
+    let output = driver.send(&[mass_cancel(MANY + 2_030)]);
+    assert!(canceled(&output) >= 1_000);
 }
 
-/// Story: the revert of `professional_customers` visited all live orders, and cancelled all of this kind, in one record. With a
-/// million orders nobody could trade for a tenth of a second.
+/// Regression: the revert of `professional_customers` scanned all live orders and cancelled the
+/// matching ones in one record. With a million orders, this blocked trading for 100 ms.
 #[test]
-fn orders_that_only_a_feature_knew_go_in_slices() {
+fn feature_only_orders_are_cancelled_in_slices() {
     const EACH: u32 = 400;
     let mut driver = busy_venue();
-    driver.tell(&[activate("professional_customers", 1)]);
+    driver.send(&[activate("professional_customers", 1)]);
     let professional = |session: u32, number: u32| {
         let order = command(session, 1, enter(number, b'S', 1, 20_000));
         order.option(PartTag::CUSTOMER_TYPE, "P")
     };
     for session in [2, 3] {
         let orders = (1..=EACH).map(|number| professional(session, number));
-        driver.tell(&orders.collect::<Vec<_>>());
+        driver.send(&orders.collect::<Vec<_>>());
     }
     // The first slice only visits orders of session 1.
-    let said = lines(&driver.tell(&[revert("professional_customers")]));
-    assert_eq!(said, ["-: feature 9: 1 -> 0 R"]);
+    let output = lines(&driver.send(&[revert("professional_customers")]));
+    assert_eq!(output, ["-: feature 9: 1 -> 0 R"]);
     driver.reload().unwrap();
-    // Others trade in between, also with the orders that are still there. None of these can get away.
-    let said = lines(&driver.tell(&[
+    // Other sessions trade in between, including with the remaining orders. None of these can
+    // escape the cancel.
+    let output = lines(&driver.send(&[
         command(1, 1, enter(ORDERS + 1, b'B', 1, 10_000)),
         command(3, 1, replace(EACH, EACH + 1, 5, 21_000)),
         professional(3, EACH + 2),
     ]));
     assert!(
-        said.iter().any(|line| line.contains("executed")),
-        "{said:?}"
+        output.iter().any(|line| line.contains("executed")),
+        "{output:?}"
     );
     assert!(
-        said.contains(&format!("3: canceled #{EACH} 1 W")),
-        "{said:?}"
+        output.contains(&format!("3: canceled #{EACH} 1 W")),
+        "{output:?}"
     );
     assert!(
-        said.iter().any(|line| line.contains("rejected")),
-        "{said:?}"
+        output.iter().any(|line| line.contains("rejected")),
+        "{output:?}"
     );
     let mut slices = 0;
     while driver.machine.next_deadline().is_some() {
-        let canceled = canceled(&driver.tell(&[]));
+        let canceled = canceled(&driver.send(&[]));
         assert!(canceled <= 101, "{canceled} in one batch");
         driver.reload().unwrap();
         slices += 1;

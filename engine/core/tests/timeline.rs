@@ -22,30 +22,30 @@ fn open(date: u32) -> Command {
 /// A venue in the session [`OLD`] that keeps four trades. Sessions 1 and 2 are logged in, with epoch 2.
 fn open_venue() -> Driver {
     let mut driver = venue();
-    driver.tell(&[risk_bounds(8, 4, 0), close_day(), open(20_250_102)]);
+    driver.send(&[risk_bounds(8, 4, 0), close_day(), open(20_250_102)]);
     log_in(&mut driver);
     driver
 }
 
 fn log_in(driver: &mut Driver) {
-    driver.tell(&[login(1, &USERS[0], 1), login(2, &USERS[1], 1)]);
+    driver.send(&[login(1, &USERS[0], 1), login(2, &USERS[1], 1)]);
 }
 
-/// The answer to a login of session 1: `None` if it is accepted.
+/// The reject reason for a login of session 1, or `None` if it is accepted.
 fn ask(driver: &mut Driver, name: &[u8; 10], number: u64) -> Option<LoginRejectReason> {
-    let mut asked = login(1, &USERS[0], number);
-    if let Request::Login(body) = &mut asked.request {
+    let mut attempt = login(1, &USERS[0], number);
+    if let Request::Login(body) = &mut attempt.request {
         body.requested_session = *name;
     }
-    match driver.tell(&[asked]).last() {
-        Some(Said::Control(Control::LoginRejected { reason, .. })) => Some(*reason),
-        Some(Said::Control(Control::LoginAccepted { .. })) => None,
+    match driver.send(&[attempt]).last() {
+        Some(Output::Control(Control::LoginRejected { reason, .. })) => Some(*reason),
+        Some(Output::Control(Control::LoginAccepted { .. })) => None,
         other => panic!("{other:?}"),
     }
 }
 
 fn trade(driver: &mut Driver, epoch: u32, user_ref: u32) {
-    driver.tell(&[
+    driver.send(&[
         command(1, epoch, enter(user_ref, b'B', 1, 10_000)),
         command(2, epoch, enter(user_ref, b'S', 1, 10_000)),
     ]);
@@ -55,16 +55,17 @@ fn breakable(driver: &Driver) -> Vec<u64> {
     driver.machine.known_trades().map(|trade| trade.0).collect()
 }
 
-/// Story: a client had received a message that a promotion lost. When its stream had grown to that number again, its login was
-/// accepted: it kept an order that did not exist, and missed an execution.
+/// Regression: a client had received a message that was lost in a promotion. Once its stream had
+/// reached that number again, its login was accepted: it kept an order that did not exist and
+/// missed an execution.
 #[test]
-fn a_number_of_the_old_session_is_never_taken_for_one_of_the_new_session() {
+fn old_session_number_is_not_accepted_for_the_new_session() {
     use LoginRejectReason::*;
     let mut driver = open_venue();
     let orders = [1, 2, 3].map(|user_ref| command(1, 2, enter(user_ref, b'B', 5, 9_000)));
-    driver.tell(&orders);
-    let said = driver.start_timeline(7, FIRST);
-    assert_eq!(numbers(&said, 1), [1, 2, 3], "{:?}", lines(&said));
+    driver.send(&orders);
+    let output = driver.start_timeline(7, FIRST);
+    assert_eq!(numbers(&output, 1), [1, 2, 3], "{:?}", lines(&output));
     assert_eq!(driver.machine.last_user_ref(SessionId(1), 0), 3);
     let name = driver.machine.day().session_name;
     assert_ne!(&name, OLD);
@@ -84,14 +85,15 @@ fn a_number_of_the_old_session_is_never_taken_for_one_of_the_new_session() {
     assert_eq!(ask(&mut driver, BLANK, 2), None);
 }
 
-/// The lost part of the log may have opened the next day, or this one again, under the usual name.
+/// The lost part of the log may have opened the next day, or reopened this one, under the usual
+/// name.
 #[test]
 fn later_sessions_of_two_timelines_share_no_name() {
     let mut names = vec![*OLD, *b" 20250102B", *b"  20250103"];
     for (timeline, is_open) in [(7, true), (8, false)] {
         let mut driver = open_venue();
         if !is_open {
-            driver.tell(&[close_day()]);
+            driver.send(&[close_day()]);
         }
         driver.start_timeline(timeline, FIRST);
         let mut again = open(20_250_102);
@@ -100,7 +102,7 @@ fn later_sessions_of_two_timelines_share_no_name() {
             body.session_name = SessionName::following(&last, 20_250_102, timeline);
         }
         for opening in [again, open(20_250_103)] {
-            driver.tell(&[close_day(), opening]);
+            driver.send(&[close_day(), opening]);
             let day = driver.machine.day();
             assert!(day.open && !names.contains(&day.session_name), "{day:?}");
             names.push(day.session_name);
@@ -113,14 +115,17 @@ fn later_sessions_of_two_timelines_share_no_name() {
 /// An auction that fell due during the outage trades in the term's first batch. Its messages and match numbers must not be those
 /// of the old session, where the lost part of the log has used them.
 #[test]
-fn what_is_due_at_the_recovery_happens_on_the_new_timeline() {
+fn events_due_at_recovery_use_the_new_timeline() {
     let mut driver = open_venue();
-    driver.tell(&[start_auction(1, b'V', 1, 0)]);
+    driver.send(&[start_auction(1, b'V', 1, 0)]);
     trade(&mut driver, 2, 1);
     driver.timestamp += 1_000_000_000;
-    let said = driver.start_timeline(7, FIRST);
-    assert!(matches!(said[0], Said::Control(Control::DayOpened { .. })));
-    assert_eq!(numbers(&said, 1), [1, 2], "{:?}", lines(&said));
+    let output = driver.start_timeline(7, FIRST);
+    assert!(matches!(
+        output[0],
+        Output::Control(Control::DayOpened { .. })
+    ));
+    assert_eq!(numbers(&output, 1), [1, 2], "{:?}", lines(&output));
     assert!(matches!(breakable(&driver)[..], [number] if number >= FIRST));
 }
 
@@ -139,12 +144,12 @@ fn the_latest_trades_can_be_broken_across_the_fork() {
     assert_eq!(refusal(1), Some(Refusal::TradeCapacity));
     assert_eq!(refusal(5), Some(Refusal::TradeCapacity));
     assert!(Refusal::TradeCapacity.text().contains("a recovery lost it"));
-    let said = driver.tell(&[operator(BreakTrade {
+    let output = driver.send(&[operator(BreakTrade {
         match_number: 2,
         reason: b'E',
         _reserved: [0; 7],
     })]);
-    assert_eq!(said.len(), 2, "{:?}", lines(&said));
+    assert_eq!(output.len(), 2, "{:?}", lines(&output));
 }
 
 #[test]
@@ -153,7 +158,7 @@ fn numbers_never_go_back_with_the_clock_and_leave_the_partition_bits_alone() {
     driver.start_timeline(7, FIRST);
     driver.start_timeline(7, 1);
     log_in(&mut driver);
-    driver.tell(&[command(1, 3, enter(1, b'B', 1, 10_000))]);
+    driver.send(&[command(1, 3, enter(1, b'B', 1, 10_000))]);
     let order = driver.machine.open_orders(SessionId(1)).next().unwrap();
     assert!(order.reference.0 > FIRST + (1 << 31));
     let name = driver.machine.day().session_name;
@@ -161,46 +166,48 @@ fn numbers_never_go_back_with_the_clock_and_leave_the_partition_bits_alone() {
     assert_eq!(driver.start_timeline(9, 1 << PARTITION_SHIFT), []);
 }
 
-/// Story: two users swapped their session ids. Each resumed at its number, and read on in the other one's stream.
+/// Regression: two users swapped their session ids. Each resumed at its own number in the other's
+/// stream.
 #[test]
 fn a_moved_user_does_not_resume_on_the_stream_of_its_new_session() {
     let mut driver = open_venue();
     trade(&mut driver, 2, 1);
     let swap = [(1, b"SPARE "), (2, &USERS[0]), (1, &USERS[1])];
-    driver.tell(&swap.map(|(session, user)| define_session(session, 1, user)));
+    driver.send(&swap.map(|(session, user)| define_session(session, 1, user)));
     driver.reload().unwrap();
     let mut is_accepted = |name: &[u8; 10], number| {
-        let mut asked = login(2, &USERS[0], number);
-        if let Request::Login(body) = &mut asked.request {
+        let mut attempt = login(2, &USERS[0], number);
+        if let Request::Login(body) = &mut attempt.request {
             body.requested_session = *name;
         }
-        let said = driver.tell(&[asked]);
+        let output = driver.send(&[attempt]);
         matches!(
-            said.last(),
-            Some(Said::Control(Control::LoginAccepted { .. }))
+            output.last(),
+            Some(Output::Control(Control::LoginAccepted { .. }))
         )
     };
     assert!(!is_accepted(OLD, 3) && !is_accepted(BLANK, 3));
     assert!(is_accepted(OLD, 1) && is_accepted(OLD, 3));
 }
 
-/// Story: the restatement of an iceberg, hidden or stop order did not tell its client how much of it was open.
+/// Regression: the restatement of an iceberg, hidden or stop order did not include its open
+/// quantity.
 #[test]
 fn a_restatement_has_the_open_quantity_if_it_is_not_the_displayed_one() {
     let mut driver = open_venue();
     let order = |user_ref| command(1, 2, enter(user_ref, b'B', 50, 9_000));
     let mut hidden = enter(3, b'B', 50, 9_000);
     hidden.display = b'N';
-    driver.tell(&[
+    driver.send(&[
         order(1),
         order(2).option(PartTag::MAX_FLOOR, 10u32.to_le_bytes()),
         command(1, 2, hidden),
         order(4).option(PartTag::STOP_PRICE, 20_000u64.to_le_bytes()),
     ]);
-    let said = driver.start_timeline(7, FIRST);
-    let quantities = said.iter().filter_map(|said| match said {
-        Said::Event {
-            what: What::Restated(r),
+    let output = driver.start_timeline(7, FIRST);
+    let quantities = output.iter().filter_map(|output| match output {
+        Output::Event {
+            message: Message::Restated(r),
             ..
         } => Some((r.display_quantity?, r.open_quantity)),
         _ => None,

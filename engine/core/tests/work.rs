@@ -1,12 +1,13 @@
 //! The cost of a request depends on what it executes or cancels, plus a logarithm, not on the number of resting orders.
 //!
-//! With 100,000 resting orders, one small request once kept the engine busy for milliseconds. Each pegged order was
-//! compared with each order beside it; a fill-or-kill order with self-trade prevention, and one share of a pro-rata
-//! allocation, visited all orders at a price; a mass cancel without any matching order visited all orders of the
-//! session. These tests do not measure time. They count steps: the orders, price levels and tree nodes that are
-//! visited. Only debug builds count them.
+//! With 100,000 resting orders, one small request used to keep the engine busy for milliseconds.
+//! Each pegged order was compared with each adjacent order; a fill-or-kill order with self-trade
+//! prevention, and a pro-rata allocation of quantity 1, visited all orders at a price; a mass
+//! cancel without any matching order visited all orders of the session. These tests count steps
+//! instead of measuring time: the orders, price levels and tree nodes visited. Only debug builds
+//! count them.
 //!
-//! What a request executes is bounded too, by the feature `work_max`.
+//! The feature `work_max` also limits the number of executions of a request.
 #![cfg(debug_assertions)]
 
 mod common;
@@ -73,8 +74,8 @@ impl Venue {
     /// Number of steps of one request, and its events.
     fn steps(&mut self, command: Command) -> (u64, Vec<String>) {
         let before = work::steps();
-        let said = apply(&mut self.driver, &[command]);
-        (work::steps() - before, lines(&said))
+        let output = apply(&mut self.driver, &[command]);
+        (work::steps() - before, lines(&output))
     }
 
     /// A mass cancel of session 1.
@@ -98,7 +99,7 @@ impl Venue {
     }
 }
 
-fn apply(driver: &mut Driver, commands: &[Command]) -> Vec<Said> {
+fn apply(driver: &mut Driver, commands: &[Command]) -> Vec<Output> {
     let mut records = Records::default();
     for command in commands {
         command.write(&mut records);
@@ -154,24 +155,24 @@ fn beside_pegged_orders(count: u32) {
         pegged(order)
     });
     let order = venue.order(3, b'B', 1, 49_000);
-    let (steps, said) = venue.steps(order);
-    assert!(steps < SEARCH_MAX && said.len() == 1, "{count}: {steps}");
+    let (steps, output) = venue.steps(order);
+    assert!(steps < SEARCH_MAX && output.len() == 1, "{count}: {steps}");
     // A better quote, and back.
     let order = venue.order(3, b'B', 1, 400_000);
-    let (steps, said) = venue.steps(order);
+    let (steps, output) = venue.steps(order);
     assert!(
-        steps < SEARCH_MAX && said.len() == 1,
-        "{count}: {steps}, {said:?}"
+        steps < SEARCH_MAX && output.len() == 1,
+        "{count}: {steps}, {output:?}"
     );
     let number = venue.numbers[3];
-    let (steps, said) = venue.steps(command(3, 1, cancel(number, 0)));
-    assert!(steps < SEARCH_MAX && said.len() == 1, "{count}: {steps}");
-    // Three shares of them.
+    let (steps, output) = venue.steps(command(3, 1, cancel(number, 0)));
+    assert!(steps < SEARCH_MAX && output.len() == 1, "{count}: {steps}");
+    // Trade a quantity of 3 with them.
     let order = venue.order(3, b'S', 4, 50_000);
-    let (steps, said) = venue.steps(immediate(order));
+    let (steps, output) = venue.steps(immediate(order));
     assert!(
-        steps < SEARCH_MAX && said.len() == 9,
-        "{count}: {steps}, {said:?}"
+        steps < SEARCH_MAX && output.len() == 9,
+        "{count}: {steps}, {output:?}"
     );
 }
 
@@ -188,26 +189,26 @@ fn with_a_minimum(count: u32) {
             if !mode.is_empty() {
                 order = order.option(PartTag::SELF_TRADE_PREVENTION, mode);
             }
-            let (steps, said) = venue.steps(order);
-            let killed = said.len() == 2 && said[1].contains("canceled");
+            let (steps, output) = venue.steps(order);
+            let killed = output.len() == 2 && output[1].contains("canceled");
             assert!(
                 steps < STEPS_MAX && killed,
-                "{count} {mode}: {steps}, {said:?}"
+                "{count} {mode}: {steps}, {output:?}"
             );
         }
     }
 }
 
-/// Takes a few shares at a price where each order could get a share.
+/// Takes a small quantity at a price where every order is eligible for an allocation.
 fn of_a_pro_rata_price(count: u32) {
     let mut venue = Venue::new(b'P');
     venue.rest(count, |venue, at| venue.order(1, b'S', 1 + at % 7, 10_000));
     for (quantity, mode) in [(1, "N"), (10, "O")] {
         let order = immediate(venue.order(2, b'B', quantity, 10_000));
         let order = order.option(PartTag::SELF_TRADE_PREVENTION, mode);
-        let (steps, said) = venue.steps(order);
+        let (steps, output) = venue.steps(order);
         assert!(steps < SEARCH_MAX, "{count}: {steps}");
-        assert!((3..=21).contains(&said.len()), "{said:?}");
+        assert!((3..=21).contains(&output.len()), "{output:?}");
     }
 }
 
@@ -237,22 +238,22 @@ fn cancels_of_many(count: u32) {
         ("BEST", any, vec![]),
     ];
     for (firm, symbol, options) in none {
-        let (steps, said) = venue.mass_cancel(firm, symbol, &options);
+        let (steps, output) = venue.mass_cancel(firm, symbol, &options);
         assert!(
-            steps < SEARCH_MAX && said.len() == 1,
-            "{count} {firm} {symbol} {options:?}: {steps}, {said:?}"
+            steps < SEARCH_MAX && output.len() == 1,
+            "{count} {firm} {symbol} {options:?}: {steps}, {output:?}"
         );
     }
     for (symbol, options) in [("BBBB    ", vec![]), (any, group(7))] {
-        let (steps, said) = venue.mass_cancel("    ", symbol, &options);
+        let (steps, output) = venue.mass_cancel("    ", symbol, &options);
         assert!(
-            steps < SEARCH_MAX && said.len() == 2,
-            "{count} {symbol} {options:?}: {steps}, {said:?}"
+            steps < SEARCH_MAX && output.len() == 2,
+            "{count} {symbol} {options:?}: {steps}, {output:?}"
         );
     }
-    let (steps, said) = venue.mass_cancel("    ", any, &[]);
+    let (steps, output) = venue.mass_cancel("    ", any, &[]);
     assert!(steps < 8 * STEPS_MAX, "{count}: {steps}");
-    assert!((1_000..2_000).contains(&said.len()), "{}", said.len());
+    assert!((1_000..2_000).contains(&output.len()), "{}", output.len());
 }
 
 /// The default of `work_max`.
@@ -260,38 +261,41 @@ const WORK_MAX: u32 = 10_000;
 /// A few searches for each execution.
 const WORK_STEPS_MAX: u64 = 200 * WORK_MAX as u64;
 
-/// An order that displays one share at a time.
+/// An order with a display size of 1.
 fn iceberg(order: Command) -> Command {
     order.option(PartTag::MAX_FLOOR, 1u32.to_le_bytes())
 }
 
-fn count(said: &[String], text: &str) -> u32 {
-    said.iter().filter(|line| line.contains(text)).count() as u32
+fn count(output: &[String], text: &str) -> u32 {
+    output.iter().filter(|line| line.contains(text)).count() as u32
 }
 
 impl Venue {
-    /// Checks that the last event cancels this many shares because of the work limit, and that no book is crossed.
+    /// Checks that the last event cancels this quantity because of the work limit, and that no book
+    /// is crossed.
     #[track_caller]
-    fn assert_limited(&self, said: &[String], shares: u32) {
-        let last = said.last().unwrap();
-        let is_limited = last.contains("canceled") && last.ends_with(&format!(" {shares} L"));
-        assert!(is_limited, "{last}, after {} events", said.len());
+    fn assert_limited(&self, output: &[String], quantity: u32) {
+        let last = output.last().unwrap();
+        let is_limited = last.contains("canceled") && last.ends_with(&format!(" {quantity} L"));
+        assert!(is_limited, "{last}, after {} events", output.len());
         self.driver.machine.check_invariants().unwrap();
     }
 
-    /// Applies the empty batches that the machine asks for, each after a reload. Returns the events of each.
+    /// Applies the empty batches that the machine requests, each after a reload. Returns the events
+    /// of each.
     fn drain(&mut self) -> Vec<Vec<String>> {
         let mut batches = Vec::new();
         while self.driver.machine.next_deadline().is_some() {
             self.driver.reload().unwrap();
-            batches.push(lines(&self.driver.tell(&[])));
+            batches.push(lines(&self.driver.send(&[])));
         }
         batches
     }
 }
 
-/// Story: one legal order against 9,900 iceberg orders caused 990,000 executions. Every node was busy for up to half a
-/// second, the leader changed up to four times, and all other participants were disconnected.
+/// Regression: one valid order against 9,900 iceberg orders caused 990,000 executions. Every node
+/// was busy for up to half a second, the leader changed up to four times, and all other
+/// participants were disconnected.
 #[test]
 fn an_order_against_icebergs_is_cancelled_at_the_work_limit() {
     let _alone = run_alone();
@@ -299,26 +303,26 @@ fn an_order_against_icebergs_is_cancelled_at_the_work_limit() {
         let mut venue = Venue::new(allocation);
         venue.rest(990, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
         let order = venue.order(2, b'B', 99_000, 10_000);
-        let (steps, said) = venue.steps(order);
-        assert_eq!(count(&said, "2: executed"), WORK_MAX);
+        let (steps, output) = venue.steps(order);
+        assert_eq!(count(&output, "2: executed"), WORK_MAX);
         assert!(steps < WORK_STEPS_MAX, "{steps}");
-        venue.assert_limited(&said, 99_000 - WORK_MAX);
+        venue.assert_limited(&output, 99_000 - WORK_MAX);
 
         let order = venue.order(2, b'B', 50_000, 9_000);
         let replacement = command(2, 1, replace(2, 3, 50_000, 10_000));
-        venue.driver.tell(&[order]);
-        let (_, said) = venue.steps(replacement);
-        venue.assert_limited(&said, 50_000 - WORK_MAX);
+        venue.driver.send(&[order]);
+        let (_, output) = venue.steps(replacement);
+        venue.assert_limited(&output, 50_000 - WORK_MAX);
 
-        // Self-trade prevention trades nothing, and costs as much.
+        // Self-trade prevention trades nothing but costs as much.
         let order = venue.order(1, b'B', 50_000, 10_000);
-        let (_, said) = venue.steps(order.option(PartTag::SELF_TRADE_PREVENTION, "D"));
-        venue.assert_limited(&said, 50_000 - WORK_MAX);
+        let (_, output) = venue.steps(order.option(PartTag::SELF_TRADE_PREVENTION, "D"));
+        venue.assert_limited(&output, 50_000 - WORK_MAX);
 
-        venue.driver.tell(&[activate("work_max", 7)]);
+        venue.driver.send(&[activate("work_max", 7)]);
         let order = venue.order(3, b'B', 10, 10_000);
-        let (_, said) = venue.steps(order);
-        venue.assert_limited(&said, 3);
+        let (_, output) = venue.steps(order);
+        venue.assert_limited(&output, 3);
     }
 }
 
@@ -332,33 +336,34 @@ fn fill_or_kill_trades_all_or_nothing_under_the_work_limit() {
         venue.rest(200, |venue, _| iceberg(venue.order(1, b'S', 100, 10_000)));
         venue.rest(1, |venue, _| venue.order(1, b'S', 500_000, 10_100));
         let order = fill_or_kill(venue.order(2, b'B', 30_000, 10_100), 30_000);
-        let (steps, said) = venue.steps(order);
-        assert!(said.len() == 2, "{} events", said.len());
+        let (steps, output) = venue.steps(order);
+        assert!(output.len() == 2, "{} events", output.len());
         assert!(steps < 2 * u64::from(WORK_MAX) + STEPS_MAX, "{steps}");
-        venue.assert_limited(&said, 30_000);
+        venue.assert_limited(&output, 30_000);
 
-        venue.driver.tell(&[activate("work_max", 25_000)]);
+        venue.driver.send(&[activate("work_max", 25_000)]);
         let order = fill_or_kill(venue.order(2, b'B', 30_000, 10_100), 30_000);
-        let (_, said) = venue.steps(order);
-        assert_eq!(count(&said, "2: executed"), 20_001);
-        assert_eq!(count(&said, "canceled"), 0);
+        let (_, output) = venue.steps(order);
+        assert_eq!(count(&output, "2: executed"), 20_001);
+        assert_eq!(count(&output, "canceled"), 0);
     }
 }
 
-/// The remainder from rounding is known only after a visit to every order that has a share.
+/// The rounding remainder is known only after visiting every order that gets an allocation.
 #[test]
 fn a_pro_rata_round_beyond_the_work_limit_does_not_visit_all_orders() {
     let _alone = run_alone();
     let mut venue = Venue::new(b'P');
-    venue.driver.tell(&[activate("work_max", 10)]);
+    venue.driver.send(&[activate("work_max", 10)]);
     venue.rest(20_000, |venue, _| venue.order(1, b'S', 4, 10_000));
     let order = venue.order(2, b'B', 50_000, 10_000);
-    let (steps, said) = venue.steps(order);
+    let (steps, output) = venue.steps(order);
     assert!(steps < STEPS_MAX, "{steps}");
-    venue.assert_limited(&said, 50_000 - 10 * 2);
+    venue.assert_limited(&output, 50_000 - 10 * 2);
 }
 
-/// One share can trigger every stop of an instrument. Their owners have done nothing wrong, so none loses its order.
+/// A single trade can trigger every stop of an instrument. Their owners are not at fault, so no
+/// stop is cancelled.
 #[test]
 fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
     let _alone = run_alone();
@@ -368,16 +373,20 @@ fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
         order.option(PartTag::STOP_PRICE, 10_000u64.to_le_bytes())
     });
     let offer = venue.order(3, b'S', 20_000, 10_000);
-    venue.driver.tell(&[offer]);
+    venue.driver.send(&[offer]);
     let order = venue.order(2, b'B', 1, 10_000);
     let (_, first) = venue.steps(order);
-    // A stop counts when it is triggered, when it acts, and for its execution. The order has triggered 10,000.
+    // A stop counts for its trigger, its activation and its execution. The order has triggered
+    // 10,000.
     assert_eq!(count(&first, "1: active"), 0);
     let later = venue.drain();
-    let acted: Vec<_> = later.iter().map(|said| count(said, "1: active")).collect();
+    let acted: Vec<_> = later
+        .iter()
+        .map(|output| count(output, "1: active"))
+        .collect();
     assert_eq!(acted, [4_000, 5_000, 3_000]);
-    let said = first.iter().chain(later.iter().flatten());
-    let executed = said.filter(|line| line.starts_with("1: executed"));
+    let output = first.iter().chain(later.iter().flatten());
+    let executed = output.filter(|line| line.starts_with("1: executed"));
     let in_order = (1..=12_000).map(|number| format!("#{number}"));
     assert!(
         executed
@@ -386,7 +395,7 @@ fn triggered_stops_beyond_the_work_limit_act_later_in_their_order() {
     );
 }
 
-/// Finding the stops that a trade reaches is work, too.
+/// Finding the stops that a trade reaches also counts as work.
 #[test]
 fn a_trade_triggers_no_more_stops_than_the_work_limit() {
     let _alone = run_alone();
@@ -403,12 +412,12 @@ fn a_trade_triggers_no_more_stops_than_the_work_limit() {
             venue.order(2, b'B', 1, 10_000),
         ];
         batch.extend(moves_back.then(|| venue.order(2, b'S', 1, 9_000)));
-        let said = [lines(&venue.driver.tell(&batch)), venue.drain().concat()].concat();
-        assert_eq!(count(&said, "canceled"), 0);
-        count(&said, "1: active")
+        let output = [lines(&venue.driver.send(&batch)), venue.drain().concat()].concat();
+        assert_eq!(count(&output, "canceled"), 0);
+        count(&output, "1: active")
     };
     assert_eq!(script(false), 5);
-    // The price no longer reaches the other two, so they keep waiting.
+    // The price no longer reaches the other two, so they stay untriggered.
     assert_eq!(script(true), 3);
 }
 
@@ -421,20 +430,21 @@ fn pegged_orders_beyond_the_work_limit_trade_later() {
         venue.order(3, b'B', 1, 10_000),
         venue.order(3, b'S', 1, 10_300),
     ];
-    venue.driver.tell(&quote);
+    venue.driver.send(&quote);
     venue.rest(24_000, |venue, at| {
         let (session, side, limit) = [(1, b'B', 20_000), (2, b'S', 100)][at as usize % 2];
         at_midpoint(venue.order(session, side, 1, limit))
     });
     let order = venue.order(3, b'S', 1, 10_200);
-    let (_, said) = venue.steps(order);
-    // A pegged order counts when it acts, and for its execution.
-    assert_eq!(count(&said, "1: executed"), WORK_MAX / 2);
+    let (_, output) = venue.steps(order);
+    // A pegged order counts for its activation and its execution.
+    assert_eq!(count(&output, "1: executed"), WORK_MAX / 2);
     assert_eq!(count(&venue.drain().concat(), "1: executed"), 7_000);
     assert_eq!(venue.driver.machine.open_order_count(), 3);
 }
 
-/// The order could trade on, as it could at a collar. But it has not reached the collar, so it must not halt the instrument.
+/// The order has executable quantity left, as it would at a collar. It has not reached the collar,
+/// so it must not halt the instrument.
 #[test]
 fn an_order_at_the_work_limit_calls_no_volatility_auction() {
     let _alone = run_alone();
@@ -442,17 +452,17 @@ fn an_order_at_the_work_limit_calls_no_volatility_auction() {
     let collared = define_instrument(1, b"AAAA    ", 100, 1)
         .option(PartTag::DYNAMIC_COLLAR, 1_000u32.to_le_bytes())
         .option(PartTag::COLLAR_ACTION, "V");
-    venue.driver.tell(&[collared, activate("work_max", 3)]);
+    venue.driver.send(&[collared, activate("work_max", 3)]);
     venue.rest(6, |venue, _| venue.order(1, b'S', 1, 10_000));
     // The collar lies around the last trade.
     let first = venue.order(2, b'B', 1, 10_000);
-    venue.driver.tell(&[first]);
+    venue.driver.send(&[first]);
     let order = venue.order(2, b'B', 5, 10_000);
-    let (_, said) = venue.steps(order);
-    venue.assert_limited(&said, 2);
+    let (_, output) = venue.steps(order);
+    venue.assert_limited(&output, 2);
 }
 
-/// Only an order that was resting continues with the backlog.
+/// Only a resting order is continued from the backlog.
 #[test]
 fn a_new_pegged_order_is_cancelled_at_the_work_limit() {
     let _alone = run_alone();
@@ -462,9 +472,9 @@ fn a_new_pegged_order_is_cancelled_at_the_work_limit() {
         venue.order(3, b'B', 1, 10_000),
         venue.order(3, b'S', 1, 10_200),
     ];
-    venue.driver.tell(&commands);
+    venue.driver.send(&commands);
     venue.rest(5, |venue, _| at_midpoint(venue.order(1, b'S', 1, 100)));
     let order = at_midpoint(venue.order(2, b'B', 5, 20_000));
-    let (_, said) = venue.steps(order);
-    venue.assert_limited(&said, 2);
+    let (_, output) = venue.steps(order);
+    venue.assert_limited(&output, 2);
 }

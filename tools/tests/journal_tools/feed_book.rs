@@ -120,7 +120,7 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (Made, Vec<Moment>, Volume
         oracle.begin_batch(builder.next_timestamp() - BEGIN_NS);
         records.clear();
         while let Some(command) = commands(&oracle) {
-            oracle.tell_next(&command);
+            oracle.apply_next(&command);
             put(&command, &mut records);
         }
         oracle.end_batch();

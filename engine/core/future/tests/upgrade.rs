@@ -1,7 +1,8 @@
-//! Today's state machine and a later one apply the same log. `lockstep-core-future` has a feature, a field of the state and a
-//! layout of the image that today's build has never heard of.
+//! The current state machine and a future version apply the same log. `lockstep-core-future` has a
+//! feature, a state field and an image layout that the current build lacks.
 //!
-//! Until the feature is activated, both must be the same in everything. After that, today's build must refuse by name.
+//! Until the feature is activated, both must be identical. Afterwards, the current build must stop
+//! with an error that names the feature.
 
 #[path = "../../tests/common/mod.rs"]
 mod common;
@@ -37,7 +38,7 @@ fn activation(value: u64) -> Command {
     command
 }
 
-/// The image of the later machine, with sections as today's build names them.
+/// The future machine's image, with the section identifiers of the current build.
 #[derive(Default)]
 struct Image(SavedImage);
 
@@ -85,7 +86,7 @@ fn apply(machine: &mut future::StateMachine, batch: &BatchInfo, records: &Record
     applied.unwrap();
 }
 
-/// Commands about a feature that is not active. Today's build does not know it, the later one does.
+/// Commands for an inactive feature that only the future build supports.
 fn about_the_feature() -> Vec<Command> {
     let number = feature().number;
     let mut commands = vec![operator(ConfirmFeature {
@@ -106,7 +107,8 @@ fn about_the_feature() -> Vec<Command> {
     commands.into_iter().map(ask).collect()
 }
 
-/// A random stream with every feature of today, and commands about the later one. Returns its batches.
+/// Returns the batches of a random stream with all current features and with commands for the
+/// future one.
 fn stream(runner: &mut TestRunner) -> Vec<(BatchInfo, Records)> {
     let mut draw = || step().new_tree(runner).unwrap().current();
     let first = draw();
@@ -114,16 +116,16 @@ fn stream(runner: &mut TestRunner) -> Vec<(BatchInfo, Records)> {
     let mut pair = Pair::with(Driver::logging(), Fault::None, bounds, first.pick % 14);
     for _ in 0..STREAM_LENGTH {
         let command = draw().command_of(&pair.oracle, Mix::All);
-        pair.tell(&command).unwrap();
+        pair.send(&command).unwrap();
     }
-    pair.driver.tell(&about_the_feature());
+    pair.driver.send(&about_the_feature());
     pair.driver.log.take().unwrap()
 }
 
-/// Story: a new version changed what a setting did that had kept its name. This was found five years later, when the
-/// setting was needed (Tokyo, 2020).
+/// Scenario: a new version changed the meaning of a setting and kept its name. This was discovered
+/// five years later, when the setting was needed (Tokyo, 2020).
 #[test]
-fn both_are_the_same_until_the_activation() {
+fn builds_agree_until_activation() {
     let rng = TestRng::from_seed(RngAlgorithm::ChaCha, b"lockstep differential stream 005");
     let mut runner = TestRunner::new_with_rng(Config::default(), rng);
     let mut batches = 0;
@@ -136,7 +138,7 @@ fn both_are_the_same_until_the_activation() {
                 .unwrap();
             apply(&mut later, batch, records);
             assert_eq!(today.digest(), later.digest(), "batch {}", batch.index);
-            // Each continues with a snapshot of the other one.
+            // Each continues from the other's snapshot.
             if at % 97 == 96 {
                 let (of_today, of_later) = (SavedImage::of(&today), image(&later));
                 assert!(of_today == of_later, "batch {}", batch.index);
@@ -149,10 +151,10 @@ fn both_are_the_same_until_the_activation() {
     assert!(batches > STREAMS * STREAM_LENGTH);
 }
 
-/// Story: old nodes ignored a command that new ones applied (tikv#8967); an old node took the snapshot of a new one, and
-/// crashed for ever (tigerbeetle#2745).
+/// Scenario: old nodes ignored a command that new nodes applied (tikv#8967); an old node loaded a
+/// new node's snapshot and entered a crash loop (tigerbeetle#2745).
 #[test]
-fn after_the_activation_todays_build_refuses_by_name() {
+fn current_build_refuses_activated_feature_by_name() {
     let mut today = venue();
     let mut later = load_later(&SavedImage::of(&today.machine));
     let order = |number| command(1, 1, enter(number, b'B', 10, 10_000));
@@ -174,10 +176,10 @@ fn after_the_activation_todays_build_refuses_by_name() {
         assert!(refused.to_string().contains(part), "{refused}");
     }
     apply(&mut later, &batch, &activates);
-    // The new rule works: of the last three orders, it lets two in.
+    // The new rule accepts two of the last three orders.
     assert_eq!(later.open_orders(lockstep_record::SessionId(1)).count(), 4);
     let Err(error) = load(&image(&later)) else {
-        panic!("today's build cannot have read this image");
+        panic!("the current build loaded the future image");
     };
     assert!(matches!(error, LoadError::Feature { number: 12, .. }));
     for part in [
@@ -188,7 +190,7 @@ fn after_the_activation_todays_build_refuses_by_name() {
         assert!(error.to_string().contains(part), "{error}");
     }
 
-    // After a revert, today's build can go on where the later one was.
+    // After a revert, the current build can continue from the future build's state.
     let reverts = records(&[operator(RevertFeature {
         feature: 12,
         instrument: 0,
@@ -204,7 +206,7 @@ fn after_the_activation_todays_build_refuses_by_name() {
     assert_eq!(again.state_hash(), later.state_hash());
 }
 
-/// The next batch after those that a machine has applied.
+/// Returns the first batch that the machine has not applied.
 fn today_batch(machine: &future::StateMachine, timestamp: u64, record_count: u32) -> BatchInfo {
     BatchInfo {
         kind: BatchKind::Commands,

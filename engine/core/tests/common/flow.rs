@@ -1,7 +1,7 @@
-//! Random commands: most are sensible, some are illegal in one field, outdated or nonsense.
+//! Random commands: most are valid; some have one invalid field, are stale or are nonsense.
 //!
-//! Proptest draws each step as plain numbers, so that it can shrink a failure. This module turns them into commands,
-//! and uses the oracle's state to hit existing orders and numbers.
+//! Proptest draws each step as plain numbers so that it can shrink a failure. This module converts
+//! them into commands and uses the oracle's state to target existing orders and numbers.
 
 use super::oracle::Oracle;
 use super::*;
@@ -11,55 +11,55 @@ use proptest::prelude::*;
 /// The random numbers of one step.
 #[derive(Clone, Copy, Debug)]
 pub struct Step {
-    pub what: u16,
+    pub kind: u16,
     pub session: u8,
     pub pick: u16,
     pub side: u8,
     pub quantity: u16,
     pub price: u8,
-    pub twist: u16,
-    pub twist_value: u32,
+    pub variation: u16,
+    pub variation_value: u32,
 }
 
 prop_compose! {
     pub fn step()(
-        what in 0..1048u16,
+        kind in 0..1048u16,
         session in 0..3u8,
         pick in any::<u16>(),
         side in 0..8u8,
         quantity in 0..60u16,
         price in 0..24u8,
-        twist in 0..400u16,
-        twist_value in any::<u32>(),
+        variation in 0..400u16,
+        variation_value in any::<u32>(),
     ) -> Step {
-        Step { what, session, pick, side, quantity, price, twist, twist_value }
+        Step { kind, session, pick, side, quantity, price, variation, variation_value }
     }
 }
 
 const SIDES: [u8; 8] = *b"BBBBSSTE";
 
-/// Which of the rarer kinds of orders are in a stream: all, or one kind often.
+/// Selects the rarer order types in a stream: all of them, or one type at a high rate.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Mix {
     All,
     Stops,
     Auctions,
-    Shares,
+    Allocations,
     Pegs,
 }
 
-/// A value of [`Step::what`] that is never drawn.
+/// A value of [`Step::kind`] that is never drawn.
 const LIMIT: u16 = u16::MAX;
 
 impl Step {
-    /// Turns every eighth step into a change of a limit. Guards count only what their change causes, so they are seldom exceeded
-    /// in the other streams.
+    /// Turns every eighth step into a limit change. Guards count only the events that their change
+    /// causes, so they seldom trip in the other streams.
     pub fn about_limits(self) -> Self {
-        let what = if self.what % 8 == 3 { LIMIT } else { self.what };
-        Self { what, ..self }
+        let kind = if self.kind % 8 == 3 { LIMIT } else { self.kind };
+        Self { kind, ..self }
     }
 
-    /// Sets a limit that many orders break, mostly with a guard, or reverts it.
+    /// Sets a limit that many orders violate, usually with a guard, or reverts it.
     fn change_limit(&self, oracle: &Oracle) -> Command {
         let few = u64::from(self.price);
         let (name, value) = match self.quantity % 4 {
@@ -69,7 +69,7 @@ impl Step {
             ),
             _ => ("quantity_max", 10 + few / 6 * 15),
         };
-        let bits = |shift: u32, count: u32| (self.twist_value >> shift) % count;
+        let bits = |shift: u32, count: u32| (self.variation_value >> shift) % count;
         let counts = [Guarded::Rejects, Guarded::TradesThrough][usize::from(self.side < 2)];
         let most = if self.side < 2 { 0 } else { bits(0, 4) };
         let guard = Guard {
@@ -93,7 +93,7 @@ impl Step {
         }
     }
 
-    /// The command of this step, for the present state of the oracle.
+    /// Returns the command of this step for the oracle's current state.
     pub fn command(&self, oracle: &Oracle) -> Command {
         self.command_of(oracle, Mix::All)
     }
@@ -108,12 +108,12 @@ impl Step {
             number: u32::from(self.pick) % 50,
             index: 0,
         });
-        let command = match self.what {
+        let command = match self.kind {
             LIMIT => self.change_limit(oracle),
-            // Little happens between days.
-            _ if self.twist % 32 == 20 && !oracle.is_day_open() => open_day(oracle.date() + 1),
-            _ if mix == Mix::Auctions && self.what % 9 == 8 => self.phase(oracle),
-            1000..=1032 if matches!(mix, Mix::Stops | Mix::Shares | Mix::Pegs) => {
+            // Few commands are generated between days.
+            _ if self.variation % 32 == 20 && !oracle.is_day_open() => open_day(oracle.date() + 1),
+            _ if mix == Mix::Auctions && self.kind % 9 == 8 => self.phase(oracle),
+            1000..=1032 if matches!(mix, Mix::Stops | Mix::Allocations | Mix::Pegs) => {
                 self.special(self.enter(session, epoch, oracle, mix), mix)
             }
             1040.. if mix == Mix::All => self.change_rules(oracle),
@@ -158,7 +158,7 @@ impl Step {
             987..=999 => self.operate(),
             _ => self.phase(oracle),
         };
-        self.twisted(command)
+        self.varied(command)
     }
 
     fn channel(&self) -> u8 {
@@ -168,7 +168,7 @@ impl Step {
     /// Usually the next number, sometimes one after a gap, sometimes an old one.
     fn number(&self, oracle: &Oracle, session: u32, channel: u8) -> u32 {
         let last = oracle.last_number(session, channel);
-        match self.twist % 40 {
+        match self.variation % 40 {
             0 => last,
             1 => last.saturating_sub(2),
             2 => last.saturating_add(1_000),
@@ -200,7 +200,7 @@ impl Step {
         let mut body = enter(number, side, quantity, self.price(&symbol));
         body.symbol = symbol;
         let mut minimum = None;
-        match self.twist % 16 {
+        match self.variation % 16 {
             0 => body.time_in_force = b'3',
             1 => {
                 body.time_in_force = b'3';
@@ -239,10 +239,10 @@ impl Step {
                 _ => command.option(PartTag::EXPIRE_DATE_TIME, soon.to_le_bytes()),
             };
         }
-        if (10..=12).contains(&(self.twist % 16)) {
+        if (10..=12).contains(&(self.variation % 16)) {
             let floor = quantity / lot / 4 * lot;
             command = command.option(PartTag::MAX_FLOOR, floor.to_le_bytes());
-            if self.twist_value.is_multiple_of(2) {
+            if self.variation_value.is_multiple_of(2) {
                 let random = floor / lot / 2 * lot;
                 command = command.option(PartTag::RANDOM_RESERVES, random.to_le_bytes());
             }
@@ -251,14 +251,14 @@ impl Step {
             0 => command.option(PartTag::FIRM, "BEST"),
             1 => command.option(PartTag::GROUP_ID, 5u16.to_le_bytes()),
             2 => command.option(PartTag::CUSTOMER_TYPE, "R"),
-            // Only this mix has the feature without which these are rejected.
+            // Only this mix activates the feature that these require.
             13 if mix == Mix::All => {
                 command.option(PartTag::CUSTOMER_TYPE, [b"RP"[usize::from(self.side % 2)]])
             }
             14..=19 if oracle.has_feature("attribution") => {
                 command.option(PartTag::ATTRIBUTED, [b"YYYYYNYX"[usize::from(self.side)]])
             }
-            // Unknown without the feature.
+            // The option is unknown without the feature.
             20 if self.side == 0 => command.option(PartTag::ATTRIBUTED, "Y"),
             3 => command.option(PartTag::TRADE_NOW, "Y"),
             4 => command.option(PartTag::LOCATE_BROKER, "LOCA"),
@@ -271,20 +271,21 @@ impl Step {
         }
     }
 
-    /// Turns some of the orders and replacements into a rarer kind.
+    /// Converts some orders and replacements into a rarer type.
     fn special(&self, command: Command, mix: Mix) -> Command {
-        let draw = self.twist_value >> 16;
+        let draw = self.variation_value >> 16;
         match (mix, draw % 16) {
             (Mix::All | Mix::Auctions, 0..=1) | (Mix::Stops, 0..=5) => {
                 self.stop(command, draw / 16)
             }
             (Mix::All, 3..=4) | (Mix::Pegs, 0..=7) => self.peg(command, draw / 16),
-            (Mix::All, 2) | (Mix::Shares, 0..=11) => at_few_prices(command, draw / 16),
+            (Mix::All, 2) | (Mix::Allocations, 0..=11) => at_few_prices(command, draw / 16),
             _ => command,
         }
     }
 
-    /// Usually makes the other fields legal (hidden, day order); in one of eight cases they stay as they were.
+    /// Usually makes the other fields valid (hidden, day order); one time in eight it leaves them
+    /// unchanged.
     fn peg(&self, mut command: Command, draw: u32) -> Command {
         let tick = match &mut command.request {
             Request::EnterOrder(body) => {
@@ -312,7 +313,7 @@ impl Step {
             .option(PartTag::PEG_OFFSET, offset.to_le_bytes())
     }
 
-    /// The triggers are near the prices of trades. One in four trails.
+    /// Trigger prices are near trade prices. One in four is a trailing stop.
     fn stop(&self, command: Command, draw: u32) -> Command {
         let (symbol, replaces) = match &command.request {
             Request::EnterOrder(body) => (body.symbol, false),
@@ -350,7 +351,7 @@ impl Step {
             40
         };
         let mut body = replace(target.number, number, total, self.price(&symbol));
-        match self.twist % 16 {
+        match self.variation % 16 {
             0 => body.time_in_force = b'3',
             1 => body.price = 2_147_483_647,
             2..=4 => body.time_in_force = b'6',
@@ -407,7 +408,7 @@ impl Step {
         }
     }
 
-    /// Activates a feature with a value that matters in a small venue, or takes it back.
+    /// Activates a feature with a value that has an effect in a small venue, or reverts it.
     fn change_rules(&self, oracle: &Oracle) -> Command {
         let few = u64::from(self.price);
         // It can be activated only now.
@@ -450,11 +451,13 @@ impl Step {
             return finalise(name);
         }
         let command = match self.pick % 4 {
-            0 if self.twist.is_multiple_of(2) => revert(name).option(PartTag::FEATURE_LAST, [1]),
+            0 if self.variation.is_multiple_of(2) => {
+                revert(name).option(PartTag::FEATURE_LAST, [1])
+            }
             0 => revert(name),
             _ => activate(name, value),
         };
-        let soon = oracle.now() + u64::from(self.twist) * 1_000;
+        let soon = oracle.now() + u64::from(self.variation) * 1_000;
         match self.pick / 4 % 8 {
             0 => command.option(PartTag::FEATURE_AT, 0u64.to_le_bytes()),
             1 | 2 => command.option(PartTag::FEATURE_AT, soon.to_le_bytes()),
@@ -481,7 +484,7 @@ impl Step {
             4 => close_day().option(PartTag::AFTER_OUTAGE, [1]),
             5..=28 => {
                 let date = 20_250_101 + u32::from(self.quantity) * 7 + u32::from(self.price);
-                let seed = u64::from(self.twist_value).to_le_bytes();
+                let seed = u64::from(self.variation_value).to_le_bytes();
                 let open = open_day(date).option(PartTag::RANDOM_SEED, seed);
                 match self.side % 4 {
                     0 => open.option(PartTag::AFTER_OUTAGE, [1]),
@@ -549,7 +552,7 @@ impl Step {
                 let mut times = [0; 5];
                 for (at, slot) in times.iter_mut().enumerate() {
                     time += u32::from(self.pick >> (at * 2 + 4) & 3) * 3 + 1;
-                    if self.twist_value >> at & 3 != 0 {
+                    if self.variation_value >> at & 3 != 0 {
                         *slot = time;
                     }
                 }
@@ -563,14 +566,14 @@ impl Step {
                     price * u64::from(!(self.pick / 16).is_multiple_of(4)),
                 )
             }
-            13 if self.twist.is_multiple_of(8) && oracle.is_in_auction() => close_day(),
+            13 if self.variation.is_multiple_of(8) && oracle.is_in_auction() => close_day(),
             13 => self.day_times(oracle),
             _ => self.define_auctions(instrument),
         }
     }
 
-    /// The times of the last day with small changes, as if the calendar had changed: some move by milliseconds, some to
-    /// the evening before.
+    /// The previous day's times with small calendar changes: some move by milliseconds, some to the
+    /// evening before.
     fn day_times(&self, oracle: &Oracle) -> Command {
         let later = u64::from(self.price % 8) * 1_000_000;
         let now_ms = (oracle.now() / 1_000_000) as u32;
@@ -603,13 +606,13 @@ impl Step {
                 u32::from(self.pick / 16 % 4) * 10,
             ),
         ];
-        if self.twist_value.is_multiple_of(16) {
-            parts[0].1 = self.twist_value;
+        if self.variation_value.is_multiple_of(16) {
+            parts[0].1 = self.variation_value;
         }
         let command = parts.into_iter().fold(command, |command, (tag, value)| {
             command.option(tag, value.to_le_bytes())
         });
-        match self.twist_value % 8 {
+        match self.variation_value % 8 {
             0 => command,
             1 => command.option(PartTag::COLLAR_ACTION, "X"),
             2..=4 => command.option(PartTag::COLLAR_ACTION, "V"),
@@ -618,15 +621,15 @@ impl Step {
     }
 
     /// Sometimes gives one field or option a random value.
-    fn twisted(&self, mut command: Command) -> Command {
-        let value = self.twist_value;
+    fn varied(&self, mut command: Command) -> Command {
+        let value = self.variation_value;
         let letter = value as u8;
         let policy = if value.is_multiple_of(2) {
             Policy::Reject
         } else {
             Policy::Ignore
         };
-        match (self.twist, &mut command.request) {
+        match (self.variation, &mut command.request) {
             (0..=3, _) => command.epoch = command.epoch.wrapping_add(value % 3).wrapping_sub(1),
             (4..=9, _) => {
                 let tag = [
@@ -671,7 +674,7 @@ fn with_channel(command: Command, channel: u8) -> Command {
     }
 }
 
-/// A definition of an instrument with an allocation.
+/// An instrument definition with an allocation rule.
 pub fn allocated(definition: Command, draw: u16) -> Command {
     let with = |letter: &str| definition.clone().option(PartTag::ALLOCATION, letter);
     let minimum = |value: u32| (PartTag::ALLOCATION_MINIMUM, value.to_le_bytes());
@@ -689,7 +692,7 @@ pub fn allocated(definition: Command, draw: u16) -> Command {
     command.option(tag, value)
 }
 
-/// Orders at only a few prices, where a smaller order takes from several larger ones.
+/// Orders at few prices, so that a small order trades with several larger ones.
 fn at_few_prices(mut command: Command, draw: u32) -> Command {
     if let Request::EnterOrder(body) = &mut command.request
         && body.price < 2_000_000_000

@@ -1,12 +1,12 @@
-//! Random commands by which the operator protects the venue. Their values have an effect in a small venue and end again
-//! soon.
+//! Random operator commands for risk controls. Their values have an effect in a small venue and are
+//! soon lifted.
 
 use super::flow::Step;
 use super::oracle::Oracle;
 use super::*;
 
 impl Step {
-    /// A command of the operator about limits, entry or orders.
+    /// An operator command that concerns limits, order entry or orders.
     pub(super) fn protect(&self, oracle: &Oracle) -> Command {
         let (session, side) = (u32::from(self.session) + 1, self.side);
         let firm = u32::from(self.price % 3);
@@ -64,8 +64,8 @@ impl Step {
                 session: u32::from(self.quantity % 5),
                 firm,
                 instrument: u32::from(side % 3),
-                group_id: [0, 0, 5, 1][usize::from(self.twist % 4)],
-                by_group: [0, 0, 1, 0][usize::from(self.twist % 4)],
+                group_id: [0, 0, 5, 1][usize::from(self.variation % 4)],
+                by_group: [0, 0, 1, 0][usize::from(self.variation % 4)],
                 side: [0, 0, 0, b'B', b'S', b'T', 0, b'X'][usize::from(side)],
             }),
             _ => {
@@ -87,8 +87,8 @@ impl Step {
 
     /// Limits for some session or firm, mostly high.
     fn limits(&self) -> Command {
-        let twist = self.twist_value;
-        let pick = |shift: u32, values: [u64; 4]| values[(twist >> shift) as usize % 4];
+        let variation = self.variation_value;
+        let pick = |shift: u32, values: [u64; 4]| values[(variation >> shift) as usize % 4];
         let scope = b"SSSFFFFV"[usize::from(self.side)];
         operator(SetLimits {
             order_notional_max: pick(0, [0, 0, 4_000_000, 9_000_000]),
@@ -108,12 +108,12 @@ impl Step {
         })
     }
 
-    /// A tick table for AAAA around the prices of the flow, or none; sometimes an illegal one.
+    /// A tick table for AAAA around the prices of the flow, or none; sometimes an invalid one.
     fn tick_table(&self) -> Command {
         let mut define = define_instrument(1, b"AAAA    ", 100, 1);
-        for at in 0..self.twist_value % 4 {
-            let from = 100_000 + self.twist_value / 4 % 3 * 800 + at * 700;
-            let tick = [200, 300, 500, 250][(self.twist_value / 16) as usize % 4];
+        for at in 0..self.variation_value % 4 {
+            let from = 100_000 + self.variation_value / 4 % 3 * 800 + at * 700;
+            let tick = [200, 300, 500, 250][(self.variation_value / 16) as usize % 4];
             let band = [from.to_le_bytes(), u32::to_le_bytes(tick)].concat();
             define = define.option(PartTag::TICK_BAND, band);
         }
@@ -131,13 +131,13 @@ impl Step {
             quantity_max: if off { 0 } else { u64::from(self.quantity) },
             session,
             executions_max: if off { 0 } else { u32::from(self.price % 4) },
-            group_id: [0, 0, 5, 5][usize::from(self.twist % 4)],
-            by_group: [0, 1, 1, 0][usize::from(self.twist % 4)],
+            group_id: [0, 0, 5, 5][usize::from(self.variation % 4)],
+            by_group: [0, 1, 1, 0][usize::from(self.variation % 4)],
             _reserved: [0; 5],
         })
     }
 
-    /// Usually enables order entry again, so that orders continue.
+    /// Usually re-enables order entry, so that the flow continues.
     fn entry_state(&self) -> Command {
         let scope = b"SSSFFNVX"[usize::from(self.side)];
         let id = match scope {

@@ -1,4 +1,4 @@
-//! The options of orders by name, for scripts and for printed results, with one row for each option.
+//! Order options by name, for scripts and printed results.
 //!
 //! An option that is not in the table is written as `partTAG`, with its value in hexadecimal digits, two for each byte.
 
@@ -52,7 +52,7 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("stp", PartTag::SELF_TRADE_PREVENTION, Letters(1)),
     ("until", PartTag::EXPIRE_DATE_TIME, Unsigned(8)),
     ("attributed", PartTag::ATTRIBUTED, Letters(1)),
-    // Of definitions.
+    // Options of definitions.
     ("permitted", PartTag::PERMITTED_FIRM, Unsigned(4)),
     ("stp-group", PartTag::SELF_TRADE_GROUP, Unsigned(4)),
     ("stp-mode", PartTag::SELF_TRADE_MODE, Letters(1)),
@@ -62,9 +62,9 @@ pub const OPTIONS: &[(&str, PartTag, Form)] = &[
     ("seed", PartTag::RANDOM_SEED, Unsigned(8)),
 ];
 
-/// Reads an option's name and value as its tag and bytes. The error says what is wrong.
+/// Parses an option's name and value into its tag and bytes.
 pub fn read(name: &str, value: &str) -> Result<(PartTag, Vec<u8>), String> {
-    let wrong = || format!("{name}={value}: not a value of this option");
+    let wrong = || format!("{name}={value}: invalid value for this option");
     if let Some(tag) = name.strip_prefix("part") {
         let tag = PartTag(tag.parse().map_err(|_| wrong())?);
         let digits = value.as_bytes().chunks(2);
@@ -98,7 +98,7 @@ pub fn read(name: &str, value: &str) -> Result<(PartTag, Vec<u8>), String> {
     Ok((tag, bytes))
 }
 
-/// An option as scripts write it.
+/// Formats an option in script notation.
 pub fn write(tag: u16, value: &[u8]) -> String {
     let row = OPTIONS.iter().find(|row| row.1.0 == tag);
     let text = row.and_then(|&(name, _, form)| {

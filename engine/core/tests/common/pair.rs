@@ -1,4 +1,5 @@
-//! Gives the same batches to the state machine and the naive venue, and compares them after each batch.
+//! Applies the same batches to the state machine and the oracle, and compares them after each
+//! batch.
 
 use super::flow::{Step, allocated};
 use super::oracle::Oracle;
@@ -6,47 +7,49 @@ use super::oracle::fault::Fault;
 use super::*;
 use lockstep_core::{FeatureState, REGISTRY, inspect};
 
-/// Bounds for open orders and price levels. Each stream has one of these pairs, so that some streams reach each bound.
+/// Capacities for open orders and price levels. Each stream uses one pair, so that each capacity is
+/// reached by some streams.
 pub const BOUNDS: [(u32, u32); 2] = [(28, 40), (200, 15)];
 
 /// At least the number of records for which the machine prefetches.
-const LOOK_AHEAD: usize = 16;
+const PREFETCH_DISTANCE: usize = 16;
 
-/// Counts what happened in a stream, so that a test can check that it did enough.
+/// Counts what happened in a stream, so that a test can assert its coverage.
 #[derive(Default, Debug)]
-pub struct Done {
+pub struct Coverage {
     pub commands: usize,
     pub events: usize,
     pub live_max: usize,
     /// Auctions that traded, and orders that a collar stopped.
     pub uncrossed: usize,
     pub stopped: usize,
-    /// Orders that the work limit cancelled, and records after which triggered orders waited because of it.
+    /// Orders that the work limit cancelled, and records after which it deferred triggered orders.
     pub limited: usize,
     pub backlogged: usize,
     pub reloads: usize,
-    /// Stops that were triggered, and of these the second and later ones of one record.
+    /// Triggered stops, and those among them that were not the first of their record.
     pub triggered: usize,
     pub chained: usize,
-    /// Number of prices at which more than one order got a share.
+    /// Number of prices at which more than one order got an allocation.
     pub rounds: usize,
-    /// How often an order traded with a pegged one.
+    /// Number of trades with pegged orders.
     pub pegged: usize,
-    /// Number of records that came while an event was due because of their own batch.
+    /// Number of records applied while their own batch had made an event due.
     pub before_due: usize,
     /// Number of days that opened in the middle of a batch.
     pub opened_inside: usize,
-    /// Number of records in batches which are longer than the machine's look-ahead.
+    /// Number of records in batches longer than the machine's prefetch distance.
     pub in_long_batches: usize,
-    /// How often each feature got another value, by its place in the registry.
+    /// Number of value changes of each feature, by registry index.
     pub changed: [usize; REGISTRY.len()],
-    /// How many of these changes came while stops waited, an auction was open, and orders were partly filled.
+    /// Number of these changes made with untriggered stops, an open auction and partly filled
+    /// orders.
     pub changed_while: [usize; 3],
-    /// How often a feature was activated and taken back on a copy, and left no trace.
+    /// Number of times that an activation and revert on a copy left the state unchanged.
     pub without_trace: usize,
 }
 
-impl Done {
+impl Coverage {
     pub fn add(&mut self, one: &Self) {
         self.commands += one.commands;
         self.events += one.events;
@@ -70,23 +73,25 @@ impl Done {
     }
 
     /// Counts the events of one record, or of the start of a batch.
-    fn count(&mut self, said: &[Said]) {
-        self.events += said.len();
+    fn count(&mut self, output: &[Output]) {
+        self.events += output.len();
         let mut triggered = 0usize;
-        for said in said {
-            match said {
-                Said::Control(Control::Uncrossed { .. }) => self.uncrossed += 1,
-                Said::Event { what, .. } => match what {
-                    What::Canceled(canceled) if canceled.reason == CancelReason::MarketCollar => {
+        for output in output {
+            match output {
+                Output::Control(Control::Uncrossed { .. }) => self.uncrossed += 1,
+                Output::Event { message, .. } => match message {
+                    Message::Canceled(canceled)
+                        if canceled.reason == CancelReason::MarketCollar =>
+                    {
                         self.stopped += 1;
                     }
-                    What::Canceled(canceled) if canceled.reason == CancelReason::WorkLimit => {
+                    Message::Canceled(canceled) if canceled.reason == CancelReason::WorkLimit => {
                         self.limited += 1;
                     }
-                    What::PriorityUpdate(_) => triggered += 1,
+                    Message::PriorityUpdate(_) => triggered += 1,
                     _ => {}
                 },
-                Said::Control(_) => {}
+                Output::Control(_) => {}
             }
         }
         self.triggered += triggered;
@@ -97,12 +102,12 @@ impl Done {
 pub struct Pair {
     pub driver: Driver,
     pub oracle: Oracle,
-    pub done: Done,
-    /// The machine's events that the test has not taken yet, if it wants them.
-    pub events: Option<Vec<Said>>,
-    /// The open batch, and the naive venue's events at its start and for each of its records.
+    pub coverage: Coverage,
+    /// The machine's events that the test has not consumed yet, if it collects them.
+    pub events: Option<Vec<Output>>,
+    /// The open batch, and the oracle's events at its start and for each of its records.
     batch: Vec<Command>,
-    wanted: Vec<Vec<Said>>,
+    wanted: Vec<Vec<Output>>,
 }
 
 impl Pair {
@@ -111,19 +116,19 @@ impl Pair {
         Self::with(Driver::default(), fault, bounds, allocation)
     }
 
-    /// Both before their first record.
+    /// Creates both in their initial state.
     pub fn before_all(driver: Driver, fault: Fault) -> Self {
         Self {
             driver,
             oracle: Oracle::new(fault),
-            done: Done::default(),
+            coverage: Coverage::default(),
             events: None,
             batch: Vec::new(),
             wanted: Vec::new(),
         }
     }
 
-    /// The same with a new driver.
+    /// Sets up the pair on the given new driver.
     pub fn with(
         driver: Driver,
         fault: Fault,
@@ -138,31 +143,32 @@ impl Pair {
             if matches!(command.request, Request::DefineInstrument(_)) {
                 command = allocated(command, allocation.min(7));
             }
-            pair.tell(&command).unwrap();
+            pair.send(&command).unwrap();
         }
         if orders_max == BOUNDS[0].0 {
-            pair.tell(&risk_bounds(4, 8, 2)).unwrap();
+            pair.send(&risk_bounds(4, 8, 2)).unwrap();
             let grace = SetGrace { grace: 2_000_000 };
-            pair.tell(&operator(grace)).unwrap();
+            pair.send(&operator(grace)).unwrap();
             let mut leaves = define_session(3, 2, &USERS[2]);
             if let Request::DefineSession(body) = &mut leaves.request {
                 body.cancel_on_disconnect = 1;
             }
-            pair.tell(&leaves).unwrap();
+            pair.send(&leaves).unwrap();
         }
-        pair.done = Done::default();
+        pair.coverage = Coverage::default();
         pair
     }
 
     /// Sends one command as its own batch.
-    pub fn tell(&mut self, command: &Command) -> Result<(), String> {
+    pub fn send(&mut self, command: &Command) -> Result<(), String> {
         self.begin_batch();
         self.add(command);
         self.end_batch()
     }
 
-    /// Opens a batch, one ns after the last. The naive venue gets each command at once, so that the next command can
-    /// refer to its state. The machine gets all of them when the batch is closed.
+    /// Opens a batch, 1 ns after the previous one. The oracle applies each command immediately, so
+    /// that the next command can depend on its state. The machine applies them when the batch is
+    /// closed.
     pub fn begin_batch(&mut self) {
         let begin = self.oracle.begin_batch(self.driver.timestamp + 1);
         self.wanted.push(begin);
@@ -171,11 +177,11 @@ impl Pair {
     pub fn add(&mut self, command: &Command) {
         let now = self.oracle.now();
         let is_due = self.oracle.next_deadline().is_some_and(|at| at <= now);
-        self.done.before_due += usize::from(is_due && !self.oracle.has_backlog());
-        self.wanted.push(self.oracle.tell_next(command));
-        self.done.backlogged += usize::from(self.oracle.has_backlog());
+        self.coverage.before_due += usize::from(is_due && !self.oracle.has_backlog());
+        self.wanted.push(self.oracle.apply_next(command));
+        self.coverage.backlogged += usize::from(self.oracle.has_backlog());
         self.batch.push(command.clone());
-        self.done.live_max = self.done.live_max.max(self.oracle.live());
+        self.coverage.live_max = self.coverage.live_max.max(self.oracle.live());
     }
 
     /// Passes the open batch to the machine, and compares the events of each record.
@@ -183,52 +189,52 @@ impl Pair {
         let commands = std::mem::take(&mut self.batch);
         let mut wanted = std::mem::take(&mut self.wanted);
         wanted.last_mut().unwrap().extend(self.oracle.end_batch());
-        let said = self.driver.tell_each(&commands)?;
-        assert_eq!(said.len(), wanted.len());
+        let output = self.driver.send_by_record(&commands)?;
+        assert_eq!(output.len(), wanted.len());
         if let Some(events) = &mut self.events {
-            events.extend(said.iter().flatten().cloned());
+            events.extend(output.iter().flatten().cloned());
         }
-        for (at, (said, wanted)) in said.iter().zip(&wanted).enumerate() {
-            if said != wanted {
+        for (at, (output, wanted)) in output.iter().zip(&wanted).enumerate() {
+            if output != wanted {
                 let whose = match at.checked_sub(1) {
-                    None => format!("begin of a batch of {}", commands.len()),
+                    None => format!("start of a batch of {}", commands.len()),
                     Some(at) => format!("{at} of {}: {:?}", commands.len(), commands[at]),
                 };
-                return Err(difference(&whose, said, wanted));
+                return Err(difference(&whose, output, wanted));
             }
-            self.done.count(said);
-            self.count_changes(said);
-            let opened = |said: &Said| matches!(said, Said::Control(Control::DayOpened { .. }));
+            self.coverage.count(output);
+            self.count_changes(output);
+            let opened =
+                |output: &Output| matches!(output, Output::Control(Control::DayOpened { .. }));
             let is_inside = (2..commands.len()).contains(&at);
-            self.done.opened_inside += usize::from(is_inside && said.iter().any(opened));
+            self.coverage.opened_inside += usize::from(is_inside && output.iter().any(opened));
         }
-        self.done.commands += commands.len();
-        if commands.len() > LOOK_AHEAD {
-            self.done.in_long_batches += commands.len();
+        self.coverage.commands += commands.len();
+        if commands.len() > PREFETCH_DISTANCE {
+            self.coverage.in_long_batches += commands.len();
         }
-        (self.done.rounds, self.done.pegged) = (self.oracle.rounds, self.oracle.pegged);
+        (self.coverage.rounds, self.coverage.pegged) = (self.oracle.rounds, self.oracle.pegged);
         Ok(())
     }
 
-    fn count_changes(&mut self, said: &[Said]) {
-        for said in said {
-            if let Said::Control(Control::FeatureChanged { feature, why, .. }) = said
+    fn count_changes(&mut self, output: &[Output]) {
+        for output in output {
+            if let Output::Control(Control::FeatureChanged { feature, why, .. }) = output
                 && matches!(*why as u8, b'A' | b'R' | b'G')
             {
-                self.done.changed[*feature as usize - 1] += 1;
+                self.coverage.changed[*feature as usize - 1] += 1;
                 let now = self.oracle.situation();
-                for (count, is_so) in self.done.changed_while.iter_mut().zip(now) {
+                for (count, is_so) in self.coverage.changed_while.iter_mut().zip(now) {
                     *count += usize::from(is_so);
                 }
             }
         }
     }
 
-    /// Activates a feature and takes it back, on a copy. If nothing came between, the state must be as if nothing had
-    /// been.
+    /// Activates and immediately reverts a feature on a copy. The state must be unchanged.
     pub fn leaves_no_trace(&mut self, pick: u16) -> Result<(), String> {
         let feature = &REGISTRY[usize::from(pick) % REGISTRY.len()];
-        // After another change, an instrument's value is no longer the latest change.
+        // After another change, an instrument's override is no longer the latest change.
         let mut own = self.driver.machine.own_values().iter();
         let has_latest = own.any(|own| own.feature == feature && own.is_latest);
         if self.driver.machine.feature_state(feature) != FeatureState::default() || has_latest {
@@ -236,39 +242,42 @@ impl Pair {
         }
         let value = feature.highest.min(feature.lowest.max(101));
         let (mut changed, mut same) = (self.driver.copy(), self.driver.copy());
-        let said = changed.tell(&[activate(feature.name, value), revert(feature.name)]);
-        same.tell(&[]);
+        let output = changed.send(&[activate(feature.name, value), revert(feature.name)]);
+        same.send(&[]);
         // Each record continues a backlog, so the two copies differ for another reason.
         if same.machine.next_deadline() == Some(same.machine.last_timestamp()) {
             return Ok(());
         }
-        let is_change = |said: &Said| matches!(said, Said::Control(Control::FeatureChanged { feature: number, .. }) if *number == feature.number);
-        // Both may be refused: another feature may need it, or it may need another one.
-        if said.iter().filter(|said| is_change(said)).count() != 2 {
+        let is_change = |output: &Output| matches!(output, Output::Control(Control::FeatureChanged { feature: number, .. }) if *number == feature.number);
+        // Either command may be refused because of a dependency between features.
+        if output.iter().filter(|output| is_change(output)).count() != 2 {
             return Ok(());
         }
-        self.done.without_trace += 1;
+        self.coverage.without_trace += 1;
         match content(&changed.machine) == content(&same.machine) {
             true => Ok(()),
-            false => Err(format!("{} left a trace", feature.name)),
+            false => Err(format!(
+                "activating and reverting {} changed the state",
+                feature.name
+            )),
         }
     }
 
-    /// Sometimes moves the time or begins a new term.
+    /// Sometimes advances the time or begins a new term.
     pub fn pass_time(&mut self, step: &Step) -> Result<(), String> {
-        if step.twist % 16 == 15 {
+        if step.variation % 16 == 15 {
             // Orders expire.
             self.driver.timestamp += u64::from(step.pick) * 100_000;
         }
-        if step.twist % 8 == 1
+        if step.variation % 8 == 1
             && let Some(at) = self.oracle.next_change()
         {
             self.driver.timestamp = self.driver.timestamp.max(at);
         }
-        // Story: each term began 1 ns after the last batch. So auctions were hardly ever due, and few streams showed whether
-        // they trade after an outage. At all of these twists, time has passed.
-        match step.twist {
-            399 if step.what < 600 => self.term_start(),
+        // Time advances in all these cases. If each term began 1 ns after the last batch, auctions
+        // would rarely be overdue, and few streams would test whether they trade after an outage.
+        match step.variation {
+            399 if step.kind < 600 => self.term_start(),
             383 if self.oracle.is_in_auction() => self.term_start(),
             _ => Ok(()),
         }
@@ -277,24 +286,24 @@ impl Pair {
     pub fn term_start(&mut self) -> Result<(), String> {
         // This depends on the time, so that both kinds of start occur.
         let after_outage = self.driver.timestamp.is_multiple_of(2);
-        let said = match after_outage {
+        let output = match after_outage {
             true => self.driver.term_start_after_outage(),
             false => self.driver.term_start(),
         };
         if let Some(events) = &mut self.events {
-            events.extend(said.iter().cloned());
+            events.extend(output.iter().cloned());
         }
         let now = self.driver.timestamp;
         let wanted = self.oracle.term_start(now, after_outage);
-        if said != wanted {
-            return Err(difference("term start", &said, &wanted));
+        if output != wanted {
+            return Err(difference("term start", &output, &wanted));
         }
         Ok(())
     }
 
-    /// Makes a snapshot image, and continues with the state that is loaded from it.
+    /// Writes an image and continues with the state loaded from it.
     pub fn reload(&mut self) -> Result<(), String> {
-        self.done.reloads += 1;
+        self.coverage.reloads += 1;
         self.driver.reload()
     }
 
@@ -352,8 +361,8 @@ impl Pair {
 }
 
 impl Pair {
-    /// Compares the trading state, the day's prices, the result which an auction would have now, and the next event
-    /// without a record.
+    /// Compares the trading state, the daily prices, the indicative auction result and the next
+    /// deadline.
     fn compare_phase(&self, id: InstrumentId) -> Result<(), String> {
         let machine = &self.driver.machine;
         let view = machine.instruments().find(|view| view.instrument == id);
@@ -374,7 +383,7 @@ impl Pair {
             return Err(format!("{id} auction: {outcome:?}, oracle {wanted:?}"));
         }
         let (next, wanted) = (machine.next_deadline(), self.oracle.next_deadline());
-        // A migration asks for batches until it is complete.
+        // A migration requests batches until it is complete.
         if !machine.is_migrating() && next.map(|time| time.0) != wanted {
             return Err(format!("next deadline {next:?}, oracle {wanted:?}"));
         }
@@ -383,13 +392,13 @@ impl Pair {
 }
 
 /// Returns the first line that differs, with the lines before it.
-fn difference(whose: &str, said: &[Said], wanted: &[Said]) -> String {
-    let same = said
+fn difference(whose: &str, output: &[Output], wanted: &[Output]) -> String {
+    let same = output
         .iter()
         .zip(wanted)
-        .take_while(|(said, wanted)| said == wanted)
+        .take_while(|(output, wanted)| output == wanted)
         .count();
-    let before: Vec<String> = said[..same].iter().map(ToString::to_string).collect();
-    let (said, wanted) = (said.get(same), wanted.get(same));
-    format!("{whose}\nboth: {before:#?}\nmachine: {said:?}\noracle: {wanted:?}")
+    let before: Vec<String> = output[..same].iter().map(ToString::to_string).collect();
+    let (output, wanted) = (output.get(same), wanted.get(same));
+    format!("{whose}\nboth: {before:#?}\nmachine: {output:?}\noracle: {wanted:?}")
 }

@@ -11,15 +11,15 @@ pub struct Stream {
     pub state_hash: [u8; 32],
 }
 
-pub fn folder() -> PathBuf {
-    // The tests of `engine/core/future` use it, too.
+pub fn directory() -> PathBuf {
+    // Also used by the tests of `engine/core/future`.
     let core = env!("CARGO_MANIFEST_DIR").trim_end_matches("/future");
     PathBuf::from(core).join("tests/released")
 }
 
 /// Each file with its name.
 pub fn all() -> Vec<(String, Vec<Stream>)> {
-    let files = std::fs::read_dir(folder()).unwrap();
+    let files = std::fs::read_dir(directory()).unwrap();
     let mut files: Vec<_> = files.map(|file| file.unwrap().path()).collect();
     files.sort();
     let read = |path: &PathBuf| {
@@ -42,7 +42,7 @@ fn decode(mut rest: &[u8]) -> Vec<Stream> {
         let (mut batches, mut first) = (Vec::new(), 1);
         for index in 1..=u64::from(count) {
             let [kind, 0, 0, 0] = take(&mut rest) else {
-                panic!("a damaged file");
+                panic!("corrupt release log");
             };
             let [records, length] = [(); 2].map(|()| u32::from_le_bytes(take(&mut rest)));
             let [term, timestamp, digest] = [(); 3].map(|()| u64::from_le_bytes(take(&mut rest)));

@@ -1,4 +1,4 @@
-//! Runs scenarios: a script for a new small venue, whose events must be exactly those that the script expects.
+//! Runs scenarios: scripts for a new small venue, whose events must be exactly the expected ones.
 
 use super::script::{Line, parse};
 use super::*;
@@ -49,12 +49,12 @@ impl Stage {
                 let session = SessionId(command.session);
                 let view = self.driver.machine.session(session);
                 command.epoch = view.map_or(0, |view| view.epoch.0);
-                Ok(lines(&self.driver.tell(&[command])))
+                Ok(lines(&self.driver.send(&[command])))
             }
             Line::Later(ns) => {
-                // The batch itself takes one ns.
+                // The batch itself advances the time by 1 ns.
                 self.driver.timestamp += ns.saturating_sub(1);
-                Ok(lines(&self.driver.tell(&[])))
+                Ok(lines(&self.driver.send(&[])))
             }
             Line::Term => Ok(lines(&self.driver.term_start())),
             Line::Book(symbol) => self.book(symbol),
@@ -70,7 +70,7 @@ impl Stage {
             .instrument;
         let sides = [Side::Buy, Side::Sell].into_iter();
         let orders = sides.flat_map(|side| machine.book_orders(instrument, side));
-        let said = orders.map(|order| {
+        let output = orders.map(|order| {
             let who = user_ref(order.user_ref);
             let (session, side, price) = (order.session.0, order.side as char, order.price.0);
             let reserve = match order.open - order.shown {
@@ -79,11 +79,11 @@ impl Stage {
             };
             format!("{side} {} @{price} {session} {who}{reserve}", order.shown)
         });
-        let said: Vec<String> = said.collect();
-        Ok(if said.is_empty() {
+        let output: Vec<String> = output.collect();
+        Ok(if output.is_empty() {
             vec!["empty".into()]
         } else {
-            said
+            output
         })
     }
 }
@@ -103,48 +103,45 @@ pub fn log_of(scenario: &Scenario) -> Result<Vec<(BatchInfo, Records)>, String> 
 pub fn run(scenario: &Scenario) -> Result<(), String> {
     let mut stage = Stage { driver: venue() };
     let mut log = String::new();
-    let mut said: std::collections::VecDeque<String> = Default::default();
+    let mut output: std::collections::VecDeque<String> = Default::default();
     let mut wrong: Option<String> = None;
-    let mut fail = |at: usize, what: String| {
+    let mut fail = |at: usize, error: String| {
         if wrong.is_none() {
-            wrong = Some(format!("line {at}: {what}"));
+            wrong = Some(format!("line {at}: {error}"));
         }
     };
     let mut last = 0;
     for (at, line) in &scenario.lines {
         if let Some(wanted) = line.strip_prefix('>') {
             let wanted = wanted.trim();
-            match said.pop_front() {
-                Some(said) if said == wanted => {}
-                Some(said) => fail(*at, format!("wanted '{wanted}', the venue said '{said}'")),
-                None => fail(
-                    *at,
-                    format!("wanted '{wanted}', the venue said nothing more"),
-                ),
+            match output.pop_front() {
+                Some(output) if output == wanted => {}
+                Some(output) => fail(*at, format!("expected '{wanted}', got '{output}'")),
+                None => fail(*at, format!("expected '{wanted}', got no further event")),
             }
             continue;
         }
-        if !said.is_empty() {
-            fail(last, format!("the venue also said {said:?}"));
+        if !output.is_empty() {
+            fail(last, format!("unexpected events {output:?}"));
         }
         last = *at;
         match stage.play(line) {
-            Ok(answers) => {
+            Ok(responses) => {
                 log += &format!("    {line}\n");
-                log.extend(answers.iter().map(|line| format!("    > {line}\n")));
-                said = answers.into();
+                log.extend(responses.iter().map(|line| format!("    > {line}\n")));
+                output = responses.into();
             }
-            Err(what) => {
-                fail(*at, format!("cannot read '{line}': {what}"));
+            Err(error) => {
+                fail(*at, format!("cannot parse '{line}': {error}"));
                 break;
             }
         }
     }
-    if !said.is_empty() {
-        fail(last, format!("the venue also said {said:?}"));
+    if !output.is_empty() {
+        fail(last, format!("unexpected events {output:?}"));
     }
     wrong.map_or(Ok(()), |wrong| {
-        Err(format!("{wrong}\n  what the venue said:\n{log}"))
+        Err(format!("{wrong}\n  actual events:\n{log}"))
     })
 }
 

@@ -1,7 +1,7 @@
 //! Turns one line of a scenario into a command. `../scenarios/README.md` has the grammar.
 //!
-//! A new verb is a row in `parse_client` or `parse_operator`; a new option is a row in `options.rs`. An unknown word is
-//! an error that names it, and is never skipped.
+//! A new verb is a row in `parse_client` or `parse_operator`; a new option is a row in
+//! `options.rs`. An unknown word is an error and is never skipped.
 
 use super::*;
 use lockstep_record::command::{AccountQuery, DisableEntry, EnableEntry, MassCancel};
@@ -15,11 +15,11 @@ type Parsed<T> = Result<T, String>;
 )]
 #[derive(Clone, Debug)]
 pub enum Line {
-    /// A record of a client (with the epoch left to the runner) or of the operator.
+    /// A client record (the runner fills in the epoch) or an operator record.
     Command(Command),
-    /// This number of ns passes. The result is everything that became due.
+    /// Advances the time by this many ns, which fires all due events.
     Later(u64),
-    /// The term of a new leader begins, so all connections end.
+    /// Begins a new leader's term, which ends all connections.
     Term,
     /// Prints the orders of a book.
     Book([u8; 8]),
@@ -66,7 +66,7 @@ struct Letters<'a> {
 }
 
 impl Letters<'_> {
-    /// Takes a word that is a letter of the body; false if it is something else.
+    /// Consumes a word that sets a letter of the body. Returns false for any other word.
     fn take(&mut self, name: &str, value: &str) -> Parsed<bool> {
         match (name, value) {
             ("ioc", "") => *self.time_in_force = b'3',
@@ -199,7 +199,7 @@ fn parse_client(session: u32, words: &[&str]) -> Parsed<Command> {
 fn user(session: u32) -> Parsed<[u8; 6]> {
     let index = (session as usize).wrapping_sub(1);
     let user = USERS.get(index).copied();
-    user.ok_or_else(|| format!("session {session} is not of the venue"))
+    user.ok_or_else(|| format!("session {session} is not defined"))
 }
 
 fn parse_operator(words: &[&str]) -> Parsed<Command> {
@@ -245,7 +245,7 @@ fn span_ns(word: &str) -> Parsed<u64> {
     count.checked_mul(*ns).ok_or_else(|| "too long".into())
 }
 
-/// Reads a line of a script.
+/// Parses a line of a script.
 pub fn parse(line: &str) -> Parsed<Line> {
     let words: Vec<&str> = line.split_whitespace().collect();
     match words[..] {

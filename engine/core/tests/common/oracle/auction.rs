@@ -1,11 +1,12 @@
-//! Auctions, collars and the day's prices in the naive venue. It finds the auction price by trying every price.
+//! The oracle's auctions, collars and daily prices. It finds the auction price by trying every
+//! price.
 
 use super::*;
 
-/// The result of an auction: price, shares, surplus shares at that price, and the side of the surplus.
+/// The result of an auction: price, matched quantity, imbalance at that price, and imbalance side.
 pub type Outcome = (u64, u64, u64, u8);
 
-/// Which auctions an order is for, if it is for auctions only.
+/// The auctions for which an auction-only order is eligible.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub(super) enum Only {
     Any,
@@ -30,17 +31,17 @@ fn cross_type(state: u8) -> u8 {
 }
 
 impl Oracle {
-    /// Orders that take part in an uncrossing at the end of a state.
-    pub(super) fn takes_part(&self, id: u32, state: u8, order: &Order) -> bool {
+    /// Orders that participate in the uncrossing at the end of a state.
+    pub(super) fn participates(&self, id: u32, state: u8, order: &Order) -> bool {
         let own = order.terms.instrument == id && !order.waits();
         own && (order.only != Only::Close || state == b'L')
     }
 
-    /// Shares of one side that would trade at a price.
-    fn shares_at(&self, id: u32, state: u8, buy: bool, price: u64) -> u64 {
+    /// The quantity on one side that is executable at a price.
+    fn executable_at(&self, id: u32, state: u8, buy: bool, price: u64) -> u64 {
         let would = |order: &&Order| {
             let limit = order.price();
-            self.takes_part(id, state, order)
+            self.participates(id, state, order)
                 && is_buy(order.terms.side) == buy
                 && (limit >= MARKET || if buy { limit >= price } else { limit <= price })
         };
@@ -58,7 +59,7 @@ impl Oracle {
         let limits: Vec<u64> = self
             .orders
             .iter()
-            .filter(|order| self.takes_part(id, state, order) && order.price() < MARKET)
+            .filter(|order| self.participates(id, state, order) && order.price() < MARKET)
             .map(|order| order.price())
             .collect();
         let (Some(&low), Some(&high)) = (limits.iter().min(), limits.iter().max()) else {
@@ -81,8 +82,8 @@ impl Oracle {
     pub fn outcome(&self, id: u32, state: u8) -> Option<Outcome> {
         let instrument = &self.instruments[&id];
         let at = |price: u64| {
-            let bids = self.shares_at(id, state, true, price);
-            let asks = self.shares_at(id, state, false, price);
+            let bids = self.executable_at(id, state, true, price);
+            let asks = self.executable_at(id, state, false, price);
             (price, bids, asks)
         };
         let mut tried: Vec<_> = self.prices_to_try(id, state).into_iter().map(at).collect();
@@ -126,11 +127,11 @@ impl Oracle {
         Some((price, bids.min(asks), bids.abs_diff(asks), side))
     }
 
-    /// Returns the order of a side which trades first in an auction.
+    /// Returns the order that trades first on a side in an auction.
     fn first_called(&self, id: u32, state: u8, buy: bool) -> usize {
         let own = (0..self.orders.len()).filter(|at| {
             let order = &self.orders[*at];
-            self.takes_part(id, state, order) && is_buy(order.terms.side) == buy
+            self.participates(id, state, order) && is_buy(order.terms.side) == buy
         });
         let first = own.min_by_key(|at| {
             let order = &self.orders[*at];
@@ -178,7 +179,7 @@ impl Oracle {
                     match_number: MatchNumber(self.matches),
                 };
                 let session = order.session;
-                self.say_executed(session, executed, other);
+                self.emit_executed(session, executed, other);
             }
             pair.sort_unstable();
             for at in pair.into_iter().rev() {
@@ -194,7 +195,7 @@ impl Oracle {
         if state == b'L' {
             instrument.prices.closing_price = price as u32;
         }
-        self.said.push(Said::Control(Control::Uncrossed {
+        self.output.push(Output::Control(Control::Uncrossed {
             instrument: InstrumentId(id),
             price: Price(price),
             quantity,
@@ -217,7 +218,8 @@ impl Oracle {
         prices.low_price = prices.low_price.min(price);
     }
 
-    /// Displays all shares of reserve orders, because they take part in the auction with their whole quantity.
+    /// Displays reserve orders in full, because they participate in the auction with their whole
+    /// quantity.
     pub(super) fn unfold(&mut self, id: u32) {
         for order in &mut self.orders {
             if order.terms.instrument == id && order.floor != 0 && !order.waits() {
@@ -247,7 +249,7 @@ impl Oracle {
                 secondary_reference: None,
                 open_quantity: None,
             };
-            self.say(order.session, What::Restated(restated));
+            self.emit(order.session, Message::Restated(restated));
         }
     }
 

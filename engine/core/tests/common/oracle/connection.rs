@@ -1,4 +1,4 @@
-//! Logins and the end of connections in the naive venue.
+//! The oracle's logins and disconnects.
 
 use super::*;
 
@@ -29,7 +29,7 @@ impl Oracle {
             Some(_) => None,
         };
         if let Some(reason) = reason {
-            self.said.push(Said::Control(Control::LoginRejected {
+            self.output.push(Output::Control(Control::LoginRejected {
                 gateway,
                 connection,
                 reason,
@@ -40,7 +40,7 @@ impl Oracle {
             if self.sessions[&id].connected {
                 self.end(id, ConnectionEnd::Superseded);
             }
-            self.protection.risk.away.remove(&id);
+            self.protection.risk.disconnected.remove(&id);
             let session = self.sessions.get_mut(&id).unwrap();
             session.epoch += 1;
             session.has_new_user = false;
@@ -63,11 +63,11 @@ impl Oracle {
             first_number: StreamNumber(first),
             next_number: StreamNumber(next),
         };
-        self.said.push(Said::Control(control));
+        self.output.push(Output::Control(control));
     }
 
-    /// Returns whether the name is that of an earlier trading session, in which this session already had its present
-    /// user. If a date was opened again, its name has a letter.
+    /// Returns whether the name is that of an earlier trading session in which this session already
+    /// had its current user. The name of a reopened date ends in a letter.
     fn is_earlier(&self, session: &Session, wanted: &str) -> bool {
         let is_name = |name: &str| {
             let date = name.trim_end_matches(|letter| ('B'..='Z').contains(&letter));
@@ -94,7 +94,7 @@ impl Oracle {
             epoch: ConnectionEpoch(session.epoch),
             why,
         };
-        self.said.push(Said::Control(control));
+        self.output.push(Output::Control(control));
     }
 
     pub(super) fn force_disconnect(&mut self, id: u32) {
@@ -102,11 +102,11 @@ impl Oracle {
         if self.sessions[&id].connected {
             self.end(id, ConnectionEnd::Operator);
             self.connection_lost(id);
-        } else if risk.away.remove(&id).is_some() {
+        } else if risk.disconnected.remove(&id).is_some() {
             if self.day_open {
                 return self.connection_lost(id);
             }
-            risk.away.insert(id, self.now);
+            risk.disconnected.insert(id, self.now);
             risk.find_deadline();
         }
     }

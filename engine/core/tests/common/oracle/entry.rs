@@ -1,4 +1,4 @@
-//! New orders and replacements in the naive venue.
+//! The oracle's order entry and replacement.
 
 use super::*;
 
@@ -9,7 +9,7 @@ impl Oracle {
             index: options.channel(),
         };
         let before = self.last(session, user_ref.index);
-        if !self.take_number(session, user_ref.index, user_ref.number) {
+        if !self.consume_number(session, user_ref.index, user_ref.number) {
             return;
         }
         let terms = Terms {
@@ -55,7 +55,7 @@ impl Oracle {
                 self.note_pair(order.firm, order.terms.instrument);
                 self.references += 1;
                 order.terms.order_reference = self.references;
-                self.say(session, What::Accepted(order.terms.clone()));
+                self.emit(session, Message::Accepted(order.terms.clone()));
                 self.act_or_wait(order, options.integer(3) as u32);
             }
             Err(reason) => {
@@ -133,8 +133,8 @@ impl Oracle {
         self.orders.iter().filter(extended).count() as u32
     }
 
-    /// Returns the time at which an order expires; 0 = it does not expire; `None`: time in force and options contradict
-    /// each other.
+    /// Returns an order's expiry time, or 0 if it does not expire. `None`: time in force and
+    /// options conflict.
     pub(super) fn deadline(
         &self,
         terms: &Terms,
@@ -153,7 +153,7 @@ impl Oracle {
         }
     }
 
-    /// Returns for which auctions an order is meant that is entered now, if it is for auctions only.
+    /// Returns the auctions for which an auction-only order entered now is eligible.
     pub(super) fn only(&self, terms: &Terms) -> Only {
         let state = self.instruments[&terms.instrument].state;
         match terms.cross_type {
@@ -165,7 +165,8 @@ impl Oracle {
         }
     }
 
-    /// Returns whether there is a free price level for these terms after the order at `without` was removed.
+    /// Returns whether a price level is available for these terms once the order at `without` is
+    /// removed.
     pub(super) fn level_free(&self, terms: &Terms, without: Option<usize>) -> bool {
         let place = |terms: &Terms| {
             (
@@ -310,7 +311,7 @@ impl Oracle {
             _ => None,
         };
         if let Some(reason) = blocked {
-            self.take_number(session, user_ref.index, user_ref.number);
+            self.consume_number(session, user_ref.index, user_ref.number);
             self.reject(session, user_ref, reason, body.client_order_id);
             return;
         }
@@ -322,7 +323,7 @@ impl Oracle {
                 merged.remove(&tag);
             }
             if let Some((_, value)) = kept {
-                // The firm is that of the original order, with its present code.
+                // The firm is that of the original order, with its current code.
                 let value = if tag == 2 {
                     self.firms[&original.firm].to_vec()
                 } else {
@@ -332,9 +333,7 @@ impl Oracle {
             }
         }
         let shows = original.terms.options.contains(&(205, b"Y".to_vec()));
-        if shows
-            && self.feature("attribution") == 1
-            && self.fault != Fault::ReplaceForgetsAttribution
+        if shows && self.feature("attribution") == 1 && self.fault != Fault::ReplaceDropsAttribution
         {
             merged.entry(205).or_insert(b"Y".to_vec());
         }
@@ -350,29 +349,29 @@ impl Oracle {
         let given = merged.contains_key(&15) || merged.contains_key(&204);
         if body.time_in_force == b'6' && original.deadline != 0 && !given {
             inherited = Some(original.deadline);
-            if self.fault == Fault::ReplaceForgetsDeadline {
+            if self.fault == Fault::ReplaceDropsDeadline {
                 inherited = Some(self.now + 1_000_000_000);
             }
-            let said = original
+            let output = original
                 .terms
                 .options
                 .iter()
                 .find(|(tag, value)| [15, 204].contains(tag) && value.iter().any(|b| *b != 0));
-            let (tag, value) = said.unwrap().clone();
+            let (tag, value) = output.unwrap().clone();
             merged.insert(tag, value);
         }
         let silent = !(200..=202).any(|tag| merged.contains_key(&tag));
-        let silent = silent && self.fault != Fault::ReplaceForgetsStop;
+        let silent = silent && self.fault != Fault::ReplaceDropsStop;
         if let Some(stop) = original
             .stop
             .filter(|_| silent && body.time_in_force != b'3')
         {
-            stop.said_by_a_replacement(&mut merged);
+            stop.replacement_options(&mut merged);
         }
         let silent = !(6..=7).any(|tag| merged.contains_key(&tag));
         let plain = body.time_in_force == b'3' || body.display != b'N';
         if let Some(peg) = original.peg.filter(|_| silent && !plain) {
-            peg.said_by_a_replacement(&mut merged);
+            peg.replacement_options(&mut merged);
         }
         let merged = Read {
             values: merged,
@@ -398,7 +397,7 @@ impl Oracle {
             self.cancel_at(at, CancelReason::User);
             return;
         }
-        self.take_number(session, user_ref.index, user_ref.number);
+        self.consume_number(session, user_ref.index, user_ref.number);
         let stop = self.stop_of(&terms, &merged);
         let peg = pegs::peg_of(&merged);
         let waits = stop.is_some() || peg.is_some();
@@ -416,7 +415,7 @@ impl Oracle {
             return;
         }
         self.orders.remove(at);
-        let executed = if self.fault == Fault::ReplaceForgetsExecuted {
+        let executed = if self.fault == Fault::ReplaceIgnoresExecuted {
             0
         } else {
             original.executed
@@ -424,13 +423,13 @@ impl Oracle {
         let open = body.quantity - executed;
         self.references += 1;
         terms.order_reference = self.references;
-        let said = Terms {
+        let output = Terms {
             quantity: open,
             ..terms.clone()
         };
-        self.say(
+        self.emit(
             session,
-            What::Replaced(original.terms.user_ref.number, said),
+            Message::Replaced(original.terms.user_ref.number, output),
         );
         let deadline = self.deadline(&terms, &merged, inherited).unwrap();
         let order = Order {

@@ -1,6 +1,6 @@
-//! Faults which a test can switch on in the naive venue.
+//! Faults that a test can inject into the oracle.
 
-/// Small faults. The comparison with the state machine must detect each of them.
+/// Single-rule faults. The comparison with the state machine must detect each of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Fault {
     None,
@@ -10,39 +10,39 @@ pub enum Fault {
     PartialFillLosesPriority,
     /// A replacement keeps its priority.
     ReplaceKeepsPriority,
-    /// A replacement forgets what its chain has executed.
-    ReplaceForgetsExecuted,
-    /// The rest of an IOC order stays in the book.
+    /// A replacement ignores the executed quantity of its chain.
+    ReplaceIgnoresExecuted,
+    /// The remainder of an IOC order stays in the book.
     IocResidualRests,
     /// A limit order trades a tick beyond its limit.
     ThroughOwnLimit,
     /// At a price, the newest order trades first.
-    LastComeFirst,
+    NewestFirst,
     /// The minimum quantity is ignored.
     MinimumIgnored,
-    /// A partial cancel may increase.
+    /// A partial cancel may increase the quantity.
     CancelIncreases,
     /// All channels of a session share one sequence of numbers.
     ChannelsShareNumbers,
-    /// A rejected order does not use up its number.
+    /// A rejected order does not consume its number.
     RejectConsumesNothing,
     /// Records of an old connection are accepted.
-    StaleTaken,
-    /// The open-order bound is one too high.
+    StaleAccepted,
+    /// The open-order capacity is one too high.
     BoundOffByOne,
-    /// The price-level bound is one too high.
+    /// The price-level capacity is one too high.
     LevelBoundOffByOne,
     /// Day orders stay after the end of the day.
     DayOrdersSurvive,
-    /// A hidden order trades in its turn among the displayed orders at its price.
+    /// A hidden order has time priority among the displayed orders at its price.
     HiddenWithDisplayed,
     /// Orders of one party always trade with each other.
     SelfTradeIgnored,
     /// Decrement cancels the whole resting order.
     DecrementCancels,
-    /// A post-only order takes from the book.
+    /// A post-only order takes liquidity.
     PostOnlyTakes,
-    /// A reserve order keeps its priority when it displays new shares.
+    /// A reserve order keeps its priority on a refresh.
     RefreshKeepsPriority,
     /// Orders that are due together expire by reference, not by deadline.
     ExpiredByReference,
@@ -51,16 +51,16 @@ pub enum Fault {
     /// New orders are accepted although entry is disabled.
     DisableIgnored,
     /// Outbound numbers continue over days.
-    StreamGoesOn,
+    StreamNumbersNotReset,
     /// A kill cancels nothing.
     KillLeavesOrders,
     /// The operator's mass cancel of a firm cancels every firm's orders.
     FirmNotCompared,
-    /// A replacement counts in addition to the order that it replaces.
+    /// A replacement counts against limits in addition to the order that it replaces.
     ReplaceCountsTwice,
-    /// One more open order than the limit.
+    /// The open-order limit permits one order too many.
     OpenOrdersOffByOne,
-    /// Open sells make room for buys.
+    /// Open sells offset buys.
     LongNetsSells,
     /// One request more than the throttle allows is accepted.
     ThrottleOffByOne,
@@ -70,13 +70,13 @@ pub enum Fault {
     TrippedStays,
     /// A broken trade still counts in the positions.
     BustKeepsPosition,
-    /// A session that does not come back in time keeps its orders.
-    GraceForgotten,
+    /// A session that does not reconnect in time keeps its orders.
+    GraceNeverExpires,
     /// A stop is triggered only by a trade beyond its price.
     StopBeyondItsPrice,
-    /// Triggered stops act by order reference.
+    /// Triggered stops activate in the order of their references.
     StopsByReference,
-    /// A stop that was triggered by a triggered stop acts only with the next record.
+    /// A stop triggered by another stop activates only with the next record.
     ChainedStopsLate,
     /// A trailing stop does not follow the price.
     TrailingStaysBehind,
@@ -86,109 +86,109 @@ pub enum Fault {
     TriggeredKeepsReference,
     /// A stop whose trigger was reached before its entry waits.
     ReachedStopWaits,
-    /// A replacement forgets the trigger.
-    ReplaceForgetsStop,
+    /// A replacement drops the trigger.
+    ReplaceDropsStop,
     /// Prices are checked only against the smallest tick size.
     BandsIgnored,
     /// Orders of a retired instrument stay.
     RetiredKeepsOrders,
-    /// Pro-rata shares are not rounded to lots.
-    SharesNotInLots,
-    /// The smallest share of a pro-rata allocation is ignored.
-    SmallestShareIgnored,
+    /// Pro-rata allocations are not rounded to lots.
+    AllocationNotInLots,
+    /// The minimum pro-rata allocation is ignored.
+    MinimumAllocationIgnored,
     /// The remainder from rounding goes to the last order.
-    RestToTheLast,
-    /// The first order has no share of its own.
+    RemainderToLast,
+    /// The top order gets no priority allocation.
     NoTopShare,
-    /// The first order's share is rounded down.
+    /// The top order's allocation is rounded down.
     TopShareRoundedDown,
     /// Orders of the aggressor's own party trade with it.
     OwnPartyTrades,
-    /// An allocation may change while orders rest.
+    /// The allocation rule may change while orders rest.
     AllocationChangesAnyTime,
     /// A midpoint between two ticks is the lower one on both sides.
     MidpointRoundsDown,
     /// A pegged order goes beyond its limit.
     PegThroughItsLimit,
-    /// A pegged order goes up to the other side's quote.
-    PegMeetsTheQuote,
+    /// A pegged order may reach the opposite quote.
+    PegLocksQuote,
     /// Of pegged orders at one price, the newest trades first.
     NewestPegFirst,
     /// Of two pegged orders that cross, the older one is the aggressor.
     OldestPegTakes,
-    /// New displays of a reserve order always have the same size.
-    RandomIsNot,
+    /// Refreshes of a reserve order always have the same size.
+    RefreshNotRandom,
     /// Among the prices with the highest volume, any one is chosen.
     AuctionIgnoresImbalance,
-    /// A surplus does not influence the price.
+    /// The imbalance does not influence the price.
     AuctionIgnoresPressure,
-    /// The price is always the middle, whatever the reference is.
+    /// The price is always the middle, regardless of the reference price.
     AuctionIgnoresReference,
     /// Market orders trade after limit orders.
     AuctionMarketLast,
-    /// Reserves take no part in an auction.
+    /// Reserves do not participate in an auction.
     AuctionWithoutReserves,
-    /// Orders for an auction only stay after it.
+    /// Auction-only orders stay after the auction.
     AuctionOrdersStay,
-    /// Every auction ends without a random time.
+    /// Auctions have no random end.
     RandomEndIgnored,
     /// The schedule ends an operator's halt.
     ScheduleEndsHalt,
     /// Orders trade beyond collars.
     CollarIgnored,
-    /// A day's prices continue those of the last day.
-    PricesGoOn,
+    /// The daily prices are not reset.
+    DailyPricesNotReset,
     /// An auction that was due during an outage trades at the start.
     OutageIgnored,
-    /// An auction that was interrupted by the end of the day does not start again.
-    CutShortForgotten,
+    /// An auction interrupted by the end of the day does not restart.
+    InterruptedAuctionDropped,
     /// An activated feature changes nothing.
     FeaturesIgnored,
     /// A planned change of a feature does not happen.
-    PlansForgotten,
+    PlansIgnored,
     /// A guard permits one event too many.
     GuardOffByOne,
-    /// An instrument follows the venue's value of a feature, and not its own.
-    OwnValuesIgnored,
-    /// The search for a minimum quantity has no bound.
-    LooksUnbounded,
-    /// Sessions of every protocol level are told with whom they trade.
+    /// An instrument's override is ignored.
+    OverridesIgnored,
+    /// The scan for a minimum quantity is unlimited.
+    ScanUnlimited,
+    /// Sessions of every protocol level receive the contra firm.
     LevelIgnored,
-    /// An order shows its firm also if it does not want to.
+    /// An order's firm is disclosed without the attribution option.
     FirmAlwaysShown,
-    /// An order cannot be reduced to the smallest part that it may keep.
+    /// An order cannot be reduced to the smallest permitted fraction.
     ReducedTooFarByOne,
     /// The highest permitted price is rejected.
     PriceMaxOffByOne,
     /// The highest permitted quantity is rejected.
     QuantityMaxOffByOne,
-    /// A reserve order may display its shares once more than permitted.
+    /// A reserve order may refresh once more than permitted.
     DisplaysOffByOne,
-    /// Orders of professional customers stay when the venue does not know them any more.
+    /// Professional customers' orders stay after their feature is reverted.
     ProfessionalsStay,
-    /// A guard takes back the whole feature, and not only its last change.
-    EarlierValueForgotten,
+    /// A guard reverts the whole feature instead of its last change.
+    PreviousValueDropped,
     /// A guard's window is 1 ns longer.
     GuardWindowOffByOne,
-    /// A replacement does not show the firm, although its original did.
-    ReplaceForgetsAttribution,
-    /// A replacement that names no time expires anew, or never.
-    ReplaceForgetsDeadline,
-    /// A minimum quantity may be any number.
+    /// A replacement does not inherit attribution.
+    ReplaceDropsAttribution,
+    /// A replacement without an expiry option does not inherit the deadline.
+    ReplaceDropsDeadline,
+    /// A minimum quantity need not be a multiple of the lot size.
     MinimumNotInLots,
-    /// An order is reduced to any number.
+    /// A reduced quantity need not be a multiple of the lot size.
     ReducedNotToLots,
     /// A mass cancel for a group cancels all orders.
     GroupNotCompared,
     /// A mass cancel for a side cancels both.
     SideNotCompared,
-    /// The answer to a query is the last number, not the next one.
-    QueryTellsLastNumber,
+    /// The response to a query is the last number instead of the next.
+    QueryReturnsLastNumber,
     /// A sell order may be modified to any kind of sell.
     ModifiedToAnySide,
     /// An order may have one execution more than the work limit.
     WorkLimitOffByOne,
-    /// Triggered stops and pegged orders act in the same record, however much work it has done.
+    /// Triggered stops and pegged orders activate in the same record, regardless of the work limit.
     NoBacklog,
     /// An order begins to trade although the work limit stops it before its minimum quantity.
     MinimumIgnoresWorkLimit,
@@ -202,15 +202,15 @@ pub const FAULTS: [Fault; 86] = [
     Fault::AggressorPrice,
     Fault::PartialFillLosesPriority,
     Fault::ReplaceKeepsPriority,
-    Fault::ReplaceForgetsExecuted,
+    Fault::ReplaceIgnoresExecuted,
     Fault::IocResidualRests,
     Fault::ThroughOwnLimit,
-    Fault::LastComeFirst,
+    Fault::NewestFirst,
     Fault::MinimumIgnored,
     Fault::CancelIncreases,
     Fault::ChannelsShareNumbers,
     Fault::RejectConsumesNothing,
-    Fault::StaleTaken,
+    Fault::StaleAccepted,
     Fault::BoundOffByOne,
     Fault::LevelBoundOffByOne,
     Fault::DayOrdersSurvive,
@@ -222,7 +222,7 @@ pub const FAULTS: [Fault; 86] = [
     Fault::ExpiredByReference,
     Fault::MassCancelNewestFirst,
     Fault::DisableIgnored,
-    Fault::StreamGoesOn,
+    Fault::StreamNumbersNotReset,
     Fault::KillLeavesOrders,
     Fault::FirmNotCompared,
     Fault::ReplaceCountsTwice,
@@ -231,7 +231,7 @@ pub const FAULTS: [Fault; 86] = [
     Fault::TrippedEnters,
     Fault::TrippedStays,
     Fault::BustKeepsPosition,
-    Fault::GraceForgotten,
+    Fault::GraceNeverExpires,
     Fault::StopBeyondItsPrice,
     Fault::StopsByReference,
     Fault::ChainedStopsLate,
@@ -239,22 +239,22 @@ pub const FAULTS: [Fault; 86] = [
     Fault::TrailingGoesBack,
     Fault::TriggeredKeepsReference,
     Fault::ReachedStopWaits,
-    Fault::ReplaceForgetsStop,
+    Fault::ReplaceDropsStop,
     Fault::BandsIgnored,
     Fault::RetiredKeepsOrders,
-    Fault::SharesNotInLots,
-    Fault::SmallestShareIgnored,
-    Fault::RestToTheLast,
+    Fault::AllocationNotInLots,
+    Fault::MinimumAllocationIgnored,
+    Fault::RemainderToLast,
     Fault::NoTopShare,
     Fault::TopShareRoundedDown,
     Fault::OwnPartyTrades,
     Fault::AllocationChangesAnyTime,
     Fault::MidpointRoundsDown,
     Fault::PegThroughItsLimit,
-    Fault::PegMeetsTheQuote,
+    Fault::PegLocksQuote,
     Fault::NewestPegFirst,
     Fault::OldestPegTakes,
-    Fault::RandomIsNot,
+    Fault::RefreshNotRandom,
     Fault::AuctionIgnoresImbalance,
     Fault::AuctionIgnoresPressure,
     Fault::AuctionIgnoresReference,
@@ -264,37 +264,38 @@ pub const FAULTS: [Fault; 86] = [
     Fault::RandomEndIgnored,
     Fault::ScheduleEndsHalt,
     Fault::CollarIgnored,
-    Fault::PricesGoOn,
+    Fault::DailyPricesNotReset,
     Fault::OutageIgnored,
-    Fault::CutShortForgotten,
+    Fault::InterruptedAuctionDropped,
     Fault::FeaturesIgnored,
-    Fault::PlansForgotten,
+    Fault::PlansIgnored,
     Fault::GuardOffByOne,
-    Fault::OwnValuesIgnored,
+    Fault::OverridesIgnored,
     Fault::LevelIgnored,
     Fault::FirmAlwaysShown,
     Fault::PriceMaxOffByOne,
     Fault::QuantityMaxOffByOne,
-    Fault::ReplaceForgetsAttribution,
-    Fault::ReplaceForgetsDeadline,
+    Fault::ReplaceDropsAttribution,
+    Fault::ReplaceDropsDeadline,
     Fault::ReducedNotToLots,
     Fault::GroupNotCompared,
     Fault::SideNotCompared,
-    Fault::QueryTellsLastNumber,
+    Fault::QueryReturnsLastNumber,
     Fault::ModifiedToAnySide,
     Fault::WorkLimitOffByOne,
     Fault::NoBacklog,
     Fault::MinimumIgnoresWorkLimit,
 ];
 
-/// Mistakes that are visible only in batches with several records.
+/// Faults that are visible only in batches with several records.
 pub const BATCH_FAULTS: [Fault; 2] = [Fault::DueBetweenRecords, Fault::SettledWithTheBatch];
 
-/// Mistakes that the random streams of a usual run may not show. The days in `tests/released` were searched for them.
+/// Faults that the random streams of a normal run may miss. The days in `tests/released` were
+/// selected to detect them.
 pub const RARE_FAULTS: [Fault; 8] = [
-    Fault::EarlierValueForgotten,
+    Fault::PreviousValueDropped,
     Fault::LongNetsSells,
-    Fault::LooksUnbounded,
+    Fault::ScanUnlimited,
     Fault::ReducedTooFarByOne,
     Fault::DisplaysOffByOne,
     Fault::ProfessionalsStay,

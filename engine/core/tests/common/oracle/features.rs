@@ -1,4 +1,4 @@
-//! Features in the naive venue: a table of their present values, one of planned changes, and one of guards.
+//! The oracle's features: tables of current values, planned changes and guards.
 
 use super::*;
 use lockstep_core::{Feature, REGISTRY};
@@ -6,7 +6,7 @@ use lockstep_core::{Feature, REGISTRY};
 #[derive(Clone, Debug, Default)]
 pub(super) struct Features {
     values: BTreeMap<u32, u64>,
-    /// Values of instruments, by feature and instrument.
+    /// Overrides, by feature and instrument.
     pub own: BTreeMap<(u32, u32), u64>,
     finals: Vec<u32>,
     /// Value or revert, and the time; 0 = when the next day opens.
@@ -14,16 +14,17 @@ pub(super) struct Features {
     guards: BTreeMap<u32, Vec<Guard>>,
     /// Features with an exceeded guard, and whether one of these guards reverts.
     exceeded: BTreeMap<u32, bool>,
-    /// The value before the last change, of features that were active before it. `None`: it was taken back already.
+    /// The previous value of features that were active before their last change. `None`: already
+    /// reverted.
     earlier: BTreeMap<u32, Option<u64>>,
-    /// The same for instruments that had a value of their own before it.
-    own_earlier: BTreeMap<(u32, u32), Option<u64>>,
+    /// The previous override of instruments that had one before their last change.
+    previous_overrides: BTreeMap<(u32, u32), Option<u64>>,
 }
 
 /// Counts rejects (`R`) or orders that trade at more than one price (`T`).
 #[derive(Clone, Debug)]
 pub(super) struct Guard {
-    what: u8,
+    kind: u8,
     reason: u16,
     most: u32,
     window: u64,
@@ -31,7 +32,8 @@ pub(super) struct Guard {
     lifetime: u64,
     warn_only: bool,
     since: u64,
-    /// The firm of each event in the window. The naive venue has too few firms to fill the machine's slots.
+    /// The firm of each event in the window. The oracle has too few firms to fill the machine's
+    /// slots.
     events: Vec<u32>,
     start: u64,
 }
@@ -71,7 +73,7 @@ fn named(number: u32) -> &'static Feature {
 }
 
 impl Oracle {
-    /// The present value of a feature.
+    /// The current value of a feature.
     pub(super) fn feature(&self, name: &str) -> u64 {
         let feature = Feature::of_name(name).unwrap();
         let changed = self.features.values.get(&feature.number);
@@ -82,7 +84,7 @@ impl Oracle {
     pub(super) fn feature_for(&self, name: &str, instrument: u32) -> u64 {
         let number = Feature::of_name(name).unwrap().number;
         let own = self.features.own.get(&(number, instrument)).copied();
-        own.filter(|_| self.fault != Fault::OwnValuesIgnored)
+        own.filter(|_| self.fault != Fault::OverridesIgnored)
             .unwrap_or_else(|| self.feature(name))
     }
 
@@ -112,16 +114,16 @@ impl Oracle {
         }
         let value = self.feature(feature.name);
         if self.features.plans.remove(&number).is_some() {
-            self.tell_feature(feature, value, 0, FeatureChange::Dropped);
+            self.emit_feature_change(feature, value, 0, FeatureChange::Dropped);
         }
         self.features.finals.push(number);
         self.features.earlier.remove(&number);
         self.features.guards.remove(&number);
-        self.tell_feature(feature, value, 0, FeatureChange::Finalised);
+        self.emit_feature_change(feature, value, 0, FeatureChange::Finalised);
     }
 
-    /// Gives an instrument a value of its own, or takes it back.
-    pub(super) fn command_own(
+    /// Sets or removes an instrument's override.
+    pub(super) fn override_command(
         &mut self,
         number: u32,
         instrument: u32,
@@ -135,7 +137,7 @@ impl Oracle {
             return;
         }
         let is_last = value.is_none() && parts.iter().any(|part| part.0 == 300);
-        let restored = match self.features.own_earlier.get(&key) {
+        let restored = match self.features.previous_overrides.get(&key) {
             Some(None) if is_last => return,
             Some(earlier) if is_last => *earlier,
             _ => None,
@@ -162,11 +164,11 @@ impl Oracle {
             }
             self.features.own.insert(key, value);
             if restored.is_some() {
-                self.features.own_earlier.insert(key, None);
+                self.features.previous_overrides.insert(key, None);
                 FeatureChange::Reverted
             } else {
                 self.features
-                    .own_earlier
+                    .previous_overrides
                     .extend(own.map(|own| (key, Some(own))));
                 FeatureChange::Activated
             }
@@ -178,26 +180,34 @@ impl Oracle {
                 return;
             }
             self.features.own.remove(&key);
-            self.features.own_earlier.remove(&key);
+            self.features.previous_overrides.remove(&key);
             FeatureChange::Reverted
         };
-        self.tell_own(number, instrument, before, why);
+        self.emit_override_change(number, instrument, before, why);
     }
 
-    /// Ends the values of instruments that were retired.
+    /// Removes the overrides of retired instruments.
     pub(super) fn end_retired_values(&mut self) {
         let all: Vec<_> = self.features.own.keys().copied().collect();
         for (number, instrument) in all {
             if !self.instruments.contains_key(&instrument) {
                 let before = self.features.own.remove(&(number, instrument)).unwrap();
-                self.features.own_earlier.remove(&(number, instrument));
-                self.tell_own(number, instrument, before, FeatureChange::Retired);
+                self.features
+                    .previous_overrides
+                    .remove(&(number, instrument));
+                self.emit_override_change(number, instrument, before, FeatureChange::Retired);
             }
         }
     }
 
-    fn tell_own(&mut self, number: u32, instrument: u32, before: u64, why: FeatureChange) {
-        self.said.push(Said::Control(Control::FeatureChanged {
+    fn emit_override_change(
+        &mut self,
+        number: u32,
+        instrument: u32,
+        before: u64,
+        why: FeatureChange,
+    ) {
+        self.output.push(Output::Control(Control::FeatureChanged {
             feature: number,
             instrument: InstrumentId(instrument),
             before,
@@ -218,7 +228,7 @@ impl Oracle {
         !same && may_change && value >= feature.lowest && value <= feature.highest && !too_small
     }
 
-    /// `value`: `None` takes the feature back.
+    /// A `value` of `None` reverts the feature.
     pub(super) fn command_feature(
         &mut self,
         number: u32,
@@ -233,7 +243,7 @@ impl Oracle {
             window: u64::from_le_bytes(part.2[..8].try_into().unwrap()),
             most: u32::from_le_bytes(part.2[8..12].try_into().unwrap()),
             reason: u16::from_le_bytes(part.2[12..14].try_into().unwrap()),
-            what: part.2[14],
+            kind: part.2[14],
             firms: part.2[15].into(),
             lifetime: u64::from_le_bytes(part.2[16..24].try_into().unwrap()),
             warn_only: part.2[24] == 1,
@@ -250,7 +260,7 @@ impl Oracle {
                 in_force
                     .map(|g| {
                         (
-                            g.what,
+                            g.kind,
                             g.reason,
                             g.most,
                             g.window,
@@ -265,7 +275,7 @@ impl Oracle {
             if bounds(&guards) != bounds(&self.features.guards[&number]) && !is_restored {
                 self.features.guards.insert(number, guards);
                 let value = self.feature(feature.name);
-                self.tell_feature(feature, value, 0, FeatureChange::Activated);
+                self.emit_feature_change(feature, value, 0, FeatureChange::Activated);
             }
             return;
         }
@@ -294,7 +304,7 @@ impl Oracle {
             None if self.is_final(number) || self.is_needed(number, at) => return,
             None if !is_active => {
                 if at.is_none() && self.features.plans.remove(&number).is_some() {
-                    self.tell_feature(
+                    self.emit_feature_change(
                         feature,
                         self.feature(feature.name),
                         0,
@@ -321,21 +331,21 @@ impl Oracle {
                 self.drop_plan(feature);
                 self.features.plans.insert(number, (value, at, guards));
                 let after = value.unwrap_or(feature.default);
-                self.tell_feature(feature, after, at, FeatureChange::Planned);
+                self.emit_feature_change(feature, after, at, FeatureChange::Planned);
             }
         }
     }
 
-    /// Drops a change that is planned, if there is one.
+    /// Drops the planned change, if any.
     fn drop_plan(&mut self, feature: &Feature) {
         if self.features.plans.remove(&feature.number).is_some() {
             let value = self.feature(feature.name);
-            self.tell_feature(feature, value, 0, FeatureChange::Dropped);
+            self.emit_feature_change(feature, value, 0, FeatureChange::Dropped);
         }
     }
 
-    fn tell_feature(&mut self, feature: &Feature, after: u64, at: u64, why: FeatureChange) {
-        self.said.push(Said::Control(Control::FeatureChanged {
+    fn emit_feature_change(&mut self, feature: &Feature, after: u64, at: u64, why: FeatureChange) {
+        self.output.push(Output::Control(Control::FeatureChanged {
             feature: feature.number,
             instrument: InstrumentId(0),
             before: self.feature(feature.name),
@@ -346,7 +356,7 @@ impl Oracle {
         }));
     }
 
-    /// Drops a change that was due and is not possible any more.
+    /// Drops a due change that is no longer valid.
     fn refuse_plan(&mut self, feature: &Feature, value: Option<u64>) {
         self.features.plans.remove(&feature.number);
         let refusal = match value {
@@ -356,12 +366,17 @@ impl Oracle {
             None if self.is_needed(feature.number, None) => Refusal::FeatureNeeded,
             None => Refusal::FeatureInactive,
         };
-        self.report_kept(feature, FeatureChange::Dropped, Some(refusal));
+        self.report_unchanged_value(feature, FeatureChange::Dropped, Some(refusal));
     }
 
-    fn report_kept(&mut self, feature: &Feature, why: FeatureChange, refusal: Option<Refusal>) {
+    fn report_unchanged_value(
+        &mut self,
+        feature: &Feature,
+        why: FeatureChange,
+        refusal: Option<Refusal>,
+    ) {
         let value = self.feature(feature.name);
-        self.said.push(Said::Control(Control::FeatureChanged {
+        self.output.push(Output::Control(Control::FeatureChanged {
             feature: feature.number,
             instrument: InstrumentId(0),
             before: value,
@@ -394,7 +409,7 @@ impl Oracle {
             (Some(_), Some(before)) => self.features.earlier.insert(number, Some(before)),
             _ => self.features.earlier.remove(&number),
         };
-        self.tell_feature(feature, value.unwrap_or(feature.default), 0, why);
+        self.emit_feature_change(feature, value.unwrap_or(feature.default), 0, why);
         self.features.guards.remove(&number);
         if feature.name == "reduced_percent_min" && self.feature(feature.name) == 0 {
             for order in &mut self.orders {
@@ -416,13 +431,13 @@ impl Oracle {
         }
     }
 
-    /// The time of the next planned change that waits for one.
+    /// The time of the next change that is planned for a fixed time.
     pub fn next_change(&self) -> Option<u64> {
         let times = self.features.plans.values().map(|(_, at, _)| *at);
         times.filter(|at| *at != 0).min()
     }
 
-    /// Changes what is due: with the day, or by the time.
+    /// Applies the changes that are due, at the day's opening or by time.
     pub(super) fn change_due_features(&mut self, with_the_day: bool) {
         let time = |feature: &&Feature| {
             self.features
@@ -450,7 +465,7 @@ impl Oracle {
                     is_active && !self.is_needed(feature.number, None)
                 }
             };
-            if is_due && is_possible && self.fault != Fault::PlansForgotten {
+            if is_due && is_possible && self.fault != Fault::PlansIgnored {
                 self.features.plans.remove(&feature.number);
                 self.change_feature(feature.number, value, guards, FeatureChange::Activated);
             } else if is_due {
@@ -462,7 +477,7 @@ impl Oracle {
         }
     }
 
-    /// Cancels professional customers' orders if the venue does not know them any more.
+    /// Cancels professional customers' orders if their feature is inactive.
     pub(super) fn withdraw(&mut self) {
         let known = self.feature("professional_customers") == 1;
         if !self.day_open || known || self.fault == Fault::ProfessionalsStay {
@@ -470,11 +485,11 @@ impl Oracle {
         }
         let is_one = |order: &&Order| order.terms.options.contains(&(4, b"P".to_vec()));
         let orders = self.orders.iter().filter(is_one);
-        let mut meant: Vec<_> = orders
+        let mut selected: Vec<_> = orders
             .map(|order| (order.session, order.terms.order_reference))
             .collect();
-        meant.sort_unstable();
-        for (_, reference) in meant {
+        selected.sort_unstable();
+        for (_, reference) in selected {
             let of = |order: &Order| order.terms.order_reference == reference;
             let at = self.orders.iter().position(of).unwrap();
             self.cancel_at(at, CancelReason::Withdrawn);
@@ -497,7 +512,7 @@ impl Oracle {
             .collect()
     }
 
-    /// A reject counts for a feature whose previous value would have let the order in.
+    /// A reject counts against a feature whose previous value would have accepted the order.
     pub(super) fn count_reject(
         &mut self,
         session: u32,
@@ -516,7 +531,8 @@ impl Oracle {
         }
     }
 
-    /// An order that traded at several prices counts for a limit that was raised from below its quantity, or one of these prices.
+    /// An order that traded at several prices counts against a limit whose previous value was below
+    /// its quantity or one of these prices.
     pub(super) fn count_trade_through(&mut self, order: &Order, quantity: u32) {
         for (number, previous) in self.guarded() {
             let name = named(number).name;
@@ -525,21 +541,21 @@ impl Oracle {
                 "price_max" => *self.prices.iter().max().unwrap(),
                 _ => continue,
             };
-            let has_own = self
+            let has_override = self
                 .features
                 .own
                 .contains_key(&(number, order.terms.instrument));
-            if amount > previous && self.feature(name) > previous && !has_own {
+            if amount > previous && self.feature(name) > previous && !has_override {
                 self.count_for_guards(number, b'T', 0, order.session);
             }
         }
     }
 
-    fn count_for_guards(&mut self, number: u32, what: u8, reason: u16, session: u32) {
+    fn count_for_guards(&mut self, number: u32, kind: u8, reason: u16, session: u32) {
         let firm = self.sessions[&session].firm;
         for guard in self.features.guards.get_mut(&number).unwrap() {
             let is_expired = self.now >= guard.since + guard.lifetime;
-            if guard.what != what || ![0, reason].contains(&guard.reason) || is_expired {
+            if guard.kind != kind || ![0, reason].contains(&guard.reason) || is_expired {
                 continue;
             }
             let longer = u64::from(self.fault == Fault::GuardWindowOffByOne);
@@ -561,15 +577,15 @@ impl Oracle {
         for (&number, &reverts) in &exceeded {
             let feature = named(number);
             let earlier = self.features.earlier.get(&number).copied().flatten();
-            let earlier = earlier.filter(|_| self.fault != Fault::EarlierValueForgotten);
+            let earlier = earlier.filter(|_| self.fault != Fault::PreviousValueDropped);
             if !reverts {
-                self.report_kept(feature, FeatureChange::Warned, None);
+                self.report_unchanged_value(feature, FeatureChange::Warned, None);
             } else if earlier.is_some_and(|value| !self.may_get(feature, value, None)) {
                 let refusal = match feature.name {
                     "price_max" => Refusal::FeatureTick,
                     _ => Refusal::FeatureLot,
                 };
-                self.report_kept(feature, FeatureChange::Warned, Some(refusal));
+                self.report_unchanged_value(feature, FeatureChange::Warned, Some(refusal));
             } else {
                 self.change_feature(number, earlier, Vec::new(), FeatureChange::Guarded);
             }

@@ -1,4 +1,4 @@
-//! Matching in the naive venue: one list of orders, searched from the front.
+//! The oracle's matching: a linear search of one list of orders.
 
 use super::*;
 
@@ -37,8 +37,8 @@ impl Oracle {
                     }
                 }
                 if now == then {
-                    // Pegged orders come last. Among them, the one which wants the best price without regard to the
-                    // other side's quote is first.
+                    // Pegged orders come last, ranked by their price before it is capped by the
+                    // opposite quote.
                     let wants = |order: &Order| order.peg.map(|peg| peg.wants);
                     match (wants(order), wants(&self.orders[best])) {
                         (Some(now), Some(then)) if now != then => return now > then,
@@ -47,7 +47,7 @@ impl Oracle {
                         (now, _) => return now.is_none(),
                     }
                 }
-                let later_first = self.fault == Fault::LastComeFirst && now == then;
+                let later_first = self.fault == Fault::NewestFirst && now == then;
                 later_first || if buy { now > then } else { now < then }
             });
             if better {
@@ -71,7 +71,7 @@ impl Oracle {
             }
     }
 
-    /// Returns how many shares `order` would trade now, by trying it on a copy.
+    /// Returns the quantity that `order` would trade now, by executing it on a copy.
     pub(super) fn available(&self, order: &Order, collar: Option<u64>) -> u32 {
         let mut copy = Self {
             orders: self.orders.clone(),
@@ -93,8 +93,8 @@ impl Oracle {
         order.executed - before
     }
 
-    /// If the instrument allocates by share, a look ahead ends before the first price at which the order's own party
-    /// displays an order.
+    /// If the instrument has an allocation rule, the scan ends before the first price at which the
+    /// order's own party displays an order.
     fn before_own_party(&self, order: &Order) -> Option<u64> {
         if !self.is_shared(order) || self.self_trade_mode(order) == 0 {
             return None;
@@ -153,14 +153,14 @@ impl Oracle {
         self.executions_left == 0 && order.open != 0 && self.would_take_within(order, collar)
     }
 
-    /// Counts a trade, or one that self-trade prevention replaces.
+    /// Counts a trade or a prevented self-trade.
     pub(super) fn count_execution(&mut self) {
         self.executions_left -= 1;
         self.work += 1;
     }
 
-    /// Trades an order with the other side as far as possible. Pegged orders have the prices which follow from the
-    /// quote before this order.
+    /// Matches an order against the opposite side as far as possible. Pegged orders are priced from
+    /// the quote before this order.
     pub(super) fn take(&mut self, order: &mut Order, collar: Option<u64>) {
         self.price_pegs(order.terms.instrument);
         self.prices.clear();
@@ -207,7 +207,7 @@ impl Oracle {
         order.only = self.only(&order.terms);
         if state != b'T' || order.only != Only::Any {
             order.shown = order.open;
-            return self.come_to_rest(order);
+            return self.rest_remainder(order);
         }
         let collar = self.collar(id, is_buy(order.terms.side));
         let collar = collar.filter(|_| self.fault != Fault::CollarIgnored);
@@ -232,7 +232,7 @@ impl Oracle {
         if stopped && self.instruments[&id].rules.calls {
             if rests(&order.terms, state) {
                 order.shown = order.floor.min(order.open);
-                self.come_to_rest(order);
+                self.rest_remainder(order);
             } else {
                 self.cancel_entering(&order, CancelReason::MarketCollar);
             }
@@ -260,10 +260,10 @@ impl Oracle {
             return None;
         }
         self.price_pegs(id);
-        let met = self.best_against(order).map(|at| self.orders[at].price());
+        let contra = self.best_against(order).map(|at| self.orders[at].price());
         self.unprice_pegs(id);
         let tick = self.instruments[&id].tick_size;
-        let (mut other, mut price) = (order.terms.clone(), met?);
+        let (mut other, mut price) = (order.terms.clone(), contra?);
         loop {
             price = match is_buy(order.terms.side) {
                 true => price.checked_sub(tick).filter(|price| *price != 0)?,
@@ -288,19 +288,19 @@ impl Oracle {
             display: order.terms.display,
             order_reference: OrderReference(order.terms.order_reference),
         };
-        self.say(order.session, What::PriorityUpdate(update));
+        self.emit(order.session, Message::PriorityUpdate(update));
         order.shown = order.floor.min(order.open);
         self.rest(order);
     }
 
-    /// Adds an order to the live ones.
+    /// Adds an order to the live orders.
     pub(super) fn rest(&mut self, mut order: Order) {
         order.first = order.open + order.executed;
         self.orders.push(order);
     }
 
-    /// Adds an order to the book. A stop which was triggered may find no free price level; then it is cancelled.
-    fn come_to_rest(&mut self, order: Order) {
+    /// Adds an order to the book. A triggered stop is cancelled if no price level is available.
+    fn rest_remainder(&mut self, order: Order) {
         if !self.level_free(&order.terms, None) && self.fault != Fault::LevelBoundOffByOne {
             return self.cancel_entering(&order, CancelReason::System);
         }
@@ -309,9 +309,9 @@ impl Oracle {
 
     pub(super) fn cancel_entering(&mut self, order: &Order, reason: CancelReason) {
         let (user_ref, quantity) = (order.terms.user_ref, order.open);
-        self.say(
+        self.emit(
             order.session,
-            What::Canceled(Canceled {
+            Message::Canceled(Canceled {
                 user_ref,
                 quantity,
                 reason,
@@ -374,7 +374,7 @@ impl Oracle {
                     liquidity,
                     strategy,
                 };
-                self.say(session, What::SelfMatchCanceled(canceled));
+                self.emit(session, Message::SelfMatchCanceled(canceled));
             }
         }
         if left == 0 {
@@ -384,8 +384,8 @@ impl Oracle {
         }
     }
 
-    /// A reserve order whose displayed shares have traded displays the next ones, and moves to the end of its price
-    /// level.
+    /// Refreshes a reserve order whose displayed quantity has traded, and moves it to the end of
+    /// its price level.
     pub(super) fn refresh(&mut self, at: usize) {
         let order = &mut self.orders[at];
         if order.floor == 0 || order.shown != 0 {
@@ -408,15 +408,15 @@ impl Oracle {
             let moved = self.orders.remove(at);
             self.orders.push(moved);
         }
-        self.say(session, What::Restated(restated));
+        self.emit(session, Message::Restated(restated));
     }
 
-    /// The number of shares which a reserve order displays at its `number`-th refreshment, if it has as many.
+    /// The size of a reserve order's `number`-th refresh, before it is capped by the open quantity.
     pub(super) fn display_size(&self, order: &Order, number: u64) -> u32 {
         let lot = u64::from(self.instruments[&order.terms.instrument].lot_size);
         match order.random {
             0 => order.floor,
-            _ if self.fault == Fault::RandomIsNot => order.floor,
+            _ if self.fault == Fault::RefreshNotRandom => order.floor,
             random => {
                 let lots = u64::from(random) / lot;
                 let drawn = drawn(self.seed, order.terms.order_reference, number);
@@ -455,11 +455,11 @@ impl Oracle {
         let (instrument, price) = (resting.terms.instrument, resting.price());
         self.prices.push(price);
         self.traded(instrument, price, u64::from(quantity));
-        self.say_executed(session, executed, order);
+        self.emit_executed(session, executed, order);
         executed.user_ref = order.terms.user_ref;
         executed.liquidity = b'R';
         let other = self.orders[at].clone();
-        self.say_executed(order.session, executed, &other);
+        self.emit_executed(order.session, executed, &other);
         self.remember(at, order, quantity);
         self.printed(instrument, price);
         if left == 0 {
@@ -473,7 +473,7 @@ impl Oracle {
     }
 }
 
-/// Returns 64 random bits, which depend on the day's seed, the order, and how often it has displayed new shares.
+/// Returns 64 random bits derived from the day's seed, the order and its refresh count.
 fn drawn(seed: u64, reference: u64, number: u64) -> u64 {
     let mut x = seed
         ^ reference.wrapping_mul(0x9E37_79B9_7F4A_7C15)

@@ -1,15 +1,17 @@
-//! The naive venue: a simple second implementation of the rules, written from `docs/matching.md` and not from the code.
+//! The oracle: a naive reference implementation of the rules, written from `docs/matching.md` and
+//! not from the code.
 //!
-//! It uses ordered maps, and one list of live orders which it searches from the start each time. A [`Fault`] switches
-//! on one fault, and the differential test must detect each of them.
+//! It uses ordered maps and a linear search of one list of live orders. A [`Fault`] injects one
+//! defect, which the differential test must detect.
 
+mod allocation;
 mod auction;
 mod connection;
 mod entry;
 pub mod fault;
 mod features;
-mod looks;
 mod matching;
+mod minimum;
 mod notional;
 mod operator;
 mod options;
@@ -18,7 +20,6 @@ mod phase;
 mod protection;
 mod request;
 mod risk;
-mod sharing;
 mod stops;
 
 use super::*;
@@ -45,9 +46,9 @@ struct Session {
     disabled: Vec<u32>,
     self_trade_group: u32,
     self_trade_mode: u8,
-    /// What the operator allows it to enter: `E`, `D` or `K`.
+    /// The entry state set by the operator: `E`, `D` or `K`.
     entry: u8,
-    /// Dates on which this session was given to another user.
+    /// Dates on which this session was reassigned to another user.
     users_before: Vec<u32>,
     /// Its user has changed since the last login.
     has_new_user: bool,
@@ -64,14 +65,14 @@ struct Instrument {
     /// (time of day in ms, state)
     schedule: Vec<(u32, u8)>,
     schedule_random_end_ms: u32,
-    /// The part of the schedule which is still to come on this day.
+    /// The remainder of today's schedule.
     planned: Vec<(u64, u8)>,
-    /// When the present auction call ends, and the state after it.
+    /// The end of the current call phase, and the state after it.
     call_ends: Option<(u64, u8)>,
-    /// Length of the present auction call in ms, if it has one.
+    /// Length of the current call phase in ms, if it is timed.
     call_ms: Option<u32>,
-    /// The auction call which the end of the day interrupted: state, length, state after it.
-    cut_short: Option<(u8, Option<u32>, u8)>,
+    /// The call phase that the end of the day interrupted: state, length, next state.
+    interrupted: Option<(u8, Option<u32>, u8)>,
     indicates: Option<u64>,
     rules: Rules,
     /// 0 = none.
@@ -83,7 +84,7 @@ struct Instrument {
     retired: bool,
     /// Price of the last trade; 0 = none.
     last: u64,
-    /// Letter of the allocation, smallest share, share of the first order in per cent.
+    /// Allocation rule letter, minimum allocation, top order's percentage.
     allocation: (u8, u32, u32),
 }
 
@@ -92,17 +93,18 @@ struct Order {
     terms: Terms,
     session: u32,
     firm: u32,
-    /// All open shares, including those which are not displayed.
+    /// Open quantity, including the reserve.
     open: u32,
     executed: u32,
-    /// All shares when it came to rest, or when the feature was activated which needs this.
+    /// Open quantity when the order came to rest, or when the feature that needs this was
+    /// activated.
     first: u32,
-    /// Maximum number of displayed shares; 0 = all.
+    /// Maximum displayed quantity; 0 = all.
     floor: u32,
-    /// Maximum difference of a new display from `floor`, in both directions.
+    /// Maximum deviation of a refresh from `floor`, in either direction.
     random: u32,
     refreshed: u64,
-    /// For a reserve order: number of shares displayed now.
+    /// Currently displayed quantity of a reserve order.
     shown: u32,
     /// 0 = none.
     deadline: u64,
@@ -122,7 +124,7 @@ impl Order {
         pegged.unwrap_or(self.terms.price)
     }
 
-    /// Returns whether the order is not in the book at present.
+    /// Returns whether the order is currently outside the book.
     fn waits(&self) -> bool {
         self.stop.is_some() || self.peg.is_some_and(|peg| peg.at.is_none())
     }
@@ -160,24 +162,24 @@ pub struct Oracle {
     seed: u64,
     matches: u64,
     random: u64,
-    /// References of triggered stops which have not been executed yet.
+    /// References of triggered stops that have not been activated yet.
     triggered: std::collections::VecDeque<u64>,
-    /// Executions, triggered stops and stops that acted in the present record.
+    /// Executions, stop triggers and stop activations in the current record.
     work: u64,
-    /// Stops that the present record has triggered.
+    /// Stops that the current record has triggered.
     triggers: u64,
-    /// Executions that the present order may still have.
+    /// Remaining execution budget of the current order.
     executions_left: u64,
     /// The work limit kept the last order from trading.
     limited: bool,
-    /// Number of allocation rounds in which more than one order got a share, and not all of its shares.
+    /// Number of allocation rounds that partly filled more than one order.
     pub rounds: usize,
-    /// How often an order traded with a pegged one.
+    /// Number of trades with pegged orders.
     pub pegged: usize,
     protection: Protection,
-    /// Prices at which the present order has traded.
+    /// Prices at which the current order has traded.
     prices: Vec<u64>,
-    said: Vec<Said>,
+    output: Vec<Output>,
 }
 
 const MARKET: u64 = 2_000_000_000;
@@ -228,30 +230,30 @@ impl Oracle {
             pegged: 0,
             protection: Protection::default(),
             prices: Vec::new(),
-            said: Vec::new(),
+            output: Vec::new(),
         }
     }
 
     /// Handles one command as a separate batch. Returns its events.
-    pub fn tell(&mut self, now: u64, command: &Command) -> Vec<Said> {
-        let mut said = self.begin_batch(now);
-        said.extend(self.tell_next(command));
-        said.extend(self.end_batch());
-        said
+    pub fn apply(&mut self, now: u64, command: &Command) -> Vec<Output> {
+        let mut output = self.begin_batch(now);
+        output.extend(self.apply_next(command));
+        output.extend(self.end_batch());
+        output
     }
 
     /// Begins a batch. Everything that is due by the batch's time happens before its first record.
-    pub fn begin_batch(&mut self, now: u64) -> Vec<Said> {
+    pub fn begin_batch(&mut self, now: u64) -> Vec<Output> {
         self.now = now;
         (self.work, self.triggers) = (0, 0);
         self.change_due_features(false);
         self.expire();
         self.finish();
-        std::mem::take(&mut self.said)
+        std::mem::take(&mut self.output)
     }
 
     /// Handles the batch's next record.
-    pub fn tell_next(&mut self, command: &Command) -> Vec<Said> {
+    pub fn apply_next(&mut self, command: &Command) -> Vec<Output> {
         if self.fault == Fault::DueBetweenRecords {
             self.expire();
             self.finish();
@@ -269,24 +271,24 @@ impl Oracle {
         if self.fault != Fault::SettledWithTheBatch {
             self.finish();
         }
-        std::mem::take(&mut self.said)
+        std::mem::take(&mut self.output)
     }
 
     /// Ends a batch, which has no effect.
-    pub fn end_batch(&mut self) -> Vec<Said> {
+    pub fn end_batch(&mut self) -> Vec<Output> {
         if self.fault == Fault::SettledWithTheBatch {
             self.finish();
         }
-        std::mem::take(&mut self.said)
+        std::mem::take(&mut self.output)
     }
 
     /// Completes the consequences of a record before the next one.
     fn finish(&mut self) {
         loop {
             self.settle();
-            let before = self.said.len();
+            let before = self.output.len();
             self.pull_tripped();
-            if self.said.len() == before {
+            if self.output.len() == before {
                 break;
             }
         }
@@ -297,7 +299,7 @@ impl Oracle {
     }
 
     /// Begins a term with a new leader.
-    pub fn term_start(&mut self, now: u64, after_outage: bool) -> Vec<Said> {
+    pub fn term_start(&mut self, now: u64, after_outage: bool) -> Vec<Output> {
         self.now = now;
         (self.work, self.triggers) = (0, 0);
         self.begin_grace();
@@ -306,10 +308,10 @@ impl Oracle {
         self.expire();
         self.after_outage = false;
         self.finish();
-        std::mem::take(&mut self.said)
+        std::mem::take(&mut self.output)
     }
 
-    /// Does everything that is due, earliest first. Between days, nothing is due.
+    /// Processes all due events, earliest first. Nothing is due between days.
     fn expire(&mut self) {
         if self.fault == Fault::ExpiredByReference && self.day_open {
             let now = self.now;
@@ -321,7 +323,7 @@ impl Oracle {
                 self.cancel_at(at, CancelReason::Timeout);
             }
         }
-        while let Some((time, class, id, what)) = self.next_due()
+        while let Some((time, class, id, kind)) = self.next_due()
             && time <= self.now
         {
             if class == 0 {
@@ -329,14 +331,14 @@ impl Oracle {
                 let at = self.orders.iter().position(is_it).unwrap();
                 self.cancel_at(at, CancelReason::Timeout);
             } else if class == 1 {
-                self.fire(id as u32, what);
+                self.fire(id as u32, kind);
             } else {
                 self.end_grace();
             }
         }
     }
 
-    /// Expires orders and grace periods which were due between days.
+    /// Expires the orders and grace periods that fell due between days.
     fn expire_orders(&mut self) {
         loop {
             let grace = self.protection.risk.deadline;
@@ -354,7 +356,7 @@ impl Oracle {
         }
     }
 
-    /// Returns the time of the next event which happens without a record.
+    /// Returns the time of the next timer event.
     pub fn next_deadline(&self) -> Option<u64> {
         if self.has_backlog() {
             return Some(self.now);
@@ -382,32 +384,32 @@ impl Oracle {
 
     fn is_current(&self, command: &Command) -> bool {
         self.sessions.get(&command.session).is_some_and(|session| {
-            let epoch = session.epoch == command.epoch || self.fault == Fault::StaleTaken;
+            let epoch = session.epoch == command.epoch || self.fault == Fault::StaleAccepted;
             session.connected && epoch
         })
     }
 
-    fn say(&mut self, session: u32, what: What) {
+    fn emit(&mut self, session: u32, message: Message) {
         let stream = &mut self.sessions.get_mut(&session).unwrap().next_outbound;
         let number = *stream;
         *stream += 1;
         let time_ns = self.now - self.midnight;
-        self.said.push(Said::Event {
+        self.output.push(Output::Event {
             session,
             number,
             time_ns,
-            what,
+            message,
         });
     }
 
-    fn say_all(&mut self, code: SystemEventCode) {
+    fn broadcast(&mut self, code: SystemEventCode) {
         for session in self.sessions.keys().copied().collect::<Vec<_>>() {
-            self.say(session, What::System(code));
+            self.emit(session, Message::System(code));
         }
     }
 
-    /// Returns the live orders of one side: displayed ones by priority, then hidden ones, then those for auctions only,
-    /// then pegged ones which have a price now.
+    /// Returns the live orders of one side: displayed orders by priority, then hidden,
+    /// auction-only, and currently priced pegged orders.
     pub fn side(&self, instrument: u32, buy: bool) -> Vec<Resting> {
         let own = |order: &&Order| {
             order.terms.instrument == instrument && is_buy(order.terms.side) == buy
@@ -420,7 +422,7 @@ impl Oracle {
             order
         });
         let mut orders: Vec<Order> = priced.filter(|order| !order.waits()).collect();
-        // The sort is stable, so orders at one price stay in the order of time.
+        // The sort is stable, so orders at one price stay in time order.
         orders.sort_by_key(|o| {
             let price = match o.price() {
                 MARKET.. => 0,
@@ -472,7 +474,7 @@ impl Oracle {
             .map_or(0, |session| session.epoch)
     }
 
-    /// Whether stops wait, an auction accumulates orders, and orders are partly filled.
+    /// Whether there are untriggered stops, an open call phase and partly filled orders.
     pub fn situation(&self) -> [bool; 3] {
         let any = |is_one: fn(&Order) -> bool| self.orders.iter().any(is_one);
         let called = self.instruments.values().any(|i| accumulates(i.state));
@@ -483,10 +485,11 @@ impl Oracle {
         self.feature(name) != Feature::of_name(name).unwrap().default
     }
 
-    /// Reports an execution. Sessions of protocol level 1 are told the firm of the `other` order if it shows it.
-    fn say_executed(&mut self, session: u32, executed: Executed, other: &Order) {
+    /// Reports an execution. Sessions at protocol level 1 receive the firm of the `other` order if
+    /// it is attributable.
+    fn emit_executed(&mut self, session: u32, executed: Executed, other: &Order) {
         if self.sessions[&session].level == 0 && self.fault != Fault::LevelIgnored {
-            return self.say(session, What::Executed(executed));
+            return self.emit(session, Message::Executed(executed));
         }
         let shows = other.terms.options.contains(&(205, b"Y".to_vec()));
         let counterparty = match shows || self.fault == Fault::FirmAlwaysShown {
@@ -497,7 +500,7 @@ impl Oracle {
             executed,
             counterparty,
         };
-        self.say(session, What::ExecutedWith(with));
+        self.emit(session, Message::ExecutedWith(with));
     }
 
     /// Returns the numbers of some live orders of a session, so that the generator can refer to them.

@@ -1,4 +1,4 @@
-//! Valuations and caps of orders in the naive venue.
+//! The oracle's order valuations and price caps.
 
 use super::*;
 
@@ -81,7 +81,8 @@ impl Oracle {
         cap.max(order.limit_price())
     }
 
-    /// Lets an order trade, and cancels it where it would trade above its cap. Returns whether it found its minimum.
+    /// Executes an order and cancels it where it would trade above its cap. Returns whether its
+    /// minimum was available.
     pub(super) fn take_within_cap(
         &mut self,
         order: &mut Order,
@@ -150,7 +151,9 @@ impl Oracle {
             let mut undervalued = self.orders.clone();
             undervalued.retain(|order| {
                 let is_limit_buy = is_buy(order.terms.side) && order.terms.price < MARKET;
-                self.takes_part(id, state, order) && !is_limit_buy && order.limit_price() < checked
+                self.participates(id, state, order)
+                    && !is_limit_buy
+                    && order.limit_price() < checked
             });
             undervalued.sort_by_key(|o| {
                 (

@@ -1,4 +1,4 @@
-//! The operator's commands in the naive venue: definitions and trading days.
+//! The oracle's operator commands: definitions and trading days.
 
 use super::*;
 
@@ -40,10 +40,10 @@ impl Oracle {
             }
             Request::ActivateFeature(body) if body.instrument != 0 => {
                 let value = Some(body.value);
-                self.command_own(body.feature, body.instrument, value, &command.parts);
+                self.override_command(body.feature, body.instrument, value, &command.parts);
             }
             Request::RevertFeature(body) if body.instrument != 0 => {
-                self.command_own(body.feature, body.instrument, None, &command.parts);
+                self.override_command(body.feature, body.instrument, None, &command.parts);
             }
             Request::ActivateFeature(body) => {
                 self.command_feature(body.feature, Some(body.value), &command.parts);
@@ -162,7 +162,7 @@ impl Oracle {
         session.self_trade_mode = mode;
         session.cancel_on_disconnect = body.cancel_on_disconnect == 1;
         if is_new && self.day_open {
-            self.say(body.session, What::System(SystemEventCode::StartOfDay));
+            self.emit(body.session, Message::System(SystemEventCode::StartOfDay));
         }
     }
 
@@ -212,7 +212,7 @@ impl Oracle {
                 return;
             }
         }
-        let Some(allocation) = sharing::allocation(parts) else {
+        let Some(allocation) = allocation::allocation(parts) else {
             return;
         };
         if let Some(now) = self.instruments.get(&id) {
@@ -223,7 +223,7 @@ impl Oracle {
                 return;
             }
         }
-        // If the tick size changes, the last trade price is forgotten.
+        // A change of the tick size clears the last trade price.
         let last = match self.instruments.get(&id) {
             Some(now) if now.tick_size == tick_size => now.last,
             _ => 0,
@@ -238,7 +238,7 @@ impl Oracle {
             planned: Vec::new(),
             call_ends: None,
             call_ms: None,
-            cut_short: None,
+            interrupted: None,
             indicates: None,
             rules,
             reference: 0,
@@ -285,12 +285,12 @@ impl Oracle {
         for session in self.sessions.values_mut() {
             session.disabled.clear();
         }
-        if self.fault != Fault::StreamGoesOn {
+        if self.fault != Fault::StreamNumbersNotReset {
             for session in self.sessions.values_mut() {
                 session.next_outbound = 1;
             }
         }
-        self.said.push(Said::Control(Control::DayOpened {
+        self.output.push(Output::Control(Control::DayOpened {
             date: body.date,
             midnight: body.midnight,
             session_name: body.session_name,
@@ -299,7 +299,7 @@ impl Oracle {
         if !again {
             self.change_due_features(true);
         }
-        self.say_all(SystemEventCode::StartOfDay);
+        self.broadcast(SystemEventCode::StartOfDay);
         self.begin_grace_of_day();
         self.expire_orders();
         self.cancel_killed();
@@ -310,13 +310,13 @@ impl Oracle {
         self.after_outage = false;
     }
 
-    /// Restates the orders which remain from the last day, by session and order reference.
+    /// Restates the orders carried over from the previous day, by session and order reference.
     pub(super) fn carry(&mut self) {
         let mut carried = self.orders.clone();
         carried.sort_by_key(|order| (order.session, order.terms.order_reference));
         for order in carried {
             let UserRef { number, index } = order.terms.user_ref;
-            self.take_number(order.session, index, number);
+            self.consume_number(order.session, index, number);
             let called = accumulates(self.instruments[&order.terms.instrument].state);
             let restated = Restated {
                 user_ref: order.terms.user_ref,
@@ -331,7 +331,7 @@ impl Oracle {
                 secondary_reference: Some(OrderReference(order.terms.order_reference)),
                 open_quantity: None,
             };
-            self.say(order.session, What::Restated(restated));
+            self.emit(order.session, Message::Restated(restated));
         }
     }
 
@@ -358,11 +358,11 @@ impl Oracle {
         if self.fault != Fault::DayOrdersSurvive {
             self.close_waiting();
         }
-        self.say_all(SystemEventCode::EndOfDay);
+        self.broadcast(SystemEventCode::EndOfDay);
         self.day_open = false;
         self.begin_grace();
         let session_name = self.session_name;
-        self.said
-            .push(Said::Control(Control::DayClosed { session_name }));
+        self.output
+            .push(Output::Control(Control::DayClosed { session_name }));
     }
 }

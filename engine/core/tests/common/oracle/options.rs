@@ -1,4 +1,4 @@
-//! How the naive venue reads options.
+//! The oracle's option parser.
 
 use super::*;
 
@@ -19,7 +19,7 @@ fn width(tag: u16, attribution: bool) -> Option<usize> {
     })
 }
 
-/// `attribution`: whether the feature is active that has the option 205.
+/// `attribution`: whether the feature that defines option 205 is active.
 pub fn read(parts: &[(u16, Policy, Vec<u8>)], attribution: bool) -> Read {
     let mut options = Read {
         values: BTreeMap::new(),

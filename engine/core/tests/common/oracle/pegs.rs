@@ -1,4 +1,4 @@
-//! Pegged orders in the naive venue, which calculates all their prices each time an order trades.
+//! The oracle's pegged orders. It reprices all of them each time an order trades.
 
 use super::*;
 
@@ -9,19 +9,19 @@ pub(super) struct Peg {
     offset: i64,
     /// The order's price while another order trades. `None`: it has no price, or no order is trading.
     pub at: Option<u64>,
-    /// The price which the order would have without the limit by the other side's quote; negative for a sell order.
+    /// The order's price before it is capped by the opposite quote; negated for a sell order.
     pub wants: i64,
 }
 
 impl Peg {
     /// If a replacement has no peg options, the new order keeps those of the original.
-    pub(super) fn said_by_a_replacement(&self, values: &mut BTreeMap<u16, Vec<u8>>) {
+    pub(super) fn replacement_options(&self, values: &mut BTreeMap<u16, Vec<u8>>) {
         values.insert(6, vec![self.kind]);
         values.insert(7, (self.offset as i32).to_le_bytes().to_vec());
     }
 }
 
-/// Returns the peg which the options ask for. It may still be invalid.
+/// Returns the peg that the options specify. It is not validated.
 pub(super) fn peg_of(options: &Read) -> Option<Peg> {
     let kind = match options.letter(6, b'L') {
         b'L' => return None,
@@ -83,7 +83,7 @@ impl Oracle {
         })
     }
 
-    /// Returns the price which a pegged order wants, and the price which it has now.
+    /// Returns a pegged order's uncapped price and its effective price.
     pub(super) fn peg_price(&self, order: &Order) -> Option<(i64, u64)> {
         let peg = order.peg.unwrap();
         let instrument = order.terms.instrument;
@@ -119,7 +119,7 @@ impl Oracle {
         } else {
             wanted.max(tick)
         };
-        if let Some(other) = other.filter(|_| self.fault != Fault::PegMeetsTheQuote) {
+        if let Some(other) = other.filter(|_| self.fault != Fault::PegLocksQuote) {
             price = if buy {
                 price.min(other - tick)
             } else {
@@ -132,7 +132,7 @@ impl Oracle {
             .then_some((wants, price as u64))
     }
 
-    /// Calculates the prices of all pegged orders of an instrument from the present quote.
+    /// Prices all pegged orders of an instrument from the current quote.
     pub(super) fn price_pegs(&mut self, instrument: u32) {
         for at in 0..self.orders.len() {
             let order = &self.orders[at];
@@ -157,25 +157,25 @@ impl Oracle {
     }
 
     /// Returns the reference of the newest pegged order that crosses with another order. Their prices must be set.
-    fn meeting_peg(&self, instrument: u32) -> Option<u64> {
-        let mut meeting = Vec::new();
+    fn crossing_peg(&self, instrument: u32) -> Option<u64> {
+        let mut crossing = Vec::new();
         for buy in [true, false] {
             let own = self.orders.iter().filter(|order| {
                 let side = is_buy(order.terms.side) == buy;
                 order.terms.instrument == instrument && side && order.peg.is_some()
             });
-            // The order which trades first; of equal ones, the oldest.
+            // The order that trades first; the oldest on a tie.
             let best = own
                 .filter(|order| !order.waits())
                 .min_by_key(|order| -order.peg.unwrap().wants);
             if let Some(best) = best.filter(|best| self.best_against(best).is_some()) {
-                meeting.push(best.terms.order_reference);
+                crossing.push(best.terms.order_reference);
             }
         }
         if self.fault == Fault::OldestPegTakes {
-            meeting.into_iter().min()
+            crossing.into_iter().min()
         } else {
-            meeting.into_iter().max()
+            crossing.into_iter().max()
         }
     }
 
@@ -186,14 +186,14 @@ impl Oracle {
             ..Self::new(self.fault)
         };
         copy.price_pegs(instrument);
-        copy.meeting_peg(instrument).is_some()
+        copy.crossing_peg(instrument).is_some()
     }
 
-    /// Pegged orders whose present price crosses with another order trade with it, the newest first.
+    /// Matches pegged orders whose current price crosses another order, newest first.
     pub(super) fn match_pegs(&mut self, instrument: u32) {
         while self.has_work_left() {
             self.price_pegs(instrument);
-            let Some(reference) = self.meeting_peg(instrument) else {
+            let Some(reference) = self.crossing_peg(instrument) else {
                 break;
             };
             let of = |order: &Order| order.terms.order_reference == reference;
@@ -211,7 +211,7 @@ impl Oracle {
         self.unprice_pegs(instrument);
     }
 
-    /// A new pegged order trades as far as possible at its price. The rest waits.
+    /// Matches a new pegged order as far as possible at its price and holds the remainder.
     pub(super) fn place_peg(&mut self, mut order: Order) {
         if let Some((_, price)) = self.peg_price(&order) {
             order.peg.as_mut().unwrap().at = Some(price);

@@ -1,4 +1,4 @@
-//! Trading states, schedules and their times in the naive venue.
+//! The oracle's trading states and schedules.
 
 use super::auction::{Only, accumulates, is_call};
 use super::*;
@@ -202,9 +202,9 @@ impl Oracle {
         instrument.state = to;
         instrument.call_ends = None;
         instrument.call_ms = None;
-        instrument.cut_short = None;
+        instrument.interrupted = None;
         instrument.indicates = None;
-        self.said.push(Said::Control(Control::InstrumentState {
+        self.output.push(Output::Control(Control::InstrumentState {
             instrument: InstrumentId(id),
             state: to,
         }));
@@ -214,9 +214,9 @@ impl Oracle {
         }
     }
 
-    /// Returns whether a bid would trade with an ask, among the orders which take part in the auction.
+    /// Returns whether a bid crosses an ask among the orders that participate in the auction.
     pub(super) fn crossed(&self, id: u32, state: u8) -> bool {
-        let own = |order: &&Order| self.takes_part(id, state, order);
+        let own = |order: &&Order| self.participates(id, state, order);
         let bid = |order: &Order| order.price();
         let ask = |order: &Order| match order.price() {
             MARKET.. => 0,
@@ -247,7 +247,7 @@ impl Oracle {
         let state = self.instruments[&id].state;
         let outcome = self.outcome(id, state).unwrap_or((0, 0, 0, b'N'));
         let (price, quantity, imbalance, imbalance_side) = outcome;
-        self.said.push(Said::Control(Control::Indication {
+        self.output.push(Output::Control(Control::Indication {
             instrument: InstrumentId(id),
             price: Price(price),
             quantity,
@@ -256,8 +256,8 @@ impl Oracle {
         }));
     }
 
-    /// Returns the next event which happens without a record, and its time: the expiry of an order (by reference), or
-    /// the end of an instrument's auction call, the next state of its schedule or its next indication.
+    /// Returns the next timer event and its time: an order's expiry (by reference), or an
+    /// instrument's end of call phase, next scheduled state or next indication.
     pub(super) fn next_due(&self) -> Option<(u64, u8, u64, u8)> {
         if !self.day_open {
             return None;
@@ -287,9 +287,9 @@ impl Oracle {
         orders.min()
     }
 
-    pub(super) fn fire(&mut self, id: u32, what: u8) {
+    pub(super) fn fire(&mut self, id: u32, kind: u8) {
         let instrument = self.instruments.get_mut(&id).unwrap();
-        match what {
+        match kind {
             0 => {
                 let (_, next) = instrument.call_ends.unwrap();
                 self.enter_state(id, next);
@@ -325,7 +325,7 @@ impl Oracle {
         for id in self.instruments.keys().copied().collect::<Vec<_>>() {
             let instrument = self.instruments.get_mut(&id).unwrap();
             let close = instrument.prices.previous_close_price;
-            if self.fault != Fault::PricesGoOn {
+            if self.fault != Fault::DailyPricesNotReset {
                 instrument.prices = Prices {
                     previous_close_price: close,
                     ..Prices::default()
@@ -335,13 +335,13 @@ impl Oracle {
                 instrument.reference = u64::from(close);
             }
             let passed = instrument.plan(&self.times, self.now);
-            let cut_short = instrument.cut_short;
+            let interrupted = instrument.interrupted;
             let state = instrument.state;
             if !instrument.schedule.is_empty() && state != b'H' {
                 self.enter_state(id, b'C');
                 self.enter_state(id, passed);
-            } else if let Some((call, length, next)) = cut_short {
-                if self.fault == Fault::CutShortForgotten {
+            } else if let Some((call, length, next)) = interrupted {
+                if self.fault == Fault::InterruptedAuctionDropped {
                     continue;
                 }
                 self.enter_state(id, call);
@@ -368,9 +368,9 @@ impl Oracle {
                 call @ (b'O' | b'V') => {
                     let there = &self.instruments[&id];
                     let next = there.call_ends.map_or(b'T', |(_, next)| next);
-                    let cut_short = (call, there.call_ms, next);
+                    let interrupted = (call, there.call_ms, next);
                     self.enter_state(id, b'P');
-                    self.instruments.get_mut(&id).unwrap().cut_short = Some(cut_short);
+                    self.instruments.get_mut(&id).unwrap().interrupted = Some(interrupted);
                 }
                 _ => {}
             }
@@ -393,7 +393,7 @@ impl Oracle {
 }
 
 impl Instrument {
-    /// Plans the rest of the day's schedule. Returns the state which belongs to the present time.
+    /// Plans the rest of the day's schedule. Returns the state for the current time.
     fn plan(&mut self, times: &SetDayTimes, now: u64) -> u8 {
         let plan = |(time, state): &(u32, u8)| {
             let is_evening = *time >= times.evening_ms;

@@ -1,13 +1,13 @@
-//! The operator's protective commands in the naive venue. It searches and counts everything again each time.
+//! The oracle's supervisory commands. It searches and counts from scratch each time.
 
 use super::risk::Risk;
 use super::*;
 
 #[derive(Clone, Default)]
 pub(super) struct Protection {
-    /// The entry state which the operator set for the venue; 0 = not set.
+    /// The venue's entry state as set by the operator; 0 = not set.
     venue: u8,
-    /// The entry state which the node itself set.
+    /// The entry state set by the node itself.
     node: u8,
     /// The entry state of each firm for which it was set.
     firms: BTreeMap<u32, u8>,
@@ -15,7 +15,7 @@ pub(super) struct Protection {
 }
 
 impl Oracle {
-    /// Handles the operator's records which are not definitions.
+    /// Handles operator records other than definitions.
     pub(super) fn protect(&mut self, request: &Request) {
         match request {
             Request::SetEntryState(body) => self.set_entry_state(body),
@@ -70,9 +70,9 @@ impl Oracle {
         self.cancel_by_operator(self.orders.iter().filter(|o| killed(o)).cloned().collect());
     }
 
-    pub(super) fn cancel_by_operator(&mut self, mut meant: Vec<Order>) {
-        meant.sort_by_key(|order| (order.session, order.terms.order_reference));
-        for order in meant {
+    pub(super) fn cancel_by_operator(&mut self, mut selected: Vec<Order>) {
+        selected.sort_by_key(|order| (order.session, order.terms.order_reference));
+        for order in selected {
             let UserRef { number, index } = order.terms.user_ref;
             let at = self.find(order.session, index, number).unwrap();
             self.cancel_at(at, CancelReason::Supervisory);

@@ -1,4 +1,4 @@
-//! Requests of clients to the naive venue.
+//! The oracle's client requests.
 
 use super::risk::NEVER;
 use super::*;
@@ -14,7 +14,7 @@ impl Oracle {
             Request::Disconnect(body) => {
                 self.sessions.get_mut(&session).unwrap().connected = false;
                 if body.reason == 5 {
-                    self.protection.risk.away.insert(session, NEVER);
+                    self.protection.risk.disconnected.insert(session, NEVER);
                 } else {
                     self.connection_lost(session);
                 }
@@ -25,12 +25,12 @@ impl Oracle {
             Request::ModifyOrder(body) => self.modify(session, body, options),
             Request::AccountQuery(_) => {
                 let index = options.channel();
-                let next = u32::from(self.fault != Fault::QueryTellsLastNumber);
+                let next = u32::from(self.fault != Fault::QueryReturnsLastNumber);
                 let number = self.last(session, index).wrapping_add(next);
                 let response = AccountQueryResponse {
                     next: UserRef { number, index },
                 };
-                self.say(session, What::AccountQueryResponse(response));
+                self.emit(session, Message::AccountQueryResponse(response));
             }
             Request::MassCancel(body) => self.mass_cancel(session, body, options),
             Request::DisableEntry(body) => {
@@ -48,7 +48,7 @@ impl Oracle {
             number: body.user_ref_num,
             index: options.channel(),
         };
-        if !self.take_number(session, user_ref.index, user_ref.number) {
+        if !self.consume_number(session, user_ref.index, user_ref.number) {
             return;
         }
         let blank = body.symbol == [b' '; 8];
@@ -76,14 +76,14 @@ impl Oracle {
             firm: firm_code,
             symbol,
         };
-        self.say(session, What::MassCancelResponse(response));
+        self.emit(session, Message::MassCancelResponse(response));
         let group_of = |order: &Order| {
             let option = order.terms.options.iter().find(|(tag, _)| *tag == 24);
             option.map_or(0, |(_, value)| {
                 u64::from(u16::from_le_bytes([value[0], value[1]]))
             })
         };
-        let mut meant: Vec<u64> = self
+        let mut selected: Vec<u64> = self
             .orders
             .iter()
             .filter(|order| order.session == session && Some(order.firm) == firm)
@@ -98,11 +98,11 @@ impl Oracle {
             })
             .map(|order| order.terms.order_reference)
             .collect();
-        meant.sort_unstable();
+        selected.sort_unstable();
         if self.fault == Fault::MassCancelNewestFirst {
-            meant.reverse();
+            selected.reverse();
         }
-        for reference in meant {
+        for reference in selected {
             let at = self
                 .orders
                 .iter()
@@ -123,7 +123,7 @@ impl Oracle {
             number,
             index: options.channel(),
         };
-        if !self.take_number(session, user_ref.index, number) {
+        if !self.consume_number(session, user_ref.index, number) {
             return;
         }
         let firm = self.firm_named(session, &code);
@@ -144,10 +144,10 @@ impl Oracle {
         };
         if off {
             disabled.push(firm);
-            self.say(session, What::DisableResponse(response));
+            self.emit(session, Message::DisableResponse(response));
         } else {
             self.reset_protections(session, None);
-            self.say(session, What::EnableResponse(response));
+            self.emit(session, Message::EnableResponse(response));
         }
     }
 
@@ -179,7 +179,7 @@ impl Oracle {
             .unwrap_or(0)
     }
 
-    pub(super) fn take_number(&mut self, session: u32, channel: u8, number: u32) -> bool {
+    pub(super) fn consume_number(&mut self, session: u32, channel: u8, number: u32) -> bool {
         let new = number > self.last(session, channel);
         if new {
             self.numbers.insert(self.key(session, channel), number);
@@ -194,9 +194,9 @@ impl Oracle {
         reason: RejectReason,
         id: [u8; 14],
     ) {
-        self.say(
+        self.emit(
             session,
-            What::Rejected(Rejected {
+            Message::Rejected(Rejected {
                 user_ref,
                 reason,
                 client_order_id: id,
@@ -221,7 +221,8 @@ impl Oracle {
             .position(|o| o.session == session && o.terms.user_ref == wanted)
     }
 
-    /// Returns how many shares stay open when the order's total becomes `total`; `None` if the request changes nothing.
+    /// Returns the open quantity after the order's total becomes `total`; `None` if the request has
+    /// no effect.
     pub(super) fn lowered(&self, at: usize, total: u32) -> Option<u32> {
         let order = &self.orders[at];
         let open = total.saturating_sub(order.executed);
@@ -258,9 +259,9 @@ impl Oracle {
                 order.shown = order.shown.min(open);
                 let user_ref = order.terms.user_ref;
                 let reason = CancelReason::User;
-                self.say(
+                self.emit(
                     session,
-                    What::Canceled(Canceled {
+                    Message::Canceled(Canceled {
                         user_ref,
                         quantity,
                         reason,
@@ -293,9 +294,9 @@ impl Oracle {
         let order = &mut self.orders[at];
         order.terms.side = body.side;
         let (user_ref, quantity) = (order.terms.user_ref, order.open);
-        self.say(
+        self.emit(
             session,
-            What::Modified(Modified {
+            Message::Modified(Modified {
                 user_ref,
                 side: body.side,
                 quantity,
@@ -306,9 +307,9 @@ impl Oracle {
     pub(super) fn cancel_at(&mut self, at: usize, reason: CancelReason) {
         let order = self.orders.remove(at);
         let (user_ref, quantity) = (order.terms.user_ref, order.open);
-        self.say(
+        self.emit(
             order.session,
-            What::Canceled(Canceled {
+            Message::Canceled(Canceled {
                 user_ref,
                 quantity,
                 reason,

@@ -1,6 +1,6 @@
-//! Limits, request rates, market-maker protections, positions and trades in the naive venue.
+//! The oracle's limits, throttles, market-maker protections, positions and trades.
 //!
-//! It adds up all live orders again each time.
+//! It sums all live orders on each check.
 
 use super::*;
 use std::collections::BTreeSet;
@@ -30,7 +30,7 @@ struct Guard {
     body: SetProtection,
     start: u64,
     executions: u64,
-    shares: u64,
+    quantity: u64,
     tripped: bool,
     pending: bool,
 }
@@ -63,8 +63,8 @@ pub(in super::super) struct Risk {
     guards: BTreeMap<(u32, u32), Guard>,
     throttles: BTreeMap<u32, Throttle>,
     pub over_rate: bool,
-    /// Sessions that are away, and when they lose their orders; `NEVER` = they have no deadline yet.
-    pub away: BTreeMap<u32, u64>,
+    /// Disconnected sessions and when their orders are cancelled; `NEVER` = no deadline yet.
+    pub disconnected: BTreeMap<u32, u64>,
     grace: u64,
     /// The earliest of these times when they last changed; 0 = none.
     pub deadline: u64,
@@ -75,7 +75,7 @@ pub const NEVER: u64 = u64::MAX;
 
 impl Risk {
     pub(super) fn find_deadline(&mut self) {
-        let earliest = self.away.values().min().filter(|at| **at != NEVER);
+        let earliest = self.disconnected.values().min().filter(|at| **at != NEVER);
         self.deadline = earliest.copied().unwrap_or(0);
     }
 }
@@ -93,15 +93,15 @@ impl Oracle {
                 if self.sessions.contains_key(&body.session)
                     && (by_group || (body.by_group == 0 && body.group_id == 0))
                 {
-                    let whom = by_group.then(|| u32::from(body.group_id) + 1);
-                    self.reset_protections(body.session, whom);
+                    let group_key = by_group.then(|| u32::from(body.group_id) + 1);
+                    self.reset_protections(body.session, group_key);
                 }
             }
             Request::SetPosition(body) => {
                 let pair = (body.firm, body.instrument);
                 if self.firms.contains_key(&body.firm)
                     && self.instruments.contains_key(&body.instrument)
-                    && self.has_room_for(pair)
+                    && self.has_level_for(pair)
                 {
                     let risk = &mut self.protection.risk;
                     risk.positions.entry(pair).or_default().carried = body.position.into();
@@ -160,12 +160,12 @@ impl Oracle {
         }
     }
 
-    fn has_room_for(&self, pair: (u32, u32)) -> bool {
+    fn has_level_for(&self, pair: (u32, u32)) -> bool {
         let risk = &self.protection.risk;
         risk.positions.contains_key(&pair) || risk.positions.len() < risk.positions_max as usize
     }
 
-    /// Notes that a firm has had an order in an instrument.
+    /// Records that a firm has had an order in an instrument.
     pub(super) fn note_pair(&mut self, firm: u32, instrument: u32) {
         let risk = &mut self.protection.risk;
         if risk.positions_max != 0 {
@@ -173,7 +173,7 @@ impl Oracle {
         }
     }
 
-    /// Checks all limits, for the worst result that an order could have. `without` is the order which it replaces.
+    /// Checks all limits against the order's worst case. `without` is the order that it replaces.
     pub(super) fn check_limits(
         &self,
         session: u32,
@@ -245,7 +245,7 @@ impl Oracle {
     ) -> Result<(), RejectReason> {
         let risk = &self.protection.risk;
         let pair = (firm, terms.instrument);
-        if risk.positions_max != 0 && !self.has_room_for(pair) {
+        if risk.positions_max != 0 && !self.has_level_for(pair) {
             return Err(RejectReason::Other);
         }
         let Some(limits) = risk.firms.get(&firm) else {
@@ -303,7 +303,7 @@ impl Oracle {
         }
     }
 
-    /// Counts a request. The end of a connection is not one.
+    /// Counts a request. A disconnect does not count.
     pub(super) fn count_request(&mut self, session: u32, request: &Request) {
         let risk = &mut self.protection.risk;
         risk.over_rate = false;
@@ -331,12 +331,12 @@ impl Oracle {
         if !self.sessions.contains_key(&body.session) || !grouped || (body.window == 0) != ends {
             return;
         }
-        let whom = if body.by_group == 1 {
+        let group_key = if body.by_group == 1 {
             u32::from(body.group_id) + 1
         } else {
             0
         };
-        let key = (body.session, whom);
+        let key = (body.session, group_key);
         let risk = &mut self.protection.risk;
         if ends {
             risk.guards.remove(&key);
@@ -347,7 +347,7 @@ impl Oracle {
                 body: *body,
                 start: 0,
                 executions: 0,
-                shares: 0,
+                quantity: 0,
                 tripped: false,
                 pending: false,
             };
@@ -355,10 +355,10 @@ impl Oracle {
         }
     }
 
-    pub(super) fn reset_protections(&mut self, session: u32, whom: Option<u32>) {
-        for ((of, which), guard) in &mut self.protection.risk.guards {
-            if *of == session && whom.is_none_or(|whom| whom == *which) {
-                (guard.start, guard.executions, guard.shares) = (0, 0, 0);
+    pub(super) fn reset_protections(&mut self, session: u32, group_key: Option<u32>) {
+        for ((of, key_group), guard) in &mut self.protection.risk.guards {
+            if *of == session && group_key.is_none_or(|group_key| group_key == *key_group) {
+                (guard.start, guard.executions, guard.quantity) = (0, 0, 0);
                 guard.tripped = false;
             }
         }
@@ -367,8 +367,8 @@ impl Oracle {
     pub(super) fn has_tripped(&self, session: u32, terms: &Terms) -> bool {
         let group = group_of(terms);
         let guards = self.protection.risk.guards.iter();
-        let mut own = guards.filter(|((of, which), _)| {
-            *of == session && (*which == 0 || *which == u32::from(group) + 1)
+        let mut own = guards.filter(|((of, key_group), _)| {
+            *of == session && (*key_group == 0 || *key_group == u32::from(group) + 1)
         });
         own.any(|(_, guard)| guard.tripped) && self.fault != Fault::TrippedEnters
     }
@@ -406,16 +406,16 @@ impl Oracle {
         }
         for order in [&resting, aggressor] {
             let group = group_of(&order.terms);
-            for ((session, which), guard) in &mut risk.guards {
-                let covers = *which == 0 || *which == u32::from(group) + 1;
+            for ((session, key_group), guard) in &mut risk.guards {
+                let covers = *key_group == 0 || *key_group == u32::from(group) + 1;
                 if *session != order.session || !covers || guard.tripped {
                     continue;
                 }
                 if now - guard.start >= guard.body.window {
-                    (guard.start, guard.executions, guard.shares) = (now, 0, 0);
+                    (guard.start, guard.executions, guard.quantity) = (now, 0, 0);
                 }
                 guard.executions += 1;
-                guard.shares += u64::from(quantity);
+                guard.quantity += u64::from(quantity);
                 let GuardLimits { many, much } = guard.limits();
                 guard.tripped = many || much;
                 guard.pending = guard.tripped;
@@ -434,16 +434,18 @@ impl Oracle {
         if self.fault == Fault::TrippedStays {
             return;
         }
-        for (session, whom) in pending {
-            let mut meant: Vec<Order> = self
+        for (session, group_key) in pending {
+            let mut selected: Vec<Order> = self
                 .orders
                 .iter()
                 .filter(|order| order.session == session)
-                .filter(|order| whom == 0 || whom == u32::from(group_of(&order.terms)) + 1)
+                .filter(|order| {
+                    group_key == 0 || group_key == u32::from(group_of(&order.terms)) + 1
+                })
                 .cloned()
                 .collect();
-            meant.sort_by_key(|order| order.terms.order_reference);
-            for order in meant {
+            selected.sort_by_key(|order| order.terms.order_reference);
+            for order in selected {
                 let UserRef { number, index } = order.terms.user_ref;
                 let at = self.find(session, index, number).unwrap();
                 self.cancel_at(at, CancelReason::System);
@@ -451,7 +453,7 @@ impl Oracle {
         }
     }
 
-    /// Only the latest trades of the present day can be broken, each only once.
+    /// Only the latest trades of the current day can be broken, each once.
     fn break_trade(&mut self, body: &BreakTrade) {
         let newest = self.matches;
         let fault = self.fault;
@@ -483,14 +485,14 @@ impl Oracle {
                 client_order_id: side.id,
             };
             let stream = side.session;
-            let what = What::Broken(broken);
+            let message = Message::Broken(broken);
             let number = self.sessions[&stream].next_outbound;
             self.sessions.get_mut(&stream).unwrap().next_outbound += 1;
-            self.said.push(Said::Event {
+            self.output.push(Output::Event {
                 session: stream,
                 number,
                 time_ns: self.now - self.midnight,
-                what,
+                message,
             });
         }
     }
@@ -514,7 +516,8 @@ impl Oracle {
         self.instruments.get_mut(&id).unwrap().planned.clear();
     }
 
-    /// Returns whether an instrument allows a price. The last band which begins at or below the price decides.
+    /// Returns whether a price is valid for an instrument. The last band that begins at or below
+    /// the price applies.
     pub(super) fn on_tick(&self, instrument: &Instrument, price: u64) -> bool {
         let mut bands = instrument.bands.iter();
         let here = bands.rfind(|band| u64::from(band.0) <= price);
@@ -544,12 +547,12 @@ impl Oracle {
         risk.positions
             .retain(|pair, position| position.carried != 0 || with_orders.contains(pair));
         for guard in risk.guards.values_mut() {
-            (guard.start, guard.executions, guard.shares) = (0, 0, 0);
+            (guard.start, guard.executions, guard.quantity) = (0, 0, 0);
             guard.tripped = false;
         }
     }
 
-    /// A new leader begins: all sessions which were connected are disconnected now.
+    /// Starts a new leader's term, which disconnects all sessions.
     pub(super) fn begin_grace(&mut self) {
         let connected: Vec<u32> = self
             .sessions
@@ -564,9 +567,9 @@ impl Oracle {
             _ if !self.day_open => NEVER,
             grace => self.now.saturating_add(grace),
         };
-        let had_none = risk.away.values_mut().filter(|at| **at == NEVER);
+        let had_none = risk.disconnected.values_mut().filter(|at| **at == NEVER);
         had_none.for_each(|at| *at = until);
-        risk.away
+        risk.disconnected
             .extend(connected.into_iter().map(|id| (id, until)));
         risk.find_deadline();
     }
@@ -574,7 +577,7 @@ impl Oracle {
     pub(super) fn begin_grace_of_day(&mut self) {
         let risk = &mut self.protection.risk;
         let until = self.now.saturating_add(risk.grace);
-        let had_none = risk.away.values_mut().filter(|at| **at == NEVER);
+        let had_none = risk.disconnected.values_mut().filter(|at| **at == NEVER);
         had_none.for_each(|at| *at = until);
         risk.find_deadline();
     }
@@ -584,11 +587,14 @@ impl Oracle {
         if risk.deadline == 0 || risk.deadline > self.now || !self.day_open {
             return;
         }
-        let due = risk.away.iter().filter(|(_, at)| **at <= risk.deadline);
+        let due = risk
+            .disconnected
+            .iter()
+            .filter(|(_, at)| **at <= risk.deadline);
         let due: Vec<u32> = due.map(|(id, _)| *id).collect();
-        risk.away.retain(|id, _| !due.contains(id));
+        risk.disconnected.retain(|id, _| !due.contains(id));
         risk.find_deadline();
-        if self.fault == Fault::GraceForgotten {
+        if self.fault == Fault::GraceNeverExpires {
             return;
         }
         for session in due {
@@ -596,8 +602,8 @@ impl Oracle {
         }
     }
 
-    /// Positions and limits in use, for comparison: (firm, instrument) with net, bought, sold, and open shares on both
-    /// sides.
+    /// Positions and limit usage, for comparison: (firm, instrument) with net, bought, sold, and
+    /// the open quantity on each side.
     pub fn positions(&self) -> Vec<((u32, u32), [i128; 5])> {
         let open = |pair: (u32, u32), buy: bool| {
             let own = |order: &&Order| {
@@ -629,10 +635,10 @@ struct GuardLimits {
 
 impl Guard {
     fn limits(&self) -> GuardLimits {
-        let (most, shares) = (u64::from(self.body.executions_max), self.body.quantity_max);
+        let (most, quantity) = (u64::from(self.body.executions_max), self.body.quantity_max);
         GuardLimits {
             many: most != 0 && self.executions >= most,
-            much: shares != 0 && self.shares >= shares,
+            much: quantity != 0 && self.quantity >= quantity,
         }
     }
 }

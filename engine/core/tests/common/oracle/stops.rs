@@ -1,14 +1,14 @@
-//! Stop orders in the naive venue, which checks every stop after each trade.
+//! The oracle's stop orders. It checks every stop after each trade.
 
 use super::*;
 
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Stop {
-    /// The trade price which triggers it at present.
+    /// The current trigger price.
     price: i64,
     /// For a trailing stop, the distance from the best trade price; 0 = it does not trail.
     offset: i64,
-    /// It was triggered but has not been executed yet.
+    /// Triggered, but not yet activated.
     triggered: bool,
 }
 
@@ -31,8 +31,8 @@ impl Stop {
         }
     }
 
-    /// If a replacement has no stop options, the new order keeps the present trigger of the original.
-    pub(super) fn said_by_a_replacement(&self, values: &mut BTreeMap<u16, Vec<u8>>) {
+    /// A replacement without stop options inherits the original's current trigger.
+    pub(super) fn replacement_options(&self, values: &mut BTreeMap<u16, Vec<u8>>) {
         if (1..=1_999_999_900).contains(&self.price) {
             values.insert(200, self.price.to_le_bytes().to_vec());
         }
@@ -100,7 +100,7 @@ impl Oracle {
         Some(stop)
     }
 
-    /// Executes an accepted order, or lets it wait if it is a stop which no trade has triggered.
+    /// Executes an accepted order, or holds it if it is an untriggered stop.
     pub(super) fn act_or_wait(&mut self, mut order: Order, minimum: u32) {
         if let Some(stop) = order.stop {
             let last = self.instruments[&order.terms.instrument].last as i64;
@@ -117,8 +117,8 @@ impl Oracle {
         self.trade(order, minimum);
     }
 
-    /// A trade sets the last price. Trailing stops follow it, and stops which it reaches are triggered: first buys,
-    /// then by distance of the trigger, then by order reference.
+    /// Sets the last price, moves trailing stops and triggers the stops that it reaches: buys
+    /// first, then by trigger distance, then by order reference.
     pub(super) fn printed(&mut self, instrument: u32, price: u64) {
         self.instruments.get_mut(&instrument).unwrap().last = price;
         let traded = price as i64;
@@ -142,7 +142,7 @@ impl Oracle {
         self.trigger_reached(instrument);
     }
 
-    /// Returns whether an order is a stop that waits although the last trade price reaches it.
+    /// Returns whether an order is an untriggered stop that the last trade price reaches.
     fn is_due(&self, order: &Order) -> bool {
         let last = self.instruments[&order.terms.instrument].last as i64;
         order.stop.is_some_and(|stop| {
@@ -151,8 +151,8 @@ impl Oracle {
         })
     }
 
-    /// Triggers the stops which the last trade price reaches, up to the limit of a record. Returns whether it
-    /// triggered any.
+    /// Triggers the stops that the last trade price reaches, up to the per-record limit. Returns
+    /// whether it triggered any.
     fn trigger_reached(&mut self, instrument: u32) -> bool {
         let mut reached = Vec::new();
         for (at, order) in self.orders.iter().enumerate() {
@@ -178,8 +178,8 @@ impl Oracle {
         !reached.is_empty()
     }
 
-    /// Completes the consequences of a record, one instrument after the other: executes triggered stops, then pegged
-    /// orders which cross with others, until nothing more is triggered.
+    /// Completes a record's effects, instrument by instrument: activates triggered stops, then
+    /// matches crossing pegged orders, until nothing more is triggered.
     pub(super) fn settle(&mut self) {
         for instrument in self.instruments.keys().copied().collect::<Vec<_>>() {
             while self.is_trading(instrument) && self.has_work_left() {
@@ -199,7 +199,7 @@ impl Oracle {
         self.day_open && self.instruments[&instrument].state == b'T'
     }
 
-    /// Returns whether the present record may start another triggered stop or pegged order.
+    /// Returns whether the current record may activate another triggered stop or pegged order.
     pub(super) fn has_work_left(&self) -> bool {
         self.work < self.feature("work_max") || self.fault == Fault::NoBacklog
     }
@@ -217,7 +217,7 @@ impl Oracle {
         !self.has_work_left() && self.orders.iter().any(waits)
     }
 
-    /// Executes triggered stops in the order in which they were triggered. Returns whether some remain for later.
+    /// Activates triggered stops in trigger order. Returns whether any remain.
     fn act_on_triggered(&mut self, instrument: u32) -> bool {
         let late = self.fault == Fault::ChainedStopsLate;
         let mut left = if late {
@@ -234,7 +234,7 @@ impl Oracle {
             };
             left -= 1;
             let of = |order: &Order| order.terms.order_reference == reference;
-            // Only with a fault can the order have ended before.
+            // The order can have ended already only with an injected fault.
             if let Some(at) = self.orders.iter().position(of) {
                 self.work += 1;
                 self.activate(at);
@@ -274,11 +274,11 @@ impl Oracle {
             display: order.terms.display,
             order_reference: OrderReference(order.terms.order_reference),
         };
-        self.say(order.session, What::PriorityUpdate(update));
+        self.emit(order.session, Message::PriorityUpdate(update));
         self.trade(order, 0);
     }
 
-    /// At the end of the day, cancels orders which are not in the book, by session and oldest reference first.
+    /// At the end of the day, cancels held orders, by session and oldest reference first.
     pub(super) fn close_waiting(&mut self) {
         let waits = |order: &&Order| order.waits() && !order.by_date;
         let mut waiting: Vec<(u32, u64)> = self

@@ -1,33 +1,34 @@
-//! The results that the state machine reports for an operator's record, if the record asks for them.
+//! The results that the state machine reports for an operator record that requests one.
 
 use crate::common::*;
 use lockstep_record::event::{Control, Refusal};
 use lockstep_record::*;
 
-fn asking(command: Command, request: u64) -> Command {
+fn with_request(command: Command, request: u64) -> Command {
     command.option(PartTag::OPERATOR_REQUEST, request.to_le_bytes())
 }
 
-fn answer(driver: &mut Driver, command: Command) -> Option<Refusal> {
+fn result_of(driver: &mut Driver, command: Command) -> Option<Refusal> {
     let sequence = Sequence(driver.machine.last_sequence().0 + 1);
-    let said = driver.tell(&[asking(command, 77)]);
-    let Some(Said::Control(Control::OperatorAnswered {
+    let output = driver.send(&[with_request(command, 77)]);
+    let Some(Output::Control(Control::OperatorAnswered {
         request,
         sequence: at,
         refusal,
-    })) = said.last()
+    })) = output.last()
     else {
-        panic!("no answer among {said:?}");
+        panic!("no result among {output:?}");
     };
     assert_eq!((*request, *at), (77, sequence));
     *refusal
 }
 
-/// An operator must learn the result of a record directly, and not from a counter that others change, too.
+/// An operator must receive a record's result directly, not through a counter that other commands
+/// also change.
 #[test]
-fn each_refusal_says_why() {
+fn each_refusal_has_its_reason() {
     let mut driver = venue();
-    driver.tell(&[command(1, 1, enter(1, b'B', 5, 10_000))]);
+    driver.send(&[command(1, 1, enter(1, b'B', 5, 10_000))]);
     let cases = [
         (bounds(63, 32), Some(Refusal::BoundLowered)),
         (bounds(64, 32), None),
@@ -81,16 +82,17 @@ fn each_refusal_says_why() {
     for (case, expected) in cases {
         let text = format!("{case:?}");
         let refused = driver.machine.counters().refused;
-        assert_eq!(answer(&mut driver, case), expected, "{text}");
+        assert_eq!(result_of(&mut driver, case), expected, "{text}");
         let counted = driver.machine.counters().refused - refused;
         assert_eq!(counted, u64::from(expected.is_some()), "{text}");
     }
 }
 
-/// Story: `break-trade` answered "not known, not of today, or broken already", and the cause was a fourth one. The
-/// reason is in the digest, so a node that starts from a snapshot must give the same.
+/// Regression: `break-trade` reported "not known, not of today, or broken already" for a fourth
+/// cause. The reason is part of the digest, so a node that starts from a snapshot must report the
+/// same one.
 #[test]
-fn break_trade_says_which_reason_applies() {
+fn break_trade_reports_the_specific_reason() {
     let mut driver = venue();
     let trade = |driver: &mut Driver, number| {
         let order = |session: u32, side| {
@@ -98,7 +100,7 @@ fn break_trade_says_which_reason_applies() {
             command(session, epoch.0, enter(number, side, 1, 10_000))
         };
         let orders = [order(1, b'B'), order(2, b'S')];
-        driver.tell(&orders);
+        driver.send(&orders);
     };
     let break_trade = |driver: &mut Driver, match_number| {
         driver.reload().unwrap();
@@ -107,19 +109,19 @@ fn break_trade_says_which_reason_applies() {
             reason: b'E',
             _reserved: [0; 7],
         };
-        answer(driver, operator(body))
+        result_of(driver, operator(body))
     };
     trade(&mut driver, 1);
     assert_eq!(break_trade(&mut driver, 1), Some(Refusal::TradeCapacity));
-    driver.tell(&[risk_bounds(0, 2, 0)]);
+    driver.send(&[risk_bounds(0, 2, 0)]);
     (2..=4).for_each(|number| trade(&mut driver, number));
     // The table is full, and the latest trades can still be broken.
     assert_eq!(break_trade(&mut driver, 4), None);
-    driver.tell(&[risk_bounds(0, 8, 0)]);
+    driver.send(&[risk_bounds(0, 8, 0)]);
     assert_eq!(break_trade(&mut driver, 4), Some(Refusal::TradeBroken));
     assert_eq!(break_trade(&mut driver, 2), Some(Refusal::TradeCapacity));
     assert_eq!(break_trade(&mut driver, 5), Some(Refusal::NotKnown));
-    driver.tell(&[close_day(), open_day(20_250_102)]);
+    driver.send(&[close_day(), open_day(20_250_102)]);
     assert_eq!(
         break_trade(&mut driver, 3),
         Some(Refusal::TradeOfEarlierDay)
@@ -127,23 +129,23 @@ fn break_trade_says_which_reason_applies() {
 }
 
 #[test]
-fn only_a_command_with_a_request_number_gets_an_answer_which_counts_in_the_digest() {
+fn result_requires_request_number_and_changes_digest() {
     let mut silent = venue();
     let mut asked = venue();
     let mut other = venue();
-    // The state changes, and nobody is answered.
-    assert_eq!(silent.tell(&[set_state(1, b'H')]).len(), 1);
+    // The state changes, but no result is reported.
+    assert_eq!(silent.send(&[set_state(1, b'H')]).len(), 1);
     let zero = set_state(1, b'H').option(PartTag::OPERATOR_REQUEST, 0u64.to_le_bytes());
     let odd = set_state(1, b'H').option(PartTag::OPERATOR_REQUEST, [7]);
-    assert_eq!(silent.tell(&[zero, odd]), []);
-    asked.tell(&[asking(set_state(1, b'H'), 1)]);
-    other.tell(&[asking(set_state(1, b'H'), 2)]);
+    assert_eq!(silent.send(&[zero, odd]), []);
+    asked.send(&[with_request(set_state(1, b'H'), 1)]);
+    other.send(&[with_request(set_state(1, b'H'), 2)]);
     assert_ne!(asked.machine.digest(), other.machine.digest());
 }
 
 #[test]
 fn refusals_keep_their_numbers() {
-    // Nothing has the numbers 36 to 39 yet.
+    // The numbers 36 to 39 are unassigned.
     let numbers = (1..=35_usize).chain(40..);
     for (number, refusal) in numbers.zip(Refusal::ALL) {
         assert_eq!(*refusal as usize, number);

@@ -1,4 +1,5 @@
-//! Members of the group hold an activation back until each has reported that it has the feature.
+//! An activation is refused until every node of the cluster has reported that it supports the
+//! feature.
 
 use crate::common::*;
 use lockstep_core::{Capacity, known_features};
@@ -18,23 +19,23 @@ fn report(node: u64, features: [u8; 256]) -> Command {
 }
 
 fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
-    let asked = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
-    match driver.tell(&[asked]).last() {
-        Some(Said::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
-        other => panic!("no answer: {other:?}"),
+    let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
+    match driver.send(&[request]).last() {
+        Some(Output::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
+        other => panic!("no result: {other:?}"),
     }
 }
 
-/// What this program has.
+/// The features that this binary supports.
 fn known() -> [u8; 256] {
     known_features(&Capacity::default())
 }
 
-/// A group of three of which node 3 has not reported.
+/// A cluster of three in which node 3 has not reported.
 fn group() -> Driver {
     let mut driver = venue();
-    driver.tell(&[members([1, 2, 3, 0, 0, 0, 0])]);
-    driver.tell(&[report(1, known()), report(2, known())]);
+    driver.send(&[members([1, 2, 3, 0, 0, 0, 0])]);
+    driver.send(&[report(1, known()), report(2, known())]);
     driver
 }
 
@@ -46,15 +47,15 @@ fn at(command: Command, time: u64) -> Command {
     command.option(PartTag::FEATURE_AT, time.to_le_bytes())
 }
 
-/// Story: support was checked when the committed record was applied, and nodes died (kafka#12207). One server of eight still
-/// had the old program (Knight Capital, 2012).
+/// Scenario: support was checked only when the committed record was applied, and nodes crashed
+/// (kafka#12207). One server of eight still ran the old binary (Knight Capital, 2012).
 #[test]
-fn an_activation_waits_for_each_member_up_or_down() {
+fn activation_requires_every_node_up_or_down() {
     let mut driver = group();
     let lacks = Some(Refusal::FeatureMember);
     let limit = || activate("quantity_max", 100);
     assert_eq!(refusal(&mut driver, limit()), lacks);
-    // It has the first feature only.
+    // It supports only the first feature.
     let mut features = [0; 256];
     features[0] = known()[0];
     assert_eq!(refusal(&mut driver, report(3, features)), None);
@@ -63,45 +64,45 @@ fn an_activation_waits_for_each_member_up_or_down() {
     assert_eq!(refusal(&mut driver, price()), lacks);
     assert_eq!(refusal(&mut driver, without(price(), 2)), lacks);
     assert_eq!(refusal(&mut driver, without(price(), 3)), None);
-    // An exception is for one command.
+    // An exemption applies to one command.
     assert_eq!(refusal(&mut driver, revert("price_max")), None);
     assert_eq!(refusal(&mut driver, price()), lacks);
     driver.reload().unwrap();
 }
 
 #[test]
-fn a_planned_change_is_dropped_if_a_member_lacks_it_when_it_is_due() {
+fn planned_change_is_dropped_if_a_node_lacks_support() {
     let mut driver = group();
     let soon = driver.timestamp + 100;
-    driver.tell(&[report(3, known())]);
-    driver.tell(&[
+    driver.send(&[report(3, known())]);
+    driver.send(&[
         at(activate("looks_max", 5), soon),
         at(activate("displays_max", 5), soon),
     ]);
     driver.reload().unwrap();
-    // Node 3 comes back with an older program.
+    // Node 3 restarts with an older binary.
     let mut older = known();
     older[3] = 0;
-    driver.tell(&[report(3, older)]);
+    driver.send(&[report(3, older)]);
     driver.timestamp = soon;
     assert_eq!(
-        lines(&driver.tell(&[])),
+        lines(&driver.send(&[])),
         [
             "-: feature 3: 100 -> 5 A",
             "-: feature 4: 1000 -> 1000 D FeatureMember"
         ]
     );
-    // An operator goes on without it.
+    // An operator exempts it.
     let later = soon + 100;
-    driver.tell(&[without(at(activate("looks_max", 5), later), 3)]);
+    driver.send(&[without(at(activate("looks_max", 5), later), 3)]);
     driver.reload().unwrap();
     driver.timestamp = later;
-    assert_eq!(lines(&driver.tell(&[])), ["-: feature 4: 1000 -> 5 A"]);
+    assert_eq!(lines(&driver.send(&[])), ["-: feature 4: 1000 -> 5 A"]);
 }
 
-/// Consensus decides who belongs to the group. The leader's own list counts only in a new group.
+/// Consensus determines the membership. The leader's own list applies only to a new cluster.
 #[test]
-fn only_consensus_changes_the_members() {
+fn only_consensus_changes_membership() {
     let mut driver = group();
     let other = || members([1, 2, 4, 0, 0, 0, 0]);
     assert_eq!(refusal(&mut driver, other()), Some(Refusal::Taken));
@@ -122,10 +123,10 @@ fn only_consensus_changes_the_members() {
     assert_eq!(refusal(&mut driver, activate("quantity_max", 100)), None);
 }
 
-/// Story: an activation was refused because one node had an old program, and that node stopped all the same: it judged the
-/// record by what it had, not by the log.
+/// Regression: an activation was refused because one node had an old binary, and that node still
+/// stopped: it validated the record against its own features instead of the log.
 #[test]
-fn a_program_without_the_feature_comes_to_the_same_refusal() {
+fn binary_without_the_feature_refuses_identically() {
     let mut driver = group();
     let newer = || {
         let mut command = activate("quantity_max", 100);
@@ -136,7 +137,7 @@ fn a_program_without_the_feature_comes_to_the_same_refusal() {
     };
     assert_eq!(refusal(&mut driver, newer()), Some(Refusal::FeatureMember));
     driver.reload().unwrap();
-    // With a log that permits it, the program must stop.
+    // If the log permits the activation, the node must stop.
     let mut records = Records::default();
     [1, 2, 3]
         .into_iter()

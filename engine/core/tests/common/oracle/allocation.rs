@@ -1,8 +1,8 @@
-//! Allocations other than price-time priority in the naive venue.
+//! The oracle's allocation rules other than price-time priority.
 
 use super::*;
 
-/// Returns the allocation's letter, the smallest share, and the first order's share in per cent; `None` if the
+/// Returns the rule's letter, the minimum allocation and the top order's percentage; `None` if the
 /// definition is invalid.
 pub(super) fn allocation(parts: &[(u16, Policy, Vec<u8>)]) -> Option<(u8, u32, u32)> {
     let value = |tag: u16| {
@@ -35,7 +35,8 @@ impl Oracle {
         self.instruments[&order.terms.instrument].allocation.0 != b'F'
     }
 
-    /// Returns the displayed orders at the price and on the side of one of them, oldest first, by order reference.
+    /// Returns the references of the displayed orders at the same price and side as the given
+    /// order, oldest first.
     fn at_price_of(&self, at: usize) -> Vec<u64> {
         let one = &self.orders[at].terms;
         let together = |order: &&Order| {
@@ -64,13 +65,13 @@ impl Oracle {
             .map(|reference| self.orders[self.at(*reference)].shown())
             .collect();
         let total: u32 = shown.iter().sum();
-        let gives = if order.open >= total {
+        let allocated = if order.open >= total {
             shown
         } else {
             self.rounds += usize::from(shown.len() > 1);
-            self.shares(order, &shown)
+            self.allocate(order, &shown)
         };
-        for (reference, quantity) in level.iter().zip(gives) {
+        for (reference, quantity) in level.iter().zip(allocated) {
             let at = self.at(*reference);
             let own = self.same_party(party, self.orders[at].session);
             if quantity == 0 || order.open == 0 || self.executions_left == 0 {
@@ -85,23 +86,24 @@ impl Oracle {
         }
     }
 
-    /// Returns the share of each order, if fewer shares are wanted than displayed.
-    fn shares(&self, order: &Order, shown: &[u32]) -> Vec<u32> {
+    /// Returns each order's allocation when the incoming quantity is less than the displayed
+    /// quantity.
+    fn allocate(&self, order: &Order, shown: &[u32]) -> Vec<u32> {
         let instrument = &self.instruments[&order.terms.instrument];
         let (letter, minimum, percent) = instrument.allocation;
         let lot = match self.fault {
-            Fault::SharesNotInLots => 1,
+            Fault::AllocationNotInLots => 1,
             _ => u64::from(instrument.lot_size),
         };
         let wanted = u64::from(order.open);
         let total: u64 = shown.iter().map(|shown| u64::from(*shown)).sum();
-        let mut gives = vec![0; shown.len()];
+        let mut allocated = vec![0; shown.len()];
         if letter == b'P' {
-            for (gives, shown) in gives.iter_mut().zip(shown) {
+            for (allocated, shown) in allocated.iter_mut().zip(shown) {
                 let share = u64::from(*shown) * wanted / total / lot * lot;
                 let enough = share >= u64::from(minimum);
-                if enough || self.fault == Fault::SmallestShareIgnored {
-                    *gives = share as u32;
+                if enough || self.fault == Fault::MinimumAllocationIgnored {
+                    *allocated = share as u32;
                 }
             }
         } else if self.fault != Fault::NoTopShare {
@@ -111,25 +113,28 @@ impl Oracle {
             } else {
                 exact.div_ceil(100 * lot)
             };
-            gives[0] = (lots * lot).min(wanted).min(u64::from(shown[0])) as u32;
+            allocated[0] = (lots * lot).min(wanted).min(u64::from(shown[0])) as u32;
         }
-        let sharing = gives.iter().filter(|gives| **gives != 0).count();
+        let sharing = allocated
+            .iter()
+            .filter(|allocated| **allocated != 0)
+            .count();
         if sharing as u64 > self.executions_left {
-            return gives;
+            return allocated;
         }
-        let mut rest = order.open - gives.iter().sum::<u32>();
+        let mut rest = order.open - allocated.iter().sum::<u32>();
         let mut turns: Vec<usize> = (0..shown.len()).collect();
         if letter == b'T' {
             turns.rotate_left(1); // the first order is the last one in the next round
         }
-        if self.fault == Fault::RestToTheLast {
+        if self.fault == Fault::RemainderToLast {
             turns.reverse();
         }
         for turn in turns {
-            let more = rest.min(shown[turn] - gives[turn]);
-            gives[turn] += more;
+            let more = rest.min(shown[turn] - allocated[turn]);
+            allocated[turn] += more;
             rest -= more;
         }
-        gives
+        allocated
     }
 }

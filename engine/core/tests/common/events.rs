@@ -1,0 +1,142 @@
+//! State machine events as comparable values, and sinks that collect them.
+
+use super::*;
+
+/// A state machine event as a comparable value.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Output {
+    Event {
+        session: u32,
+        number: u64,
+        time_ns: u64,
+        message: Message,
+    },
+    Control(Control),
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Terms {
+    pub instrument: u32,
+    pub user_ref: UserRef,
+    pub side: u8,
+    pub quantity: u32,
+    pub symbol: [u8; 8],
+    pub price: u64,
+    pub time_in_force: u8,
+    pub display: u8,
+    pub order_reference: u64,
+    pub capacity: u8,
+    pub intermarket_sweep: u8,
+    pub cross_type: u8,
+    pub state: OrderState,
+    pub client_order_id: [u8; 14],
+    pub options: Vec<(u16, Vec<u8>)>,
+}
+
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub enum Message {
+    System(SystemEventCode),
+    Accepted(Terms),
+    Replaced(u32, Terms),
+    Canceled(Canceled),
+    SelfMatchCanceled(SelfMatchCanceled),
+    Executed(Executed),
+    ExecutedWith(ExecutedWith),
+    Broken(Broken),
+    Rejected(Rejected),
+    CancelPending(UserRef),
+    CancelReject(UserRef),
+    PriorityUpdate(PriorityUpdate),
+    Modified(Modified),
+    Restated(Restated),
+    MassCancelResponse(MassCancelResponse),
+    DisableResponse(EntryResponse),
+    EnableResponse(EntryResponse),
+    AccountQueryResponse(AccountQueryResponse),
+}
+
+fn terms(instrument: InstrumentId, terms: &OrderTerms<'_>) -> Terms {
+    Terms {
+        instrument: instrument.0,
+        user_ref: terms.user_ref,
+        side: terms.side,
+        quantity: terms.quantity,
+        symbol: terms.symbol,
+        price: terms.price.0,
+        time_in_force: terms.time_in_force,
+        display: terms.display,
+        order_reference: terms.order_reference.0,
+        capacity: terms.capacity,
+        intermarket_sweep: terms.intermarket_sweep,
+        cross_type: terms.cross_type,
+        state: terms.state,
+        client_order_id: terms.client_order_id,
+        options: terms
+            .options
+            .map(|part| (part.tag.0, part.value.to_vec()))
+            .collect(),
+    }
+}
+
+/// Collects all events.
+#[derive(Default)]
+pub struct Recorder(pub Vec<Output>);
+
+impl EventSink for Recorder {
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        let message = match event {
+            Event::System(code) => Message::System(code),
+            Event::Accepted(e) => Message::Accepted(terms(e.instrument, &e.terms)),
+            Event::Replaced(e) => Message::Replaced(e.original, terms(e.instrument, &e.terms)),
+            Event::Canceled(e) => Message::Canceled(*e),
+            Event::SelfMatchCanceled(e) => Message::SelfMatchCanceled(*e),
+            Event::Executed(e) => Message::Executed(*e),
+            Event::ExecutedWith(e) => Message::ExecutedWith(*e),
+            Event::Broken(e) => Message::Broken(*e),
+            Event::Rejected(e) => Message::Rejected(*e),
+            Event::CancelPending(e) => Message::CancelPending(e),
+            Event::CancelReject(e) => Message::CancelReject(e),
+            Event::PriorityUpdate(e) => Message::PriorityUpdate(*e),
+            Event::Modified(e) => Message::Modified(*e),
+            Event::Restated(e) => Message::Restated(*e),
+            Event::MassCancelResponse(e) => Message::MassCancelResponse(*e),
+            Event::DisableResponse(e) => Message::DisableResponse(*e),
+            Event::EnableResponse(e) => Message::EnableResponse(*e),
+            Event::AccountQueryResponse(e) => Message::AccountQueryResponse(*e),
+        };
+        let (session, number, time_ns) = (to.session.0, to.number.0, to.time_ns);
+        self.0.push(Output::Event {
+            session,
+            number,
+            time_ns,
+            message,
+        });
+    }
+
+    fn control(&mut self, control: &Control) {
+        self.0.push(Output::Control(*control));
+    }
+}
+
+/// Collects the events at the start of a batch and those of each record separately.
+pub(super) struct ByRecord(pub(super) Vec<Recorder>);
+
+impl ByRecord {
+    fn now(&mut self) -> &mut Recorder {
+        self.0.last_mut().unwrap()
+    }
+}
+
+impl EventSink for ByRecord {
+    fn record(&mut self, _sequence: Sequence, _record: &Record<'_>) {
+        self.0.push(Recorder::default());
+    }
+
+    fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
+        self.now().deliver(to, event);
+    }
+
+    fn control(&mut self, control: &Control) {
+        self.now().control(control);
+    }
+}

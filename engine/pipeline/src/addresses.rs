@@ -1,22 +1,23 @@
-//! Where the nodes of a group are: as the configuration says, and as the nodes tell each other. So a file that lacks a member does
-//! not keep two nodes apart.
+//! Addresses of the cluster's nodes, from the configuration and from gossip. Two nodes can
+//! therefore connect even if a configuration file omits one of them.
 
 use std::net::SocketAddr;
 use std::sync::{Mutex, MutexGuard};
 
-/// The longest address of clients that nodes tell each other. A longer one must be in the file.
+/// Longest client address that is gossiped. A longer one must be in the configuration file.
 pub const CLIENTS_LENGTH_MAX: usize = 24;
 
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct NodeAddress {
     pub node: u64,
-    /// Where other nodes connect.
+    /// Address for peer connections.
     pub link: SocketAddr,
-    /// Where clients connect, as they are told by nodes that do not lead. Empty: not known.
+    /// Client address, to which non-leaders redirect. Empty if unknown.
     pub clients: String,
 }
 
-/// Shared by consensus, gateway and operator. Nobody reads it for an order.
+/// The address table, shared by consensus, order entry and the control thread. Not on the order
+/// path.
 #[derive(Debug, Default)]
 pub struct Addresses(Mutex<Vec<NodeAddress>>);
 
@@ -29,7 +30,7 @@ impl Addresses {
         self.lock().clone()
     }
 
-    /// Where clients of a node connect, if it is known.
+    /// The client address of a node, if known.
     pub fn clients(&self, node: u64) -> Option<String> {
         let known = self.lock();
         let known = known.iter().find(|known| known.node == node);
@@ -38,7 +39,8 @@ impl Addresses {
             .filter(|clients| !clients.is_empty())
     }
 
-    /// Takes note of a node that is not known yet, or only in part. Returns whether this was news.
+    /// Adds an unknown node, or the missing client address of a known one. Returns whether the
+    /// table changed.
     pub fn learn(&self, told: NodeAddress) -> bool {
         let mut known = self.lock();
         match known.iter_mut().find(|known| known.node == told.node) {
@@ -60,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_file_counts_and_others_complete_it() {
+    fn gossip_completes_but_never_overrides_addresses() {
         let address = |node, port, clients: &str| NodeAddress {
             node,
             link: SocketAddr::from(([10, 0, 0, 1], port)),

@@ -1,4 +1,4 @@
-//! Keeps who gave a cluster command until a leader can write it to the log.
+//! Holds the audit entry of a cluster command until a leader can write it to the log.
 //!
 //! `cluster recover` is given while no node leads, and any node may win the election that follows. So the node that accepts the
 //! command sends its audit entry to its peers, and the first leader that starts to serve writes it (decision 0061). So does a leader
@@ -9,10 +9,10 @@ use std::sync::{Mutex, MutexGuard};
 
 /// Bytes of an entry in one control message.
 pub const FRAGMENT_LENGTH: usize = 56;
-/// A note and a command fit with room to spare.
+/// Enough for an identity with its note, and a command.
 const FRAGMENTS_MAX: usize = 8;
 
-/// Who gave a cluster command.
+/// A cluster command and the identity that issued it.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct AuditEntry {
     /// The node that received it.
@@ -30,13 +30,13 @@ pub struct Fragment {
     pub bytes: [u8; FRAGMENT_LENGTH],
 }
 
-/// Shared by the operator's thread and consensus. Neither uses it while orders are served.
+/// Shared by the control thread and consensus. Neither uses it while orders are served.
 #[derive(Debug, Default)]
 pub struct PendingAudit(Mutex<Pending>);
 
 #[derive(Debug, Default)]
 struct Pending {
-    /// Of the command that consensus is judging.
+    /// The entry of the command that consensus is evaluating.
     offered: Option<AuditEntry>,
     /// The sender and the fragments so far.
     received: (u64, Vec<u8>),
@@ -48,7 +48,7 @@ impl PendingAudit {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Call this before consensus gets the command. `None`: its record is in the log already.
+    /// Call this before passing the command to consensus. `None`: its record is already in the log.
     pub fn offer(&self, entry: Option<AuditEntry>) {
         self.lock().offered = entry;
     }
@@ -96,8 +96,8 @@ impl PendingAudit {
         }
     }
 
-    /// The entry that a new leader must write. `served`: the last term whose leader wrote its handover. If that came after the
-    /// command, that leader has written the entry before it.
+    /// The entry that a new leader must write. `served` is the last term whose leader wrote its
+    /// handover. If that term began after the command, its leader has already written the entry.
     pub fn due(&self, served: Term) -> Option<AuditEntry> {
         let (entry, last_term) = self.lock().accepted.clone()?;
         (served.0 <= u64::from(last_term)).then_some(entry)

@@ -1,7 +1,7 @@
 //! Consensus: decides which batches are committed, and whether this node may append to the log.
 //!
-//! Its caller reports what was appended and stored. `Solo` is for a node that runs alone, and `group` for a member of a
-//! group.
+//! The caller reports appended and persisted batches. [`Solo`] implements the trait for a
+//! standalone node, `lockstep_cluster` for a node of a cluster.
 
 use lockstep_api::config::AcknowledgePolicy;
 use lockstep_journal::BatchView;
@@ -26,16 +26,17 @@ pub struct LogEnd {
     pub position: u64,
 }
 
-/// A node without peers needs only the methods without a body. A duty cycle calls the methods in this order.
+/// A standalone node needs only the required methods. A duty cycle calls the methods in declaration
+/// order.
 pub trait Consensus {
-    /// Gives consensus a batch in the log buffer, to send it to other nodes. [`Self::handle_appended`] follows.
+    /// Passes a batch in the log buffer for replication. [`Self::handle_appended`] follows.
     #[inline]
     fn handle_batch(&mut self, batch: &BatchView<'_>) {
         let _ = batch;
     }
     /// Reports a batch in the log buffer.
     fn handle_appended(&mut self, entry: LogEntry);
-    /// Reports the time, and handles messages of peers. Returns the amount of work.
+    /// Advances time and handles messages from peers. Returns the work count.
     #[inline]
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         let _ = now;
@@ -46,7 +47,8 @@ pub trait Consensus {
     fn poll_leadership(&mut self) -> Option<Term>;
     /// Reports that the sequencer appends nothing more in its old term, and that all its batches were reported.
     fn handle_sequencer_stopped(&mut self);
-    /// Returns a record about the group which the sequencer must write next, in a batch of its own. Only a leader has one.
+    /// Returns a membership record that the sequencer must write next, in a batch of its own. Only
+    /// a leader has one.
     #[inline]
     fn poll_order(&mut self) -> Option<Vec<u8>> {
         None
@@ -56,29 +58,31 @@ pub trait Consensus {
     fn poll_timeline(&mut self) -> Option<StartTimeline> {
         None
     }
-    /// Returns where a new leader continues the log. `told` is the end of the last batch that [`Self::handle_appended`]
-    /// got; the group may have dropped it since.
-    fn log_end(&self, told: LogEnd) -> LogEnd {
-        told
+    /// Returns where a new leader continues the log. `appended` is the end of the last batch passed
+    /// to [`Self::handle_appended`]; the log may have been truncated since.
+    fn log_end(&self, appended: LogEnd) -> LogEnd {
+        appended
     }
     /// Reports that all bytes before `position` are on stable storage.
     fn handle_persisted(&mut self, position: u64);
-    /// The end of the committed log. It never goes back.
+    /// The end of the committed log. It never decreases.
     fn poll_commit(&mut self) -> LogEnd;
-    /// Sends the messages that the calls before have caused. Returns how many.
+    /// Sends the messages queued by the preceding calls. Returns their number.
     #[inline]
     fn flush(&mut self, now: Now) -> usize {
         let _ = now;
         0
     }
-    /// The node stops cleanly. A member of a group takes no further batches, and hands leadership over.
+    /// Starts a graceful shutdown. A cluster node accepts no further batches and transfers
+    /// leadership.
     fn handle_stop_requested(&mut self) {}
-    /// While the node stops: whether the sequencer must stop before its work is done, because another node leads now.
+    /// During shutdown: whether the sequencer must stop without draining its input, because another
+    /// node now leads.
     fn gives_up(&mut self) -> bool {
         false
     }
-    /// While the node stops, after sequencer and journal: whether the other nodes need nothing more of this one.
-    /// `has_committed_all`: no batch in the log waits for its commit.
+    /// During shutdown, after the sequencer and journal have stopped: whether the peers no longer
+    /// need this node. `has_committed_all`: no batch in the log is uncommitted.
     fn may_end(&mut self, has_committed_all: bool, now: Now) -> bool {
         let _ = now;
         has_committed_all
@@ -90,11 +94,12 @@ pub trait Consensus {
     }
 }
 
-/// The most batches for which `Solo` waits one by one. If there are more, the newest two count as one: this delays a
-/// commit, but never makes it wrong.
+/// Most uncommitted batches that `Solo` tracks individually. Beyond that, the newest two are
+/// merged, which delays a commit but is safe.
 const IN_FLIGHT_MAX: usize = 4096;
 
-/// A node that runs alone. A batch is committed when it is stored as the acknowledgement policy demands.
+/// Consensus of a standalone node. A batch is committed once it is stored as the acknowledgement
+/// policy requires.
 #[derive(Debug)]
 pub struct Solo {
     term: Term,
@@ -185,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn durable_commits_what_is_persisted_whole() {
+    fn durable_commits_only_fully_persisted_batches() {
         let mut solo = Solo::new(Term(3), AcknowledgePolicy::Durable, end(7, 1000));
         assert_eq!(solo.poll_leadership(), Some(Term(3)));
         solo.handle_appended(entry(3, 8, 1320));
@@ -204,13 +209,13 @@ mod tests {
     }
 
     #[test]
-    fn local_commits_what_is_appended() {
+    fn local_commits_on_append() {
         let mut solo = Solo::new(Term(1), AcknowledgePolicy::Local, end(0, 0));
         solo.handle_appended(entry(1, 1, 320));
         assert_eq!(solo.poll_commit(), end(1, 320));
     }
 
-    /// There are more batches in flight than `Solo` remembers. Commits may come later, but must never be wrong.
+    /// With more batches in flight than `Solo` tracks, commits may be late but must never be wrong.
     #[test]
     fn overflow_only_merges() {
         let mut solo = Solo::new(Term(1), AcknowledgePolicy::Durable, end(0, 0));

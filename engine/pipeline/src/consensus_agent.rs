@@ -52,7 +52,7 @@ impl BatchLog for Appender {
     fn resume_at(&mut self, end: LogEnd) -> LogTail {
         let tail = Self::resume_at(self, end.index.0, LogPosition(end.position));
         let tail =
-            tail.unwrap_or_else(|error| unreachable!("consensus named the log's end: {error}"));
+            tail.unwrap_or_else(|error| unreachable!("consensus returned an invalid log end: {error}"));
         LogTail {
             next_index: LogIndex(tail.index + 1),
             next_sequence: Sequence(tail.next_sequence),
@@ -61,8 +61,8 @@ impl BatchLog for Appender {
     }
 }
 
-/// Reports to consensus what was appended and stored, publishes what is committed, and tells the sequencer when to
-/// lead.
+/// Reports appended and persisted batches to consensus, publishes the commit position, and passes
+/// leadership changes to the sequencer.
 #[derive(Debug)]
 pub struct ConsensusAgent<C> {
     consensus: C,
@@ -72,23 +72,23 @@ pub struct ConsensusAgent<C> {
     committed: LogEnd,
     persisted: LogPosition,
     leadership: Arc<Leadership>,
-    /// Whether consensus was asked yet who leads.
+    /// Whether the first leadership decision has been published.
     has_decided: bool,
-    /// The term in which the sequencer may append, as it was told.
+    /// The term last granted to the sequencer.
     leading: Option<Term>,
-    /// Whether the sequencer was told to stop leading, but may not have seen this yet.
+    /// Whether leadership was revoked and the sequencer has not yet acknowledged it.
     is_stopping: bool,
     /// Kind of a term's first batch after an outage.
     begins_with: BatchKind,
     /// The end of the last batch that was reported to consensus.
     end: LogEnd,
-    /// Whether the node stops.
+    /// Whether the node is shutting down.
     is_ending: bool,
     commit_index: Counter,
     waker: Option<Waker>,
 }
 
-/// The most batches that are reported in one duty cycle.
+/// Most batches reported in one duty cycle.
 const BATCHES_MAX: usize = 256;
 
 /// Everything that the agent needs except consensus, which may be created later, on the agent's thread.
@@ -99,10 +99,10 @@ pub struct ConsensusSeat {
     pub status: Arc<Status>,
     pub committed: LogEnd,
     pub leadership: Arc<Leadership>,
-    /// Kind of a term's first batch if the venue was down before. A node alone has no others.
+    /// Kind of a term's first batch after an outage. On a standalone node, every term follows one.
     pub begins_with: BatchKind,
     pub commit_index: Counter,
-    /// Wakes the thread of sequencer and engine, if it is another one and may sleep.
+    /// Wakes the thread of the sequencer and engine, if it is a different thread and may park.
     pub waker: Option<Waker>,
 }
 
@@ -156,8 +156,8 @@ impl<C: Consensus> ConsensusAgent<C> {
         }
     }
 
-    /// Makes the sequencer follow consensus, one step in each call. `term`: the term in which this node leads, if any. Returns
-    /// false if it waits for the sequencer, which wakes this thread.
+    /// Advances a leadership change by one step. `term` is the term in which this node leads, if
+    /// any. Returns false while waiting for the sequencer, which wakes this thread.
     #[cold]
     fn change_leader(&mut self, term: Option<Term>, now: Now) -> bool {
         if self.leading.take().is_some() {
@@ -165,7 +165,8 @@ impl<C: Consensus> ConsensusAgent<C> {
             self.wake_others();
             self.is_stopping = true;
         } else if self.is_stopping {
-            // Until the sequencer has seen the decision, it may still add a batch of its term.
+            // Until it has acknowledged the decision, the sequencer may still append a batch of its
+            // term.
             if !self.leadership.is_followed() {
                 return false;
             }
@@ -173,7 +174,7 @@ impl<C: Consensus> ConsensusAgent<C> {
             self.consensus.handle_sequencer_stopped();
             self.is_stopping = false;
         } else {
-            // Nobody appends now, so the end of the log does not change.
+            // The sequencer is stopped, so the end of the log is stable.
             self.tell_appended(usize::MAX);
             let succession = &self.status.succession;
             let is_outage = term.is_some() && succession.begin_term(now.monotonic_ns);

@@ -1,8 +1,9 @@
-//! The digests after the newest batches. The engine writes them, and consensus compares them with those of other nodes.
+//! State digests of the most recent batches. The engine writes them, and consensus compares them
+//! with those of its peers.
 
 use std::sync::atomic::{AtomicU64, Ordering, fence};
 
-/// Batches whose digest is kept. A power of two.
+/// Number of digests retained. A power of two.
 const DIGESTS_MAX: usize = 1 << 12;
 
 /// A digest, and the index of its batch; 0 while it is being written.
@@ -12,7 +13,7 @@ struct Slot {
     digest: AtomicU64,
 }
 
-/// See the module.
+/// A lock-free ring of recent digests, indexed by batch.
 #[derive(Debug)]
 pub struct DigestTrail(Box<[Slot]>);
 
@@ -27,7 +28,7 @@ impl DigestTrail {
         &self.0[index as usize % DIGESTS_MAX]
     }
 
-    /// Only the engine calls this, for each batch that it has applied.
+    /// Records the digest after an applied batch. Only the engine calls this.
     #[inline]
     pub fn note(&self, index: u64, digest: u64) {
         let slot = self.slot(index);
@@ -53,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_digests_are_kept() {
+    fn retains_only_recent_digests() {
         let trail = DigestTrail::default();
         assert_eq!((trail.get(0), trail.get(1)), (None, None));
         let last = 3 * DIGESTS_MAX as u64;

@@ -1,4 +1,5 @@
-//! The messages in the egress ring: numbered messages, already encoded for the client, and controls.
+//! Frames of the egress ring: sequenced messages, already encoded for the client, and control
+//! events.
 //!
 //! ```text
 //! tag 1, message: u64 number · u32 session · u32 packet length · the packet as sent
@@ -6,7 +7,7 @@
 //!                 · u64 connection, midnight or request · u64 first number or sequence · u64 next number
 //!                 · session name 10 bytes · zeros to 56
 //! ```
-//! All integers are little-endian. Only the engine writes; the gateway and the stream store read.
+//! All integers are little-endian. Only the engine writes; order entry and the stream store read.
 
 use lockstep_record::event::{ConnectionEnd, Control, FeatureChange, LoginRejectReason, Refusal};
 use lockstep_record::{
@@ -18,7 +19,7 @@ pub const TAG_CONTROL: u32 = 2;
 pub const MESSAGE_HEADER: usize = 16;
 pub const CONTROL_LENGTH: usize = 56;
 
-/// A numbered message as read from the ring.
+/// A sequenced message as read from the ring.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Message<'a> {
     pub number: StreamNumber,
@@ -177,7 +178,7 @@ fn flatten(control: &Control) -> Flat {
             kind: 10,
             gateway: refusal.map_or(0, |why| why as u16),
             session: feature,
-            // Ids of instruments have 20 bits.
+            // Instrument ids have 20 bits.
             small: instrument.0 << 8 | why as u32,
             wide: before,
             first: after,
@@ -190,7 +191,7 @@ fn flatten(control: &Control) -> Flat {
     }
 }
 
-/// Encodes a control about an instrument, with the instrument's id in the place of the session.
+/// Encodes a control event about an instrument. The session field holds the instrument id.
 fn flatten_market(control: &Control) -> Flat {
     match *control {
         Control::InstrumentState { instrument, state } => Flat {
@@ -231,7 +232,7 @@ fn flatten_market(control: &Control) -> Flat {
     }
 }
 
-/// Reads the number of a refusal; 0 = there was none.
+/// Decodes a refusal code; 0 = none.
 fn refusal(number: u16) -> Option<Option<Refusal>> {
     match number {
         0 => Some(None),
@@ -330,7 +331,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn controls_are_read_as_written() {
+    fn controls_round_trip() {
         let (gateway, connection) = (Gateway(1), 0xAB00_0000_0001);
         let (session, epoch) = (SessionId(3), ConnectionEpoch(9));
         let session_name = *b"  20261121";
@@ -415,7 +416,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_are_read_as_written() {
+    fn messages_round_trip() {
         let mut frame = [0u8; MESSAGE_HEADER + 3];
         write_message_header(&mut frame, SessionId(2), StreamNumber(8), 3);
         frame[MESSAGE_HEADER..].copy_from_slice(b"abc");

@@ -1,7 +1,8 @@
 //! The engine agent: applies committed batches from the log buffer to the state machine.
 //!
-//! It never applies an uncommitted batch. While events of the last batch wait for room in the egress ring, it applies
-//! no further one. It waits before a record that has aborted the last run ([`crate::poison`]).
+//! It never applies an uncommitted batch. While events of the last batch wait for space in the
+//! egress ring, it applies no further batch. It holds before a record that aborted the previous run
+//! ([`crate::poison`]).
 
 use crate::digests::DigestTrail;
 use crate::pages::StatePages;
@@ -19,7 +20,7 @@ use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::Arc;
 
-/// Highest number of batches applied in one duty cycle, so that a gateway on the same thread also gets its turn.
+/// Most batches applied in one duty cycle, so that order entry on the same thread is not starved.
 const BATCHES_MAX: usize = 64;
 
 #[derive(Debug)]
@@ -38,13 +39,13 @@ pub struct EngineAgent {
     sink: EgressSink,
     status: Arc<Status>,
     questions: Arc<Questions>,
-    /// For the scrub.
+    /// Page checksums for the scrub.
     pages: Arc<StatePages>,
-    /// Waker of a gateway that parks on another thread.
+    /// Wakes order entry if it parks on another thread.
     waker: Option<Waker>,
-    /// In a group: for comparison with the other nodes.
+    /// Cluster only: digests for comparison with the peers.
     digests: Option<Arc<DigestTrail>>,
-    /// `None`: nearly always.
+    /// Set only while a poison record is unresolved.
     hold: Option<Hold>,
     counters: EngineCounters,
 }
@@ -88,13 +89,13 @@ impl EngineAgent {
         }
     }
 
-    /// Adds the waker of a gateway on another thread, which is woken when there is something to send.
+    /// Sets the waker of order entry on another thread. It is woken when there is output to send.
     pub fn with_waker(mut self, waker: Option<Waker>) -> Self {
         self.waker = waker;
         self
     }
 
-    /// Keeps the digests of the newest batches there.
+    /// Records the digests of recent batches in `digests`.
     pub fn with_digests(mut self, digests: Option<Arc<DigestTrail>>) -> Self {
         self.digests = digests;
         self.note_digest();
@@ -106,12 +107,12 @@ impl EngineAgent {
         &self.machine
     }
 
-    /// Sums of the state, for the scrub.
+    /// Page checksums of the state, for the scrub.
     pub fn pages(&self) -> &Arc<StatePages> {
         &self.pages
     }
 
-    /// Waits before this record.
+    /// Holds the engine before a poison record.
     pub fn with_hold(mut self, hold: Option<Hold>) -> Self {
         if let Some(hold) = &hold {
             self.status.set_held(hold.sequence, LogIndex(0));
@@ -120,8 +121,8 @@ impl EngineAgent {
         self
     }
 
-    /// Returns whether the engine must wait before the next batch, because it has a poison record. If that was decided, the
-    /// engine does not wait any more.
+    /// Returns whether the engine must hold before the next batch because it contains the poison
+    /// record. Releases the hold once the record is resolved.
     #[cold]
     fn waits(&mut self, yield_now: &mut dyn FnMut()) -> Result<bool, Fatal> {
         let Some(hold) = &mut self.hold else {
@@ -138,7 +139,8 @@ impl EngineAgent {
             return Ok(false);
         }
         self.status.set_held(hold.sequence, LogIndex(index));
-        // Before the log is looked at: it then has what the others had when they applied the batch.
+        // Read the flag before scanning the log: the log then contains everything that the peers
+        // had when they applied the batch.
         let may_apply = self.status.may_apply_held();
         hold.seen = hold.seen.max(end);
         let mut decision = None;
@@ -153,7 +155,7 @@ impl EngineAgent {
             if may_apply {
                 tracing::warn!(
                     sequence = hold.sequence.0,
-                    "most other nodes have applied the record that aborted the last run here: this node applies it again"
+                    "a majority of the peers has applied the record that aborted this node's last run; applying it again"
                 );
                 hold.keep(Decision::Apply)?;
                 self.let_go();
@@ -182,7 +184,7 @@ impl EngineAgent {
                 .map_err(|e| apply_fatal(&e))?;
             mark::end();
         }
-        tracing::warn!(sequence = skip.sequence, by = %skip.by, "a record was taken out of the log");
+        tracing::warn!(sequence = skip.sequence, by = %skip.by, "skipped a poison record");
         self.note_digest();
         self.publish_status();
         self.let_go();
@@ -262,19 +264,21 @@ impl Agent for EngineAgent {
                 waker.wake();
             }
             if begins_term {
-                // The new leader serves clients when a majority has told it the state after this batch.
+                // A new leader serves clients once a quorum has confirmed the state after this
+                // batch.
                 self.status.wake_consensus();
             }
         }
-        // At most one question, between two batches: then the state is consistent, and trading is not delayed for long.
+        // At most one query, between two batches: the state is consistent there, and trading is
+        // delayed only briefly.
         let answered = self.questions.answer(&self.machine);
-        // This does not count as work, or a calm venue would never sleep.
+        // This does not count as work, or an idle venue would never park.
         self.pages.answer(&self.machine);
         Ok(applied + answered)
     }
 
     fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
-        // In a group, the last batches may still wait for their commit, and are nothing to wait for here.
+        // In a cluster, the last batches may still be uncommitted. Shutdown does not wait for them.
         let (waits, committed) = (self.hold.is_some(), self.buffer.commit_position());
         let all = self.log.position() == committed;
         if all {
@@ -293,14 +297,14 @@ impl Agent for EngineAgent {
     fn awaits(&self) -> String {
         let (position, committed) = (self.log.position().0, self.buffer.commit_position().0);
         format!(
-            "{} bytes of the log to be applied, and room for {} bytes of events",
+            "{} bytes of the log to be applied, and ring space for {} bytes of events",
             committed - position,
             self.sink.spilled_length()
         )
     }
 }
 
-/// The fields of a batch header that the state machine gets.
+/// The fields of a batch header that are input to the state machine.
 pub fn batch_info(header: &BatchHeader) -> Result<BatchInfo, Fatal> {
     let kind = BatchKind::from_u8(header.kind).ok_or_else(|| {
         let what = format!(
@@ -320,7 +324,7 @@ pub fn batch_info(header: &BatchHeader) -> Result<BatchInfo, Fatal> {
     })
 }
 
-/// The error if the state machine refuses a batch. This node must then stop.
+/// The fatal error for a batch that the state machine cannot apply.
 pub fn apply_fatal(error: &ApplyError) -> Fatal {
     let code = match error {
         ApplyError::BoundsExceedNode { .. } => ExitCode::BoundsExceedNode,
@@ -338,10 +342,10 @@ mod tests {
     use lockstep_core::ShortText;
     use lockstep_record::Kind;
 
-    /// Story: a part that the binary did not know ended the node with "journal damaged", and the operator began to repair a
-    /// whole journal. What a newer binary wrote needs that binary.
+    /// Regression: an unknown record part stopped the node with "journal damaged", and the operator
+    /// began to repair an intact journal. The remedy is a newer binary.
     #[test]
-    fn what_a_newer_binary_wrote_is_no_damage() {
+    fn newer_format_is_not_reported_as_damage() {
         let (sequence, kind) = (Sequence(7), Kind(96));
         let text = |text: &[u8]| ShortText::new(text);
         let newer = [

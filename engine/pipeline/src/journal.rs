@@ -1,4 +1,4 @@
-//! The journal agent, and how the node reacts to errors of the journal.
+//! The journal agent, and the mapping of journal errors to exit codes.
 
 use crate::status::Status;
 use lockstep_api::config::AcknowledgePolicy;
@@ -21,13 +21,13 @@ const LAZY_BYTES: u64 = 256 << 10;
 /// p99.
 const LAZY_NS: u64 = 50_000_000;
 
-/// What a turn of the journal does.
+/// What the journal agent does in one duty cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Turn {
     Wait,
-    /// The writer may hold a write back for some turns.
+    /// The writer may defer the write for a few cycles.
     Write,
-    /// The write has waited long enough.
+    /// The write may not be deferred any longer.
     WriteAtOnce,
 }
 
@@ -63,7 +63,7 @@ impl<S: Storage> JournalAgent<S> {
     }
 
     fn turn(&mut self, now: Now) -> Turn {
-        // While an end of the log is removed, this node takes no batches and cannot be elected.
+        // During a truncation, this node accepts no batches and cannot be elected.
         if !self.status.may_write_late() || self.buffer.is_truncating() {
             return Turn::Write;
         }
@@ -93,7 +93,7 @@ impl<S: Storage> JournalAgent<S> {
             self.writes.set(counts.writes);
             self.changes.set(counts.changes);
         }
-        // A cycle in which the journal had to wait has done no work.
+        // A stalled cycle reports no work.
         if counts.stalls != stalls {
             self.stalls.set(counts.stalls);
         }
@@ -190,7 +190,7 @@ pub fn read_fatal(error: &ReadError) -> Fatal {
     Fatal::new(code, error.to_string())
 }
 
-/// The exit code and the message if a journal cannot be opened.
+/// The fatal error for a journal that cannot be opened.
 pub fn open_fatal(error: &OpenError) -> Fatal {
     let code = match error {
         OpenError::Folder(source) => return folder_fatal(source),

@@ -1,4 +1,4 @@
-//! The path of an order between the gateway's rings: sequencer, journal, consensus, engine.
+//! The order path between the ingress and egress rings: sequencer, journal, consensus, engine.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod addresses;

@@ -1,31 +1,31 @@
-//! Logins that were right, shared among the nodes of a group in memory.
+//! The login cache that the nodes of a cluster share in memory.
 //!
-//! A slow hash takes 50 ms. After a failover a thousand clients log in at once, at a node that has not checked a password
-//! yet. So the leader tells the others which passwords were right (D8), as an HMAC with the group's key. Nothing of it gets
-//! on a disk.
+//! A password hash takes 50 ms. After a failover, a thousand clients log in at once to a node that
+//! has not yet verified any password. The leader therefore replicates each verified password to its
+//! peers, as an HMAC under the cluster key. This cache is never written to disk.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-/// A password was right. Without the group's key it says nothing.
+/// The MAC of a verified password. It reveals nothing without the cluster key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Proof {
     pub session: u32,
     pub mac: [u8; 32],
-    /// The network of the user's login.
+    /// The network from which the user logged in.
     pub network: u64,
     pub used_s: u64,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    /// By session.
+    /// Indexed by session.
     proofs: Vec<Option<Proof>>,
-    /// Sessions whose proof the others do not have yet.
+    /// Sessions whose entry has not yet been sent to the peers.
     news: Vec<u32>,
 }
 
-/// See the module. Threads that verify passwords write here, and consensus sends and receives.
+/// The shared login cache. The password workers write to it, and consensus replicates it.
 #[derive(Debug)]
 pub struct SharedLogins {
     table: Mutex<Table>,
@@ -52,7 +52,7 @@ impl SharedLogins {
         self.table().proofs.get(session as usize).copied().flatten()
     }
 
-    /// A login was right here. The other nodes will know.
+    /// Records a login verified on this node, and queues it for the peers.
     pub fn note(&self, proof: Proof) {
         let mut table = self.table();
         if self.put(&mut table, proof) {
@@ -61,12 +61,12 @@ impl SharedLogins {
         }
     }
 
-    /// Another node says so.
+    /// Records a login verified by a peer.
     pub fn handle(&self, proof: Proof) {
         self.put(&mut self.table(), proof);
     }
 
-    /// Returns whether it is new.
+    /// Returns whether the entry changed.
     fn put(&self, table: &mut Table, proof: Proof) -> bool {
         let Some(kept) = table.proofs.get_mut(proof.session as usize) else {
             return false;
@@ -76,7 +76,7 @@ impl SharedLogins {
         is_new
     }
 
-    /// What the others do not know yet. Without news this takes no lock.
+    /// Takes the entries not yet sent to the peers. Takes no lock if there are none.
     #[inline]
     pub fn take_news(&self) -> Vec<Proof> {
         if !self.has_news.load(Ordering::Acquire) {
@@ -89,7 +89,7 @@ impl SharedLogins {
         proofs.collect()
     }
 
-    /// Everything, for a node that has just connected.
+    /// All entries, for a peer that has just connected.
     pub fn all(&self) -> Vec<Proof> {
         self.table().proofs.iter().flatten().copied().collect()
     }
@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_one_node_has_verified_is_told_once_and_known_to_all() {
+    fn verified_login_is_replicated_once() {
         let (one, two) = (SharedLogins::new(3), SharedLogins::new(3));
         let proof = |session, mac| Proof {
             session,

@@ -1,6 +1,8 @@
-//! Passes sums of the engine's state to the scrub, page by page (`storage::snapshot::scrub`).
+//! Passes checksums of the engine's state to the scrub (`lockstep_storage::snapshot`), page by
+//! page.
 //!
-//! The engine sums up at most one page in each duty cycle, between two batches, and never waits for the lock.
+//! The engine checksums at most one page per duty cycle, between two batches, and never blocks on
+//! the lock.
 
 use lockstep_core::StateMachine;
 use lockstep_core::image::{PagePlace, StatePage};
@@ -19,12 +21,12 @@ pub struct SummedPage {
 #[derive(Debug, Default)]
 struct Request {
     place: PagePlace,
-    /// Pages that are still to be summed up.
+    /// Number of pages still to be checksummed.
     wanted: usize,
     done: Vec<SummedPage>,
 }
 
-/// See the module.
+/// The scrub's pending request for page checksums, and the engine's results.
 #[derive(Debug, Default)]
 pub struct StatePages {
     is_asked: AtomicBool,
@@ -36,7 +38,7 @@ impl StatePages {
         self.request.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Asks for `wanted` pages one after another, or fewer if the pass ends. Only the scrub calls this.
+    /// Requests `wanted` consecutive pages, or fewer if the pass ends. Only the scrub calls this.
     pub fn ask(&self, place: PagePlace, wanted: usize) {
         let mut request = self.lock();
         request.done.clear();
@@ -46,13 +48,13 @@ impl StatePages {
         self.is_asked.store(true, Ordering::Release);
     }
 
-    /// The pages that were asked for, when all are there.
+    /// The requested pages, once all are ready.
     pub fn take(&self) -> Option<Vec<SummedPage>> {
         let is_ready = !self.is_asked.load(Ordering::Acquire);
         is_ready.then(|| std::mem::take(&mut self.lock().done))
     }
 
-    /// Sums up a page, if one is wanted. Only the engine calls this.
+    /// Checksums one page, if any is requested. Only the engine calls this.
     #[inline(always)]
     pub fn answer(&self, machine: &StateMachine) {
         if self.is_asked.load(Ordering::Acquire) {

@@ -1,8 +1,9 @@
-//! Connects the engine with the operator's helper: questions about the state, and the results of the operator's
+//! Connects the engine with the control thread: queries of the state, and the results of operator
 //! records.
 //!
-//! The engine answers at most one small question in each duty cycle, between two batches. Results go through a ring of
-//! their own. The engine never waits for the lock or for room in the ring, so operators cannot delay trading.
+//! The engine serves at most one small query per duty cycle, between two batches. Results use a
+//! ring of their own. The engine never blocks on the lock or on the ring, so operators cannot delay
+//! trading.
 
 use crate::egress::{read_control, write_control};
 use lockstep_core::StateMachine;
@@ -16,39 +17,39 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-/// Highest number of entries in one answer. It bounds the time that the engine spends on a question.
+/// Most entries in one response. Limits the time that the engine spends on a query.
 pub const PAGE_ENTRIES: usize = 32;
-/// Highest number of ids that one question may skip without finding an entry.
+/// Most ids that one query may scan without finding an entry.
 pub const PAGE_SCAN: u32 = 256;
-/// A question without an answer is withdrawn after this time.
+/// An unserved query is cancelled after this time.
 const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
-/// Pause between two checks for the answer.
+/// Interval at which the caller polls for the response.
 const ANSWER_PAUSE: Duration = Duration::from_micros(20);
-/// Size of the ring for results, in bytes. It has room for the results of all records in flight.
+/// Capacity of the result ring in bytes: enough for the results of all records in flight.
 const RESULTS_BYTES: usize = 64 << 10;
 
-/// A question with room for its answer.
+/// A query with a preallocated response.
 trait Question: Send {
     fn look(&mut self, machine: &StateMachine);
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
 }
 
 struct Asked<R, F> {
-    answer: R,
+    response: R,
     look: F,
 }
 
 impl<R: Send + 'static, F: FnMut(&StateMachine, &mut R) + Send + 'static> Question for Asked<R, F> {
     fn look(&mut self, machine: &StateMachine) {
-        (self.look)(machine, &mut self.answer);
+        (self.look)(machine, &mut self.response);
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send> {
-        Box::new(self.answer)
+        Box::new(self.response)
     }
 }
 
-/// Passes one question at a time from the operator's side to the engine, and its answer back.
+/// Passes one query at a time from the control thread to the engine, and its response back.
 #[derive(Default)]
 pub struct Questions {
     asked: AtomicBool,
@@ -58,14 +59,14 @@ pub struct Questions {
 
 impl std::fmt::Debug for Questions {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Questions")
-            .field("asked", &self.asked)
+        f.debug_struct("QuerySlot")
+            .field("is_pending", &self.asked)
             .finish_non_exhaustive()
     }
 }
 
 impl Questions {
-    /// Answers the waiting question, if there is one. Only the engine calls this. Returns the number of answers.
+    /// Serves the pending query, if any. Only the engine calls this. Returns the work count.
     #[inline(always)]
     pub fn answer(&self, machine: &StateMachine) -> usize {
         if self.asked.load(Ordering::Acquire) {
@@ -77,7 +78,7 @@ impl Questions {
 
     #[cold]
     fn answer_one(&self, machine: &StateMachine) -> usize {
-        // The asker holds this lock only while it withdraws the question.
+        // The caller holds this lock only while it cancels the query.
         let Ok(mut question) = self.question.try_lock() else {
             return 0;
         };
@@ -85,12 +86,13 @@ impl Questions {
             question.look(machine);
         }
         self.answered.fetch_add(1, Ordering::Relaxed);
-        // This must happen under the lock. Otherwise a late store could clear the flag of the next question.
+        // This must happen under the lock. Otherwise a late store could clear the flag of the next
+        // query.
         self.asked.store(false, Ordering::Release);
         1
     }
 
-    /// Number of questions answered so far.
+    /// Number of queries served so far.
     pub fn answered(&self) -> u64 {
         self.answered.load(Ordering::Relaxed)
     }
@@ -101,7 +103,7 @@ impl Questions {
     }
 }
 
-/// The operator's side of the questions.
+/// The control thread's handle for querying the engine.
 #[derive(Debug)]
 pub struct EngineQueries {
     questions: Arc<Questions>,
@@ -111,7 +113,7 @@ pub struct EngineQueries {
 }
 
 impl EngineQueries {
-    /// `steps` belongs to the task that asks.
+    /// `steps` belongs to the calling task.
     pub fn new(questions: Arc<Questions>, steps: Steps) -> Self {
         Self {
             questions,
@@ -120,28 +122,29 @@ impl EngineQueries {
         }
     }
 
-    /// Adds the waker of the engine's thread. Without it, a question waits until the thread wakes by itself.
+    /// Sets the waker of the engine's thread. Without it, a query waits until the thread wakes by
+    /// itself.
     pub fn with_waker(mut self, waker: Option<Waker>) -> Self {
         self.waker = waker;
         self
     }
 
-    /// The steps of the task that asks.
+    /// The steps of the calling task.
     pub fn steps(&self) -> &Steps {
         &self.steps
     }
 
-    /// Lets the engine run `look` on the state, and returns the answer. `None` if the engine does not answer in time.
+    /// Has the engine run `read` on the state, and returns the response. `None` on timeout.
     ///
-    /// `look` runs between two batches. It must be short (bounded by [`PAGE_ENTRIES`] and [`PAGE_SCAN`]), must not
-    /// panic, and must fill `answer` within its capacity.
+    /// `read` runs between two batches. It must be short (limited by [`PAGE_ENTRIES`] and
+    /// [`PAGE_SCAN`]), must not panic, and must not grow `response` beyond its capacity.
     pub async fn ask<R: Send + 'static>(
         &self,
-        answer: R,
+        response: R,
         look: impl FnMut(&StateMachine, &mut R) + Send + 'static,
     ) -> Option<R> {
         let questions = &*self.questions;
-        questions.place(Some(Box::new(Asked { answer, look })));
+        questions.place(Some(Box::new(Asked { response, look })));
         questions.asked.store(true, Ordering::Release);
         if let Some(waker) = &self.waker {
             waker.wake();
@@ -151,15 +154,15 @@ impl EngineQueries {
         let steps = &self.steps;
         let _ = steps.wait_until(until_ns, ANSWER_PAUSE, answered).await;
         let question = questions.place(None)?;
-        // Withdrawn or answered, the engine does not use the question any more, because it reads it only under the
-        // lock.
+        // Whether cancelled or served, the engine no longer uses the query, because it accesses it
+        // only under the lock.
         let was_answered = !questions.asked.swap(false, Ordering::AcqRel);
-        let answer = question.into_any().downcast::<R>().ok()?;
-        was_answered.then_some(*answer)
+        let response = question.into_any().downcast::<R>().ok()?;
+        was_answered.then_some(*response)
     }
 }
 
-/// The result of an operator's record.
+/// The result of an operator record.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct RecordResult {
     pub request: u64,
@@ -167,7 +170,7 @@ pub struct RecordResult {
     pub refusal: Option<Refusal>,
 }
 
-/// The engine's end of the ring of results.
+/// The engine's end of the result ring.
 #[derive(Debug)]
 pub struct RecordResultSender {
     ring: Producer,
@@ -175,8 +178,8 @@ pub struct RecordResultSender {
 }
 
 impl RecordResultSender {
-    /// Sends the result of a record. If the ring is full, the asker has given up long ago; the result is dropped and
-    /// counted.
+    /// Sends the result of a record. If the ring is full, the caller timed out long ago; the result
+    /// is dropped and counted.
     pub fn send(&mut self, control: &Control) {
         if !self.ring.push(0, &write_control(control)) {
             self.lost += 1;
@@ -184,7 +187,7 @@ impl RecordResultSender {
     }
 }
 
-/// The operator's end of the ring of results.
+/// The control thread's end of the result ring.
 #[derive(Debug)]
 pub struct RecordResultReceiver {
     ring: Consumer,
@@ -211,7 +214,7 @@ impl RecordResultReceiver {
     }
 }
 
-/// Creates the ring of results and the place for questions.
+/// Creates the result ring and the query slot.
 pub fn create() -> std::io::Result<(RecordResultSender, RecordResultReceiver, Arc<Questions>)> {
     let (ring, mut consumers) = lockstep_runtime::ring::create(RESULTS_BYTES, 1)?;
     let receiver = RecordResultReceiver {
@@ -230,18 +233,18 @@ mod tests {
     use lockstep_runtime::task::Task;
     use std::sync::mpsc::{Receiver, channel};
 
-    /// A task that asks for the last sequence, and its answer.
+    /// A task that queries the last sequence, and a receiver for its response.
     fn asker(questions: &Arc<Questions>) -> (Task, Receiver<Option<Vec<u64>>>) {
-        let (told, answer) = channel();
+        let (sender, receiver) = channel();
         let steps = Steps::default();
         let queries = EngineQueries::new(Arc::clone(questions), steps.clone());
         let task = Task::new(steps, async move {
-            let asked = queries.ask(Vec::with_capacity(1), |machine, answer| {
-                answer.push(machine.last_sequence().0);
+            let response = queries.ask(Vec::with_capacity(1), |machine, response| {
+                response.push(machine.last_sequence().0);
             });
-            told.send(asked.await).unwrap();
+            sender.send(response.await).unwrap();
         });
-        (task, answer)
+        (task, receiver)
     }
 
     fn step(task: &mut Task, ms: u64) -> bool {
@@ -250,33 +253,34 @@ mod tests {
     }
 
     #[test]
-    fn a_question_is_answered_once_and_only_when_the_engine_looks() {
+    fn query_is_served_once_when_engine_polls() {
         let questions = Arc::new(Questions::default());
         let machine = StateMachine::new(Capacity::default());
-        assert_eq!(questions.answer(&machine), 0, "nobody asked");
-        let (mut task, answer) = asker(&questions);
+        assert_eq!(questions.answer(&machine), 0, "no query is pending");
+        let (mut task, response) = asker(&questions);
         assert!(!step(&mut task, 0) && !step(&mut task, 1));
         assert_eq!(questions.answer(&machine), 1);
         assert!(step(&mut task, 2));
-        assert_eq!(answer.recv(), Ok(Some(vec![0])));
+        assert_eq!(response.recv(), Ok(Some(vec![0])));
         assert_eq!(questions.answer(&machine), 0);
         assert_eq!(questions.answered(), 1);
     }
 
-    /// An engine that hangs must not block the operator's side. When it continues, it must not find the old question.
+    /// A hung engine must not block the control thread, and must not run the stale query when it
+    /// resumes.
     #[test]
-    fn a_question_without_an_answer_is_withdrawn() {
+    fn query_is_cancelled_on_timeout() {
         let questions = Arc::new(Questions::default());
-        let (mut task, answer) = asker(&questions);
+        let (mut task, response) = asker(&questions);
         assert!(!step(&mut task, 0) && !step(&mut task, 1_999));
         assert!(step(&mut task, 2_000));
-        assert_eq!(answer.recv(), Ok(None));
+        assert_eq!(response.recv(), Ok(None));
         let machine = StateMachine::new(Capacity::default());
         assert_eq!(questions.answer(&machine), 0);
     }
 
     #[test]
-    fn results_come_in_order_and_a_full_ring_never_blocks_the_engine() {
+    fn results_are_ordered_and_full_ring_never_blocks() {
         let (mut sender, mut receiver, _) = create().unwrap();
         let result = |request| RecordResult {
             request,

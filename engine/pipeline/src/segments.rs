@@ -1,4 +1,4 @@
-//! The helper that creates the journal's next segments.
+//! The worker that preallocates the journal's next segments.
 
 use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::Storage;
@@ -7,12 +7,13 @@ use lockstep_runtime::agent::Now;
 use lockstep_runtime::helper::{Helper, Turn};
 use std::time::Duration;
 
-/// If the disk is full, the helper tries again after this time. Otherwise it sleeps until the writer needs a segment,
-/// because it may share its core with others.
+/// Retry interval while the disk is full. Otherwise the worker sleeps until the writer needs a
+/// segment, because it may share its core.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// Fills segments with zeros in advance. It uses a tenth of the disk's time, unless a segment is needed soon. It works
-/// until all agents have ended, because a stopping writer may still need the next segment.
+/// Zero-fills segments in advance. It uses a tenth of the disk's time, unless a segment is needed
+/// soon. It runs until all agents have stopped, because a stopping writer may still need the next
+/// segment.
 #[derive(Debug)]
 pub struct SegmentHelper<S: Storage> {
     preparer: SegmentPreparer<S>,
@@ -21,7 +22,7 @@ pub struct SegmentHelper<S: Storage> {
 }
 
 impl<S: Storage> SegmentHelper<S> {
-    /// `nice` should be the value of the thread that would wait for segments.
+    /// `nice` should equal that of the thread that would wait for segments.
     pub fn new(preparer: SegmentPreparer<S>, nice: Option<i32>) -> Self {
         Self {
             preparer,

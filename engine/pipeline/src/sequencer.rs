@@ -1,8 +1,9 @@
-//! The sequencer: puts the records of all gateways and the operator into one order, and groups them into batches.
+//! The sequencer: puts the records from order entry and operators into a total order, and groups
+//! them into batches.
 //!
-//! It closes a batch when no input is left or a limit is reached; it never waits for more input. It reads the rings in
-//! turn, a limited number of records from each, so that none is neglected. `Sequencer` is a plain state machine over
-//! [`BatchLog`]; `SequencerAgent` runs it.
+//! It seals a batch when no input is left or a limit is reached; it never waits for more input. It
+//! reads the rings round-robin, with a budget for each, so that none starves. `Sequencer` is a
+//! plain state machine over [`BatchLog`]; `SequencerAgent` runs it.
 
 use crate::consensus::LogEnd;
 use crate::leadership::{Lead, Leadership};
@@ -18,14 +19,14 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::ring::Consumer;
 use std::sync::Arc;
 
-/// Highest number of records taken from one ring before the next ring has its turn.
+/// Most records taken from one ring before moving to the next.
 const TURN_RECORDS: u32 = 32;
 
-/// Highest number of batches which the engine has not applied yet when an idle leader adds an empty one for something that is
-/// due already. An order waits for all of them. With two, the engine need not wait for the next one.
+/// Limit on unapplied batches when an idle leader adds an empty one for an overdue deadline. A new
+/// order waits behind all of them. Two are enough to keep the engine busy.
 const EMPTY_AHEAD_MAX: u64 = 2;
 
-/// The fields that the sequencer sets when it closes a batch.
+/// The fields that the sequencer sets when it seals a batch.
 #[derive(Clone, Copy, Debug)]
 pub struct BatchSeal {
     pub kind: BatchKind,
@@ -38,23 +39,24 @@ pub struct BatchSeal {
     pub feature_set_version: u64,
 }
 
-/// The end of the log where batches are added. The log buffer's appender implements it.
+/// The writable end of the log. The log buffer's appender implements it.
 pub trait BatchLog: Send {
     /// Opens a batch of up to `body_max` bytes. Returns false while the log buffer is full.
     fn begin(&mut self, body_max: usize) -> bool;
-    /// Copies a record to the end of the open batch. Returns false if there is no room for it.
+    /// Appends a record to the open batch. Returns false if it does not fit.
     fn push(&mut self, record: &[u8]) -> bool;
     /// Publishes the open batch.
     fn seal(&mut self, seal: &BatchSeal);
     /// Drops the open batch.
     fn erase(&mut self);
-    /// Called when this node stops leading. Afterwards other code may write to the log.
+    /// Releases the log to other writers when this node stops leading.
     fn rest(&mut self);
     /// Continues the log, which must end at `end`.
     fn resume_at(&mut self, end: LogEnd) -> LogTail;
 }
 
-/// The end of the log, which the next batch continues. Another node may have written what is before it.
+/// The end of the log, which the next batch continues. Another node may have written the preceding
+/// batches.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LogTail {
     pub next_index: LogIndex,
@@ -169,14 +171,14 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         } else {
             self.seal(BatchKind::Commands, records, now)?;
         }
-        // The space in the rings is released only now, because the log has the bytes.
+        // Release the ring space only now that the log holds the bytes.
         for input in &mut self.inputs {
             input.publish();
         }
         Ok(records as usize + usize::from(deadline_due))
     }
 
-    /// Closes an empty batch of a kind without records. Returns false while the log buffer is full.
+    /// Seals an empty batch of the given kind. Returns false while the log buffer is full.
     pub fn seal_empty(&mut self, kind: BatchKind, now: Now) -> Result<bool, Fatal> {
         if !self.log.begin(0) {
             return Ok(false);
@@ -185,13 +187,14 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         Ok(true)
     }
 
-    /// Closes a batch with the one record that consensus has ordered. Returns false while the log buffer is full.
+    /// Seals a batch with a single record from consensus. Returns false while the log buffer is
+    /// full.
     fn seal_ordered(&mut self, kind: BatchKind, record: &[u8], now: Now) -> Result<bool, Fatal> {
         if !self.log.begin(record.len()) {
             return Ok(false);
         }
         let has_room = self.log.push(record);
-        debug_assert!(has_room, "as much as was asked for");
+        debug_assert!(has_room, "the batch was opened with the record's length");
         self.seal(kind, 1, now)?;
         Ok(true)
     }
@@ -206,7 +209,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         let Some(at) = due.filter(|at| self.clock.now(now.monotonic_ns) >= *at) else {
             return false;
         };
-        // A batch that the engine has not applied yet may carry it out.
+        // A batch that the engine has not applied yet may already cover the deadline.
         let last_index = self.tail.next_index.0 - 1;
         let ahead = last_index.saturating_sub(self.status.applied_index().0);
         self.tail.timestamp < at || ahead < EMPTY_AHEAD_MAX
@@ -224,9 +227,10 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
                     return records;
                 }
                 let Some(frame) = input.peek() else { break };
-                // Another process may write to a ring, so nothing gets into the log without a check.
+                // Another process may write to a ring, so every record is validated before it
+                // enters the log.
                 match Record::parse(frame.payload) {
-                    // The record was written for the state of another term.
+                    // The record was written in another term.
                     _ if frame.tag != tag => self.counters.outdated.add(1),
                     Ok((_, [])) => {
                         if !self.log.push(frame.payload) {
@@ -253,8 +257,8 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         let timestamp = self.clock.stamp(now.monotonic_ns).map_err(|leap| {
             self.counters.leaps.add(1);
             let what = format!(
-                "the wall clock was set {} by {} ms in all while the node ran, more than {} ms; correct time \
-                 synchronisation (`timedatectl`, `chronyc tracking`) and start again",
+                "the wall clock was stepped {} by a total of {} ms while the node ran; the limit is {} ms. Fix time \
+                 synchronisation (`timedatectl`, `chronyc tracking`) and restart",
                 if leap.by_ns < 0 { "back" } else { "forward" },
                 leap.by_ns.unsigned_abs() / 1_000_000,
                 LEAP_NS_MAX / 1_000_000
@@ -288,14 +292,15 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
     }
 }
 
-/// Runs a sequencer as consensus decides. Each term begins with a batch of its own.
+/// Runs a sequencer according to the leadership decisions of consensus. Each term begins with a
+/// batch of its own.
 #[derive(Debug)]
 pub struct SequencerAgent<L, C> {
     sequencer: Sequencer<L, C>,
     leadership: Arc<Leadership>,
-    /// Number of the decision that it follows; 0 = none yet.
+    /// Number of the last acknowledged decision; 0 = none yet.
     decision: u64,
-    /// Kind of the term's first batch, until that batch is closed.
+    /// Kind of the term's first batch, until that batch is sealed.
     begins_with: Option<BatchKind>,
     /// The record of that batch, if it has one.
     first_record: Option<Vec<u8>>,
@@ -365,7 +370,7 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
 
     fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
         let leads = self.sequencer.term.is_some();
-        // A member of a group first hands over, and needs this agent for it.
+        // A cluster node first transfers leadership, which needs this agent.
         let has_all = self.begins_with.is_none()
             && !self.sequencer.has_input()
             && !self.leadership.is_of_group();
@@ -373,7 +378,7 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
     }
 
     fn awaits(&self) -> String {
-        "room in the log buffer for what was accepted".to_owned()
+        "space in the log buffer for the accepted records".to_owned()
     }
 }
 
@@ -387,13 +392,13 @@ mod tests {
 
     #[derive(Default)]
     struct Shared {
-        /// Happens when the sequencer stops writing to the log.
+        /// Runs when the sequencer releases the log.
         interruption: Option<Box<dyn FnOnce() + Send>>,
         full: bool,
         is_resting: bool,
         open: Vec<u32>,
         room: usize,
-        /// The closed batches: the sessions of their records, and their seals.
+        /// The sealed batches: the sessions of their records, and their seals.
         sealed: Vec<(Vec<u32>, BatchSeal)>,
     }
 
@@ -528,7 +533,7 @@ mod tests {
     }
 
     #[test]
-    fn rings_take_turns_and_numbers_continue() {
+    fn reads_rings_round_robin_with_contiguous_numbers() {
         let mut bed = bed(2, WIDE);
         push(&mut bed.rings[0], 1, 100);
         push(&mut bed.rings[1], 2, 40);
@@ -546,11 +551,11 @@ mod tests {
         let turn = TURN_RECORDS as usize;
         assert!(
             records[..turn].iter().all(|s| *s == 1),
-            "a turn of the first ring"
+            "the first ring's budget"
         );
         assert!(
             records[turn..2 * turn].iter().all(|s| *s == 2),
-            "then one of the second"
+            "then the second ring's"
         );
         assert_eq!(
             (seal.index.0, seal.first_sequence.0, seal.term.0),
@@ -562,7 +567,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_closes_at_its_bounds_and_the_rest_follows() {
+    fn splits_input_at_batch_limits() {
         let mut bed = bed(
             1,
             BatchBounds {
@@ -592,7 +597,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_log_keeps_the_input_where_it_is() {
+    fn full_log_leaves_input_in_ring() {
         let mut bed = bed(1, WIDE);
         push(&mut bed.rings[0], 1, 3);
         bed.shared.lock().unwrap().full = true;
@@ -602,7 +607,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_record_never_enter_the_log() {
+    fn drops_malformed_records() {
         let mut bed = bed(1, WIDE);
         assert!(bed.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
         push(&mut bed.rings[0], 1, 1);
@@ -612,7 +617,7 @@ mod tests {
         assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 0);
         assert!(
             !bed.sequencer.has_input(),
-            "garbage alone is stepped over too"
+            "a lone malformed record is dropped too"
         );
         assert_eq!(bed.shared.lock().unwrap().sealed.len(), 1);
     }
@@ -634,8 +639,9 @@ mod tests {
         assert_eq!(shared.sealed[0].1.first_sequence.0, 100);
     }
 
-    /// Story: while all live orders got a new field, the next slice of this was always due. The sequencer wrote an empty batch in
-    /// each of its duty cycles, thousands of them, and the next order waited until the engine had applied them all.
+    /// Regression: while all live orders were migrated to a new field, the next slice was always
+    /// due. The sequencer wrote an empty batch in every duty cycle, thousands in all, and the next
+    /// order waited until the engine had applied them.
     #[test]
     fn an_idle_leader_does_not_run_ahead_of_the_engine() {
         let mut bed = bed(1, WIDE);
@@ -660,10 +666,10 @@ mod tests {
         assert_eq!(sealed(1), 4);
     }
 
-    /// Story: a leader was cut off with orders in its rings, and led again two terms later. Then it sequenced orders
-    /// that clients had given up.
+    /// Regression: a leader was partitioned with orders in its rings and was re-elected two terms
+    /// later. It then sequenced orders that clients had abandoned.
     #[test]
-    fn records_of_an_earlier_term_are_dropped_and_the_log_continues_where_consensus_says() {
+    fn new_term_drops_stale_records_and_resumes_at_log_end() {
         let Bed {
             sequencer,
             mut rings,
@@ -686,7 +692,7 @@ mod tests {
         assert!(leadership.is_followed() && shared.lock().unwrap().is_resting);
         assert_eq!((status.leading(), status.term_tag()), (None, 0));
 
-        // Written by a gateway that does not know the new term yet, before and after the next term begins.
+        // Order entry writes with the old term, before and after the next term begins.
         push(&mut rings[0], 1, 1);
         assert_eq!(step(), 1);
         push(&mut rings[0], 1, 1);
@@ -713,10 +719,11 @@ mod tests {
         assert_eq!(agent.sequencer.counters.outdated.get(), 7);
     }
 
-    /// Story: consensus decided "no leader", and soon after "lead". The sequencer had read the number of the first decision,
-    /// and then read the content of the second one. So it followed that one twice, wrote at the old end, and aborted.
+    /// Regression: consensus decided "no leader" and, soon after, "lead". The sequencer read the
+    /// number of the first decision and the content of the second. It applied the second twice,
+    /// wrote at the old log end, and aborted.
     #[test]
-    fn a_decision_that_comes_while_the_last_one_is_read_is_followed_once() {
+    fn concurrent_decision_is_applied_once() {
         let bed = bed(1, WIDE);
         let leadership = Arc::new(Leadership::default());
         let consensus = Arc::clone(&leadership);

@@ -1,8 +1,8 @@
 //! Encodes the events of the state machine into the egress ring, in order and without loss.
 //!
-//! One command can cause any number of events. If the ring is full, the remaining messages of the batch wait in a
-//! reserve buffer, and no further batch is applied until it is empty. So the sequencer slows down, and then the
-//! clients.
+//! One command can cause any number of events. If the ring is full, the batch's remaining messages
+//! go to a spill buffer, and no further batch is applied until it is empty. This backpressure
+//! reaches the sequencer, and then the clients.
 
 use crate::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
 use crate::poison::mark;
@@ -17,17 +17,19 @@ use std::collections::VecDeque;
 /// Longest payload of a frame.
 pub const FRAME_MAX: usize = MESSAGE_HEADER + SEQUENCED_LENGTH_MAX;
 
-/// Events between two yields of the engine: a few microseconds of work, which hide the cost of reading the clock.
+/// Events between two yields of the engine: a few microseconds of work, which amortise the clock
+/// read.
 const YIELD_EVENTS: u64 = 64;
-/// Length of a chunk of frames beyond the reserve.
+/// Size of an overflow chunk.
 const CHUNK_BYTES: usize = 64 << 10;
-/// The most frames that one call moves to the ring, so that the other agents of the thread do not wait for a whole ring.
+/// Most frames that one call moves to the ring, so that the thread's other agents do not wait for a
+/// whole ring.
 const DRAIN_FRAMES_MAX: usize = 4096;
 
 #[derive(Debug)]
 pub struct EgressSink {
     ring: Producer,
-    /// Frames that wait: `u32 tag · u32 length · payload` each.
+    /// Spilled frames, each `u32 tag · u32 length · payload`.
     spill: Vec<u8>,
     spill_read: usize,
     /// Later frames, if `spill` is full; empty if `spill` is. Growing `spill` would copy it, and stall the thread meanwhile.
@@ -37,7 +39,7 @@ pub struct EgressSink {
     steps: u64,
     /// Number of times that the ring was full.
     full: u64,
-    /// Results of operators' records go to the operator's helper, not to gateways.
+    /// Results of operator records go to the control thread, not to order entry.
     results: Option<RecordResultSender>,
 }
 
@@ -57,7 +59,7 @@ impl EgressSink {
         }
     }
 
-    /// Adds the receiver for results of operators' records.
+    /// Sets the destination for results of operator records.
     pub fn with_results(mut self, results: RecordResultSender) -> Self {
         self.results = Some(results);
         self
@@ -67,7 +69,7 @@ impl EgressSink {
         self.events
     }
 
-    /// Rises with everything that the engine does through this sink.
+    /// A progress count that increases with every event and step.
     pub fn work_done(&self) -> u64 {
         self.events + self.steps
     }
@@ -76,12 +78,12 @@ impl EgressSink {
         self.full
     }
 
-    /// Number of bytes that wait for room in the ring.
+    /// Number of bytes waiting for space in the ring.
     pub fn spilled_length(&self) -> usize {
         self.spill.len() - self.spill_read + self.overflow.iter().map(Vec::len).sum::<usize>()
     }
 
-    /// Whether frames wait for room in the ring.
+    /// Whether frames are waiting for space in the ring.
     #[inline]
     pub fn has_spilled(&self) -> bool {
         !self.spill.is_empty()
@@ -235,8 +237,9 @@ mod tests {
     use lockstep_record::{SessionId, StreamNumber};
     use lockstep_runtime::ring;
 
-    /// The end of a day reports thousands of things at once, and the ring has room for a few dozen. All of them must
-    /// arrive once and in order. Story: beyond the reserve the buffer doubled, and copying 75 MB caused an election.
+    /// The end of a day emits thousands of events at once, and the ring holds a few dozen. All must
+    /// arrive once and in order. Regression: the spill buffer grew by doubling, and copying 75 MB
+    /// caused an election.
     #[test]
     fn a_full_ring_spills_and_nothing_is_lost() {
         let (producer, mut consumers) = ring::create(4096, 1).unwrap();

@@ -1,4 +1,4 @@
-//! A few shared values by which agents inform each other, in addition to rings and the log buffer. Each has one writer.
+//! Values that agents share outside the rings and the log buffer. Each has one writer.
 
 use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
@@ -19,7 +19,7 @@ pub struct AppliedDigest {
     pub feature_set: u64,
 }
 
-/// The result of the state machine when the node stopped cleanly.
+/// The final state of the state machine after a graceful shutdown.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FinalState {
     /// SHA-256 over every field of the state.
@@ -41,45 +41,47 @@ pub struct Status {
     deadline_ns: AtomicU64,
     commit_index: AtomicU64,
     applied_sequence: AtomicU64,
-    /// Rises while the engine works on a long batch or hands on its events.
+    /// Increases while the engine applies a long batch or drains its events.
     engine_progress: AtomicU64,
     clock_agrees_at_ns: AtomicU64,
     /// The term in which this node leads; 0 = it does not lead.
     leading_term: AtomicU64,
-    /// True when the operator's thread knows which logins are in force.
+    /// True once the control thread has determined which logins are in effect.
     logins_settled: AtomicBool,
-    /// In a group: the node that leads; 0 = nobody, as far as this node knows.
+    /// Cluster only: the known leader; 0 = none.
     leader: AtomicU64,
-    /// In a group: the leaders before this node.
+    /// Cluster only: the history of previous leaders.
     pub succession: Succession,
-    /// In a group: where its nodes are.
+    /// Cluster only: the addresses of the nodes.
     pub addresses: Addresses,
-    /// In a cluster: who accepted a data loss, until the log has it.
+    /// Cluster only: the audit entry for an accepted data loss, until it is in the log.
     pub audit: PendingAudit,
-    /// In a group: the disk is nearly full, so another node should lead.
+    /// Cluster only: the disk is nearly full, so another node should lead.
     disk_is_full: AtomicBool,
-    /// In a group: the term in which this node has seen to definitions and calendar, and takes logins.
+    /// Cluster only: the term in which this node has applied the definitions and calendar, and
+    /// accepts logins.
     serving_term: AtomicU64,
-    /// In a group: this node's state may be wrong, so clients are told nothing.
+    /// Cluster only: this node's state may have diverged, so output to clients is suppressed.
     is_silent: AtomicBool,
-    /// In a group: the last batch after which a majority had the same state.
+    /// Cluster only: the last batch after which a quorum had the same state.
     confirmed_index: AtomicU64,
-    /// Batches are acknowledged before they are on disk, so the journal may gather what it writes.
+    /// Batches are acknowledged before they are on disk, so the journal may defer and coalesce
+    /// writes.
     may_write_late: AtomicBool,
     /// The address where clients are served, and the name of the driver.
     listening: OnceLock<(SocketAddr, &'static str)>,
     final_state: OnceLock<FinalState>,
-    /// In a group: the leader that this node knows has been silent for a while.
+    /// Cluster only: the known leader has sent nothing for a while.
     is_leader_silent: AtomicBool,
-    /// The record before which the engine waits, because applying it aborted the last run; 0 = none.
+    /// The poison record before which the engine holds; 0 = none.
     held_sequence: AtomicU64,
-    /// The batch with that record, when the engine has come to it; 0 = not yet.
+    /// The batch that contains that record, once the engine has reached it; 0 = not yet.
     held_index: AtomicU64,
-    /// Most other nodes have applied that record.
+    /// A majority of the peers has applied that record.
     may_apply_held: AtomicBool,
-    /// In a group: wakes the thread of consensus, if it sleeps.
+    /// Cluster only: wakes the consensus thread if it is parked.
     consensus_waker: OnceLock<Waker>,
-    /// Wakes the gateway's thread, if it sleeps.
+    /// Wakes the order entry thread if it is parked.
     gateway_waker: OnceLock<Waker>,
 }
 
@@ -117,12 +119,12 @@ impl Status {
         }
     }
 
-    /// Consensus of a group only, once.
+    /// Only cluster consensus calls this, once.
     pub fn set_consensus_waker(&self, waker: Waker) {
         let _ = self.consensus_waker.set(waker);
     }
 
-    /// There is a new batch for the other nodes. If consensus does not sleep, this costs a fence.
+    /// Signals that there is a new batch to replicate. Costs a fence if consensus is not parked.
     #[inline]
     pub fn wake_consensus(&self) {
         if let Some(waker) = self.consensus_waker.get() {
@@ -130,7 +132,7 @@ impl Status {
         }
     }
 
-    /// Once, before any thread runs.
+    /// Call this once, before any thread runs.
     pub fn set_gateway_waker(&self, waker: Waker) {
         let _ = self.gateway_waker.set(waker);
     }
@@ -155,7 +157,8 @@ impl Status {
             .store(next_deadline.map_or(u64::MAX, |t| t.0), Ordering::Relaxed);
     }
 
-    /// Only the engine calls this. A new value shows that it does not hang, although it has completed no batch.
+    /// Only the engine calls this. A new value shows that it is not hung, even if it has completed
+    /// no batch.
     pub fn set_engine_progress(&self, progress: u64) {
         self.engine_progress.store(progress, Ordering::Relaxed);
     }
@@ -164,7 +167,7 @@ impl Status {
         self.engine_progress.load(Ordering::Relaxed)
     }
 
-    /// Only the operator's thread calls this, when the results of the start's definitions are known.
+    /// Only the control thread calls this, once the results of the startup definitions are known.
     pub fn set_logins_settled(&self) {
         self.logins_settled.store(true, Ordering::Release);
     }
@@ -173,7 +176,7 @@ impl Status {
         self.logins_settled.load(Ordering::Acquire)
     }
 
-    /// Consensus of a group only. `term`: of this leader; 0 if there is none.
+    /// Only cluster consensus calls this. `term` is the leader's term; 0 if there is no leader.
     pub fn set_leader(&self, node: u64, term: u64) {
         if self.leader() != node || self.succession.leader_term() != term {
             self.leader.store(node, Ordering::Relaxed);
@@ -181,7 +184,8 @@ impl Status {
         }
     }
 
-    /// Consensus of a group only. Clients are not sent to a leader that may be lost.
+    /// Only cluster consensus calls this. Clients are not redirected to a leader that may have
+    /// failed.
     pub fn set_leader_silent(&self, is_silent: bool) {
         self.is_leader_silent.store(is_silent, Ordering::Relaxed);
     }
@@ -190,26 +194,28 @@ impl Status {
         self.is_leader_silent.load(Ordering::Relaxed)
     }
 
-    /// Only the engine calls this: it waits before a record (`pipeline::poison`); 0 = no longer. `index`: of the batch with the
-    /// record, if the engine has come to it, else 0.
+    /// Only the engine calls this. `sequence` is the poison record before which it holds
+    /// ([`crate::poison`]); 0 = none. `index` is the record's batch once the engine has reached it,
+    /// else 0.
     pub fn set_held(&self, sequence: Sequence, index: LogIndex) {
         self.held_index.store(index.0, Ordering::Relaxed);
         self.held_sequence.store(sequence.0, Ordering::Release);
     }
 
-    /// The record before which the engine waits.
+    /// The poison record before which the engine holds.
     pub fn held(&self) -> Option<Sequence> {
         let sequence = self.held_sequence.load(Ordering::Acquire);
         (sequence != 0).then_some(Sequence(sequence))
     }
 
-    /// The batch before which the engine waits because of that record.
+    /// The batch that contains that record, once the engine has reached it.
     pub fn held_index(&self) -> Option<LogIndex> {
         let index = self.held_index.load(Ordering::Relaxed);
         (index != 0).then_some(LogIndex(index))
     }
 
-    /// Consensus of a group only: most other nodes have applied the record, so it is not at fault.
+    /// Only cluster consensus calls this: a majority of the peers has applied the record, so it is
+    /// safe to retry.
     pub fn permit_held(&self) {
         self.may_apply_held.store(true, Ordering::Release);
     }
@@ -218,22 +224,23 @@ impl Status {
         self.may_apply_held.load(Ordering::Acquire)
     }
 
-    /// In a group: the node that leads, as far as this one knows; 0 = nobody.
+    /// Cluster only: the known leader; 0 = none.
     pub fn leader(&self) -> u64 {
         self.leader.load(Ordering::Relaxed)
     }
 
-    /// Operator's thread of a group only.
+    /// Only the control thread of a cluster node calls this.
     pub fn set_disk_full(&self, is_full: bool) {
         self.disk_is_full.store(is_full, Ordering::Relaxed);
     }
 
-    /// In a group: whether the disk has too little room for new orders, so that another node should lead.
+    /// Cluster only: whether the disk has too little space for new orders, so that another node
+    /// should lead.
     pub fn is_disk_full(&self) -> bool {
         self.disk_is_full.load(Ordering::Relaxed)
     }
 
-    /// Operator's thread of a group only: this node takes logins in `term`.
+    /// Only the control thread of a cluster node calls this: the node accepts logins in `term`.
     pub fn set_serving(&self, term: Term) {
         self.serving_term.store(term.0, Ordering::Release);
         if let Some(waker) = self.gateway_waker.get() {
@@ -241,13 +248,14 @@ impl Status {
         }
     }
 
-    /// In a group: whether this node takes logins.
+    /// Cluster only: whether this node accepts logins.
     pub fn is_serving(&self) -> bool {
         let term = self.serving_term.load(Ordering::Acquire);
         term != 0 && term == self.leading_term.load(Ordering::Relaxed) && !self.is_silent()
     }
 
-    /// Consensus of a group only: nobody gets an answer of this node, because its state may be wrong.
+    /// Only cluster consensus calls this. Suppresses all responses, because this node's state may
+    /// have diverged.
     pub fn set_silent(&self, is_silent: bool) {
         self.is_silent.store(is_silent, Ordering::Release);
     }
@@ -257,7 +265,7 @@ impl Status {
         self.is_silent.load(Ordering::Acquire)
     }
 
-    /// Consensus of a group only: up to this batch a majority has the same state.
+    /// Only cluster consensus calls this: a quorum has the same state up to this batch.
     pub fn set_confirmed_index(&self, index: u64) {
         self.confirmed_index.store(index, Ordering::Release);
     }
@@ -266,7 +274,8 @@ impl Status {
         LogIndex(self.confirmed_index.load(Ordering::Acquire))
     }
 
-    /// In a group consensus calls this, because the policy may change. Otherwise it is set once.
+    /// In a cluster, consensus calls this whenever the policy changes. A standalone node sets it
+    /// once.
     pub fn set_may_write_late(&self, may_write_late: bool) {
         if may_write_late != self.may_write_late() {
             self.may_write_late.store(may_write_late, Ordering::Relaxed);
@@ -278,7 +287,7 @@ impl Status {
         self.may_write_late.load(Ordering::Relaxed)
     }
 
-    /// Only the gateway calls this, once.
+    /// Only order entry calls this, once.
     pub fn set_listening(&self, address: SocketAddr, driver: &'static str) {
         let _ = self.listening.set((address, driver));
     }
@@ -288,7 +297,8 @@ impl Status {
         self.listening.get().copied()
     }
 
-    /// The newest pair that can be read without waiting. `index` is 0 if the engine is writing one at this moment.
+    /// The latest applied digest, read without blocking. `index` is 0 if the engine is updating it
+    /// concurrently.
     pub fn applied(&self) -> AppliedDigest {
         let before = self.version.load(Ordering::Acquire);
         let applied = AppliedDigest {
@@ -319,13 +329,13 @@ impl Status {
         (at != u64::MAX).then_some(Timestamp(at))
     }
 
-    /// Only the engine calls this, once, when the node stops cleanly and everything is applied.
+    /// Only the engine calls this, once, when a graceful shutdown has applied everything.
     pub fn set_final(&self, state: FinalState) {
-        // The first value stays. If the engine is asked twice, it has applied nothing in between.
+        // The first value stays: the engine applies nothing between two calls.
         let _ = self.final_state.set(state);
     }
 
-    /// `None` until a clean stop is complete.
+    /// `None` until a graceful shutdown is complete.
     pub fn final_state(&self) -> Option<FinalState> {
         self.final_state.get().copied()
     }
@@ -362,7 +372,7 @@ impl Status {
         self.leading_term.load(Ordering::Acquire) as u32
     }
 
-    /// [`Self::term_tag`] for the gateway: 0 also while this node must be silent.
+    /// [`Self::term_tag`] for order entry: also 0 while output to clients is suppressed.
     #[inline]
     pub fn client_tag(&self) -> u32 {
         match self.is_silent() {

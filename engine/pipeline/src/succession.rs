@@ -1,19 +1,21 @@
-//! What a member of a group knows of the leaders before it.
+//! What a cluster node has observed of previous leaders, to distinguish a failover from an outage.
 //!
-//! The venue is at work while a leader serves clients. When this node begins to lead, the time since then decides
-//! whether the venue was down. A node that runs alone has not seen another leader, so each of its starts follows an
-//! outage.
+//! The venue is up while a leader serves clients. When this node becomes leader, the time since
+//! clients were last served decides whether there was an outage. A standalone node has observed no
+//! other leader, so each of its starts follows an outage.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// If no node has served clients for longer, the venue was down. Auctions that fell due in this time must not trade,
-/// because members could not react (docs/decisions/0027). An election needs much less time.
+/// A longer time without service is an outage. Auctions that fell due during an outage must not
+/// trade, because participants could not react (docs/decisions/0027). An election takes much less
+/// time.
 pub const OUTAGE_NS_MIN: u64 = 5_000_000_000;
 
-/// Shared by consensus, which writes who leads, and the operator's thread, which writes when clients were served.
+/// Shared by consensus, which records the leader's term, and the control thread, which records when
+/// clients were served.
 #[derive(Debug, Default)]
 pub struct Succession {
-    /// Term of the leader that this node knows; 0 = it knows none.
+    /// Term of the known leader; 0 = none.
     leader_term: AtomicU64,
     /// The first such term since this node's start.
     first_term: AtomicU64,
@@ -23,7 +25,8 @@ pub struct Succession {
 }
 
 impl Succession {
-    /// Only consensus of a group calls this. `term`: of the leader that this node knows, maybe itself; 0 = it knows none.
+    /// Only cluster consensus calls this. `term` is that of the known leader, possibly this node; 0
+    /// = none.
     pub fn set_leader_term(&self, term: u64) {
         self.leader_term.store(term, Ordering::Relaxed);
         if self.first_term.load(Ordering::Relaxed) == 0 {
@@ -31,28 +34,30 @@ impl Succession {
         }
     }
 
-    /// Term of the leader that this node knows; 0 = it knows none.
+    /// Term of the known leader; 0 = none.
     pub fn leader_term(&self) -> u64 {
         self.leader_term.load(Ordering::Relaxed)
     }
 
-    /// The first term whose leader this node has known since its start; 0 = none yet.
+    /// The first term with a known leader since this node started; 0 = none yet.
     pub fn first_term(&self) -> u64 {
         self.first_term.load(Ordering::Relaxed)
     }
 
-    /// Only the operator's thread calls this. A leader serves clients at this moment.
+    /// Records that a leader is serving clients now. Only the control thread calls this.
     pub fn set_served(&self, now_ns: u64) {
         self.served_ns.store(now_ns.max(1), Ordering::Relaxed);
     }
 
-    /// How long no node has served clients, as far as this node knows. `None`: not since its start.
+    /// Time since a leader was last observed serving clients. `None`: never since this node
+    /// started.
     pub fn unserved_ns(&self, now_ns: u64) -> Option<u64> {
         let served_ns = self.served_ns.load(Ordering::Relaxed);
         (served_ns != 0).then(|| now_ns.saturating_sub(served_ns))
     }
 
-    /// Only consensus calls this, when this node begins to lead. Returns whether the venue was down before.
+    /// Only consensus calls this, when this node becomes leader. Returns whether the term follows
+    /// an outage.
     pub fn begin_term(&self, now_ns: u64) -> bool {
         let unserved_ns = self.unserved_ns(now_ns);
         let is_outage = unserved_ns.is_none_or(|unserved_ns| unserved_ns > OUTAGE_NS_MIN);
@@ -60,7 +65,7 @@ impl Succession {
         is_outage
     }
 
-    /// Whether the venue was down before the term in which this node leads.
+    /// Whether the term in which this node leads follows an outage.
     pub fn follows_outage(&self) -> bool {
         self.follows_outage.load(Ordering::Acquire)
     }
@@ -72,17 +77,18 @@ mod tests {
 
     const S: u64 = 1_000_000_000;
 
-    /// Story: two of three machines were down from 8:55 to 10:00. The third one had followed a leader before, so it
-    /// took the outage for a failover, and the opening auction of 9:00 traded before any member could log in.
+    /// Regression: two of three machines were down from 8:55 to 10:00. The third had followed a
+    /// leader before, so it treated the outage as a failover, and the 9:00 opening auction traded
+    /// before any participant could log in.
     #[test]
-    fn time_decides_whether_the_venue_was_down_and_not_what_the_process_remembers() {
+    fn outage_is_detected_by_elapsed_time() {
         let succession = Succession::default();
         assert!(succession.begin_term(S), "the first start");
         succession.set_served(2 * S);
         assert!(!succession.begin_term(3 * S));
         assert!(!succession.begin_term(4 * S), "the first election failed");
         assert!(succession.begin_term(3_900 * S));
-        // This leader is lost before it serves anybody: nobody could react yet.
+        // This leader fails before it serves any client, so the outage continues.
         assert!(succession.begin_term(3_901 * S));
     }
 }

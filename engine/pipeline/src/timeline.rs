@@ -1,7 +1,9 @@
-//! Makes the recovery record, with which a leader starts a new timeline after possible data loss (docs/decisions/0054).
+//! Builds the recovery record with which a leader starts a new timeline after possible data loss
+//! (docs/decisions/0054).
 //!
-//! **Invariant:** its values come from the wall clock and from random numbers, never from the recovered state. That state is the
-//! same for two restores of one backup, and knows nothing of what was lost.
+//! **Invariant:** its values come from the wall clock and from random numbers, never from the
+//! recovered state. That state is the same for two restores of one backup, and has no trace of the
+//! lost data.
 
 use lockstep_record::FIRST_NUMBER_MAX;
 use lockstep_record::command::StartTimeline;
@@ -11,7 +13,7 @@ use lockstep_runtime::platform::Platform;
 /// 2020-01-01 00:00 UTC.
 const EPOCH_NS: u64 = 1_577_836_800_000_000_000;
 /// A timeline starts its order references and match numbers at the time since [`EPOCH_NS`] in this unit: 15.6 million a second,
-/// for 145 years. No earlier timeline has given out numbers that fast, on average since its start, so all of them are lower.
+/// for 145 years. No earlier timeline has assigned numbers that fast, on average since its start, so all of them are lower.
 const NS_PER_NUMBER: u64 = 64;
 
 /// The identity in the record.

@@ -50,7 +50,7 @@ const IDLE_CYCLES_WITH_IO: u32 = 40;
 /// Small, so that a run needs several segments.
 const SEGMENT_BYTES: u64 = 256 << 10;
 /// The message with which [`mark::begin`] panics.
-const POISON_PANIC: &str = "a test has planted a poison record";
+const POISON_PANIC: &str = "a test has injected a poison record";
 /// The name of the node's worker thread that writes the hard state.
 const HARD_STATE_WRITER: &str = "votes";
 

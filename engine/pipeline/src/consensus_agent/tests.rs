@@ -1,4 +1,4 @@
-//! A node stops leading and leads again. There is a real log buffer between its agents.
+//! A node loses and regains leadership, with a real log buffer between its agents.
 
 use super::*;
 use crate::sequencer::{BatchBounds, Sequencer, SequencerAgent};
@@ -23,7 +23,7 @@ impl WallClock for FixedClock {
     }
 }
 
-/// What was reported to consensus, and its answers.
+/// The calls that consensus received, and the term that it returns.
 #[derive(Default, Debug)]
 struct Script {
     term: Option<Term>,
@@ -54,10 +54,10 @@ impl Consensus for Scripted {
     }
 }
 
-/// The sequencer seals one more batch after consensus has decided against it. This batch must be reported before other
-/// code may write to the log, and the next term must continue after it.
+/// The sequencer seals one more batch after its leadership was revoked. That batch must be reported
+/// before any other writer may use the log, and the next term must continue after it.
 #[test]
-fn the_sequencer_rests_before_the_log_is_anybody_else_s() {
+fn sequencer_stops_before_another_writer_gets_the_log() {
     let memory = tempfile::tempdir().unwrap();
     let storage = MemoryStorage::new();
     let options = FormatOptions {
@@ -119,7 +119,7 @@ fn the_sequencer_rests_before_the_log_is_anybody_else_s() {
 
     decide(Some(2));
     consensus.do_work(NOW).unwrap();
-    assert_eq!(status.leading(), None, "it has not heard of it");
+    assert_eq!(status.leading(), None, "the sequencer has not run yet");
     sequencer.do_work(NOW).unwrap();
     assert_eq!(status.leading(), Some(Term(2)));
     consensus.do_work(NOW).unwrap();
@@ -134,7 +134,7 @@ fn the_sequencer_rests_before_the_log_is_anybody_else_s() {
         consensus.do_work(NOW).unwrap();
         assert!(
             script.lock().unwrap().stopped_after.is_empty(),
-            "it may seal more"
+            "the sequencer may still seal batches"
         );
     }
     sequencer.do_work(NOW).unwrap();

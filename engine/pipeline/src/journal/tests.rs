@@ -13,7 +13,7 @@ use tempfile::TempDir;
 const SEGMENT_LENGTH: u64 = 1 << 20;
 const NOW: Now = Now { monotonic_ns: 0 };
 
-/// An empty journal. Its log buffer lies in `folder`.
+/// An empty journal whose log buffer is in `directory`.
 fn journal<S: Storage>(storage: &S, folder: &TempDir) -> Journal<S> {
     let options = FormatOptions {
         cluster_id: ClusterId([1; 16]),
@@ -61,10 +61,11 @@ fn seal(appender: &mut Appender) {
     });
 }
 
-/// Story: with `replicated` the journal writes every 50 ms if there is little to write. Removing an end of the log takes
-/// three of its turns. So a follower took no batches for 150 ms, and clients waited if it was needed for a majority.
+/// Regression: with `replicated` and little load, the journal writes every 50 ms, and a truncation
+/// takes three writer cycles. A follower therefore accepted no batches for 150 ms, and clients
+/// waited if the quorum needed it.
 #[test]
-fn dropping_an_end_of_the_log_waits_for_no_timer() {
+fn truncation_does_not_wait_for_write_timer() {
     let folder = tempfile::tempdir().unwrap();
     let journal = journal(&MemoryStorage::new(), &folder);
     let buffer = Arc::clone(&journal.buffer);
@@ -85,21 +86,21 @@ fn dropping_an_end_of_the_log_waits_for_no_timer() {
     follower.resume().unwrap();
     agent.do_work(NOW).unwrap();
     follower.truncate(&ends[0]).unwrap();
-    // The time stands still.
+    // The clock does not advance.
     let mut cycles = 0;
     while !follower.poll_truncated() {
         agent.do_work(NOW).unwrap();
         cycles += 1;
-        assert!(cycles < 20, "the journal waits");
+        assert!(cycles < 20, "the truncation is stalled");
     }
     assert_eq!(follower.tail(), &ends[0]);
 }
 
-/// Story: three nodes with `replicated` got 300 orders a second. Each turn of the journal, one in 50 ms, found 4 KiB more, and
-/// the writer took that for a flood in which it should gather 256 KiB. So nothing was written for three seconds, all nodes
-/// reported a disk that hangs, and leadership moved.
+/// Regression: three nodes with `replicated` received 300 orders a second. Each writer cycle, one
+/// per 50 ms, found 4 KiB more, so the writer assumed high load and waited for 256 KiB. Nothing was
+/// written for three seconds, all nodes reported a hung disk, and leadership moved.
 #[test]
-fn what_may_be_written_late_is_written_in_time_at_every_rate() {
+fn deferred_writes_meet_deadline_at_every_rate() {
     const MS: u64 = 1_000_000;
     for records in [1, 8, 64] {
         let folder = tempfile::tempdir().unwrap();
@@ -123,7 +124,7 @@ fn what_may_be_written_late_is_written_in_time_at_every_rate() {
             ends.push(buffer.published_position());
             let monotonic_ns = 1_000 * MS + ms * MS;
             agent.do_work(Now { monotonic_ns }).unwrap();
-            // One period until the write, and one until the journal looks for its end.
+            // One period until the write, and one until the journal polls for its completion.
             if let Some(due) = ms.checked_sub(2 * LAZY_NS / MS) {
                 let durable = buffer.durable_position();
                 assert!(durable >= ends[due as usize], "{records} records, {ms} ms");
@@ -132,10 +133,10 @@ fn what_may_be_written_late_is_written_in_time_at_every_rate() {
     }
 }
 
-/// Story: at the highest rate a venue stopped for one to three seconds, because the next segment was not ready. No
-/// counter showed it.
+/// Regression: at peak rate a venue stalled for one to three seconds because the next segment was
+/// not ready, and no counter showed it.
 #[test]
-fn waiting_for_a_segment_is_counted_and_ends_with_it() {
+fn segment_stall_is_counted_until_segment_is_ready() {
     let folder = tempfile::tempdir().unwrap();
     let storage = DirectStorage::create(&folder.path().join("journal")).unwrap();
     let journal = journal(&storage, &folder);
@@ -159,7 +160,7 @@ fn waiting_for_a_segment_is_counted_and_ends_with_it() {
         }
         agent.do_work(NOW).unwrap();
         let durable = buffer.durable_position();
-        assert!(durable.0 <= SEGMENT_LENGTH, "written where no segment is");
+        assert!(durable.0 <= SEGMENT_LENGTH, "wrote beyond the last segment");
     }
     let said = agent.awaits();
     assert!(

@@ -1,4 +1,5 @@
-//! The two files about poison records in the journal folder, both as text (`docs/journal-format.md`, "Poison records").
+//! The two text files about poison records in the journal directory (`docs/journal-format.md`,
+//! "Poison records").
 
 use crate::journal::storage_fatal;
 use hex::FromHex;
@@ -10,25 +11,25 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 /// The record whose application aborted the last run.
 pub const POISON_NAME: &str = "poison.record";
 
-/// What the panic hook has written.
+/// The contents of [`POISON_NAME`], written by the panic hook.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Poison {
     pub sequence: u64,
-    /// See `Platform::program`. Another program may have no fault.
+    /// Identifies the binary (`Platform::program`). A different binary may not have the bug.
     pub program: [u8; 16],
-    /// After a restart of the machine, the log may have lost the record.
+    /// After a reboot, the log may have lost the record.
     pub boot: BootId,
-    /// The message of the panic.
+    /// The panic message.
     pub why: String,
 }
 
-/// A record that an operator has taken out of the log.
+/// A record that an operator has skipped.
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Skip {
     pub sequence: u64,
-    /// Sequence of the record that says so; 0 = the log does not have it yet.
+    /// Sequence of the `SkipRecord` that logs the decision; 0 = not logged yet.
     pub logged: u64,
-    /// Who took it out, and why.
+    /// The operator's identity and reason.
     pub by: String,
 }
 
@@ -96,27 +97,27 @@ pub fn write_poison<S: Storage>(journal: &S, poison: &Poison) -> Result<(), Stor
     replace_file(journal, POISON_NAME, poison.encode().as_bytes())
 }
 
-/// `None` if the last run ended in another way. A damaged file is ignored: if the record is still there, the next abort writes
-/// the file again.
+/// `None` if no record aborted the last run. A damaged file is ignored: if the record is still in
+/// the log, the next abort rewrites the file.
 pub fn read_poison<S: Storage>(journal: &S) -> Result<Option<Poison>, StorageError> {
     let text = read(journal, POISON_NAME)?;
     Ok(text.and_then(|text| Poison::parse(&text)))
 }
 
-/// Somebody has decided about the record.
+/// Removes the file once the record is resolved.
 pub fn forget_poison<S: Storage>(journal: &S) -> Result<(), StorageError> {
     remove_file(journal, POISON_NAME)?;
     journal.sync_folder()
 }
 
-/// The records that were taken out of the log, in ascending order.
+/// The skipped records, in ascending order.
 pub fn read_skips<S: Storage>(journal: &S) -> Result<Vec<Skip>, Fatal> {
     let text = read(journal, SKIPPED_NAME).map_err(|e| storage_fatal(&e))?;
     let text = text.unwrap_or_default();
     let damaged = || {
         let what = format!(
             "{}/{SKIPPED_NAME} is damaged: copy it from another node or from a backup, or remove it; then the node aborts \
-             once at each record that was taken out, and finds the operator's decision in the log",
+             once at each skipped record, and finds the operator's decision in the log",
             journal.describe()
         );
         Fatal::new(ExitCode::JournalDamaged, what)
@@ -134,7 +135,7 @@ fn write_skips<S: Storage>(journal: &S, skips: &[Skip]) -> Result<(), Fatal> {
     replace_file(journal, SKIPPED_NAME, text.as_bytes()).map_err(|e| storage_fatal(&e))
 }
 
-/// Keeps a decision for every later replay. It is on the disk when this returns.
+/// Persists a decision for all later replays. It is durable when this returns.
 pub fn add_skip<S: Storage>(journal: &S, skip: &Skip) -> Result<(), Fatal> {
     let mut skips = read_skips(journal)?;
     skips.retain(|known| known.sequence != skip.sequence);
@@ -142,7 +143,8 @@ pub fn add_skip<S: Storage>(journal: &S, skip: &Skip) -> Result<(), Fatal> {
     write_skips(journal, &skips)
 }
 
-/// The log has the decisions now: pairs of the record that was taken out, and of the one that says so.
+/// Records that decisions are in the log. Each pair holds the sequences of the skipped record and
+/// of its `SkipRecord`.
 pub fn note_logged<S: Storage>(journal: &S, logged: &[(u64, u64)]) -> Result<(), Fatal> {
     let mut skips = read_skips(journal)?;
     for skip in &mut skips {
@@ -160,7 +162,7 @@ mod tests {
     use lockstep_journal::storage::MemoryStorage;
 
     #[test]
-    fn both_files_are_read_as_they_were_written() {
+    fn poison_and_skip_files_round_trip() {
         let journal = MemoryStorage::new();
         assert_eq!(read_poison(&journal).unwrap(), None);
         assert!(read_skips(&journal).unwrap().is_empty());
@@ -181,7 +183,7 @@ mod tests {
             by: by.to_owned(),
         };
         add_skip(&journal, &skip(20, "uid 7 pid 8: by chance\nrecord 9")).unwrap();
-        add_skip(&journal, &skip(10, "somebody")).unwrap();
+        add_skip(&journal, &skip(10, "operator")).unwrap();
         note_logged(&journal, &[(10, 31)]).unwrap();
         let skips = read_skips(&journal).unwrap();
         let logged = |skip: &Skip| (skip.sequence, skip.logged);
@@ -193,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_list_is_refused_and_not_taken_for_an_empty_one() {
+    fn rejects_damaged_skip_list() {
         let journal = MemoryStorage::new();
         let damaged = b"record 7 logged 8 by x crc 00000000\n";
         replace_file(&journal, SKIPPED_NAME, damaged).unwrap();

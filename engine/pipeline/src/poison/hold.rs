@@ -1,25 +1,26 @@
-//! The engine waits before a poison record, until an operator has taken it out of the log or other nodes have applied it.
+//! Holds the engine before a poison record until an operator has skipped it or the peers have
+//! applied it.
 
 use super::files::Skip;
 use lockstep_journal::LogPosition;
 use lockstep_record::Sequence;
 use lockstep_runtime::fatal::Fatal;
 
-/// What became of the record.
+/// How a poison record was resolved.
 #[derive(Clone, Copy, Debug)]
 pub enum Decision<'a> {
     Skip(&'a Skip),
-    /// Most other nodes have applied it, so the fault was this machine's.
+    /// A majority of the peers has applied it, so the fault was local to this machine.
     Apply,
 }
 
-/// Keeps a decision on the disk. Every later start must know it.
+/// Persists a decision, which every later start needs.
 type Keep = Box<dyn FnMut(Decision<'_>) -> Result<(), Fatal> + Send>;
 
-/// See the module.
+/// The poison record before which the engine holds.
 pub struct Hold {
     pub sequence: Sequence,
-    /// The log was searched for a decision up to here.
+    /// The log has been scanned for a decision up to this position.
     pub seen: LogPosition,
     keep: Keep,
 }

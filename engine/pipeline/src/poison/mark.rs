@@ -1,7 +1,7 @@
-//! Marks which record a thread applies. This costs one store for each record.
+//! Marks the record that a thread is applying, at the cost of one store per record.
 //!
-//! If the process aborts, its panic hook asks for the mark. It runs on the thread that has panicked, so another thread's fault
-//! is never blamed on a record.
+//! The panic hook reads the mark. It runs on the thread that panicked, so a fault in another thread
+//! is never attributed to a record.
 
 use lockstep_record::{Record, Sequence};
 use std::cell::Cell;
@@ -11,38 +11,37 @@ thread_local! {
     static APPLYING: Cell<u64> = const { Cell::new(0) };
 }
 
-/// The state machine begins with a record on this thread.
+/// Marks the record that the state machine is about to apply on this thread.
 #[inline(always)]
 pub fn begin(sequence: Sequence, record: &Record<'_>) {
     APPLYING.set(sequence.0);
-    assert!(!is_planted(record), "a test has planted a poison record");
+    assert!(!is_planted(record), "a test has injected a poison record");
 }
 
-/// The batch is complete.
+/// Clears the mark at the end of a batch.
 #[inline(always)]
 pub fn end() {
     APPLYING.set(0);
 }
 
-/// Runs other code in the middle of a record. A panic there is not the record's fault.
+/// Runs `other` with the mark cleared, so that a panic in it is not attributed to the record.
 pub fn suspended(other: impl FnOnce()) {
     let sequence = APPLYING.replace(0);
     other();
     APPLYING.set(sequence);
 }
 
-/// The record that this thread applies, if any.
+/// The record that this thread is applying, if any.
 pub fn current() -> Option<Sequence> {
     let sequence = APPLYING.get();
     (sequence != 0).then_some(Sequence(sequence))
 }
 
-/// The client order id of an order that aborts the process, for tests. Only debug builds have this, never the binary that a venue
-/// runs.
+/// Fault injection: an order with this client order id aborts the process. Debug builds only.
 #[cfg(debug_assertions)]
 const PLANTED: &[u8; 14] = b"poison-planted";
 
-/// Whether a test has made this record poisonous.
+/// Whether this is a poison record injected by a test.
 #[inline(always)]
 pub fn is_planted(record: &Record<'_>) -> bool {
     #[cfg(debug_assertions)]

@@ -1,14 +1,14 @@
-//! A poison record: applying it aborts the process, on every node and at every start.
+//! Poison records: records whose application aborts the process, on every node and at every start.
 //!
-//! The node remembers which record it was. It does not apply it again, but waits before it until an operator has taken it out
-//! of the log (`lockstep cluster skip`). A node alone cannot wait, because nobody else would answer its clients: its start is
-//! refused until then.
+//! The node persists the record's sequence. After a restart it holds before the record until an
+//! operator has skipped it (`lockstep cluster skip`). A standalone node cannot hold, because no
+//! other node would serve its clients, so it refuses to start until then.
 //!
 //! ```text
-//! mark     which record this thread applies
-//! files    what the journal folder says: the record that ended the last run, and the records that were taken out
-//! rest     the records of a batch, with others in the place of those that were taken out
-//! hold     the engine waits before the record
+//! mark     the record that this thread is applying
+//! files    in the journal directory: the record that aborted the last run, and the skipped records
+//! skip     rewrites a batch with a `SkipRecord` in place of each skipped record
+//! hold     holds the engine before the record
 //! ```
 
 mod files;

@@ -1,6 +1,6 @@
-//! The records of a batch, with others in the place of those that an operator has taken out of the log.
+//! Rewrites a batch so that a `SkipRecord` replaces each record that an operator has skipped.
 //!
-//! The place stays, so all sequences are the same as before. What is there now is the operator's decision.
+//! The replacement is one for one, so all sequence numbers are unchanged.
 
 use super::files::{Poison, Skip, read_poison, read_skips};
 use crate::journal::storage_fatal;
@@ -10,7 +10,7 @@ use lockstep_record::command::{EnterOrder, MassCancel, ReplaceOrder, SkipRecord}
 use lockstep_record::{Kind, PartTag, Record, RecordError, Sequence};
 use lockstep_runtime::fatal::Fatal;
 
-/// Records are read only from memory that is aligned to this.
+/// Alignment that the record parser requires.
 const ALIGNMENT: usize = 8;
 
 /// The records of a batch.
@@ -23,7 +23,7 @@ pub struct Body {
 impl Body {
     fn of(records: &[u8]) -> Self {
         let mut bytes: Vec<u8> = Vec::with_capacity(records.len() + ALIGNMENT);
-        // From here on it does not move, because it has room for everything.
+        // The capacity suffices, so the buffer is never reallocated and stays aligned.
         let begin = bytes.as_ptr().align_offset(ALIGNMENT);
         bytes.resize(begin, 0);
         bytes.extend_from_slice(records);
@@ -35,7 +35,7 @@ impl Body {
     }
 }
 
-/// `records` are those of a batch whose first record is `first`.
+/// Replaces the skipped records in the body of a batch whose first sequence is `first`.
 pub fn without(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Body, RecordError> {
     let (mut rest, mut sequence, mut left) = (records, first.0, Vec::new());
     while !rest.is_empty() {
@@ -59,7 +59,7 @@ pub fn without(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Body, 
     Ok(Body::of(&left))
 }
 
-/// The number of a client's request that must be answered by it; 0 = it has none.
+/// The `UserRefNum` that the response to a client's request must carry; 0 = none.
 fn number_of(record: &Record<'_>) -> u32 {
     let enter = record.body::<EnterOrder>().map(|b| b.user_ref_num);
     let replace = || record.body::<ReplaceOrder>().map(|b| b.user_ref_num);
@@ -68,7 +68,7 @@ fn number_of(record: &Record<'_>) -> u32 {
     number.map_or(0, |number| number.to_native())
 }
 
-/// The record with which an operator takes another one out of the log. `by`: who says so, and why.
+/// The record with which an operator skips another. `by` is the operator's identity and reason.
 pub fn skip_record(sequence: u64, by: &str) -> Vec<u8> {
     let body = SkipRecord {
         sequence,
@@ -80,7 +80,7 @@ pub fn skip_record(sequence: u64, by: &str) -> Vec<u8> {
     definition::record(&body, &[], by)
 }
 
-/// Looks for the operator's decision about `poison` among the records of a batch.
+/// Searches the records of a batch for the operator's decision to skip `poison`.
 pub fn skip_in(records: &[u8], first: Sequence, poison: u64) -> Option<Skip> {
     let (mut rest, mut sequence) = (records, first.0);
     while let Ok((record, after)) = Record::parse(rest) {
@@ -100,17 +100,17 @@ pub fn skip_in(records: &[u8], first: Sequence, poison: u64) -> Option<Skip> {
     None
 }
 
-/// What a replay must not apply.
+/// The records that a replay must not apply.
 #[derive(Clone, Default, Debug)]
 pub struct LeftOut {
     /// In ascending order.
     pub skips: Vec<Skip>,
-    /// It aborted the last run, and nobody has decided about it.
+    /// The unresolved record that aborted the last run.
     pub poison: Option<Poison>,
 }
 
 impl LeftOut {
-    /// What the journal folder says now.
+    /// Reads the current lists from the journal directory.
     pub fn read<S: Storage>(journal: &S) -> Result<Self, Fatal> {
         Ok(Self {
             skips: read_skips(journal)?,
@@ -118,7 +118,7 @@ impl LeftOut {
         })
     }
 
-    /// The first of these records from `sequence` on; `u64::MAX` = none.
+    /// The first excluded record at or after `sequence`; `u64::MAX` = none.
     pub fn next_from(&self, sequence: u64) -> u64 {
         let skips = self.skips.iter().map(|skip| skip.sequence);
         let all = skips.chain(self.poison.iter().map(|poison| poison.sequence));
@@ -144,15 +144,15 @@ mod tests {
         bytes
     }
 
-    /// Every other record must keep its number, or each later replay gives another state.
+    /// Every other record must keep its sequence, or later replays would diverge.
     #[test]
-    fn a_record_that_is_taken_out_leaves_its_place() {
+    fn skipping_preserves_sequence_numbers() {
         let records: Vec<_> = [1, 2, 3].into_iter().flat_map(of_client).collect();
         let records = Body::of(&records);
         let skip = Skip {
             sequence: 11,
             logged: 0,
-            by: "somebody".to_owned(),
+            by: "operator".to_owned(),
         };
         let left = without(records.bytes(), Sequence(10), &[skip]).unwrap();
         let mut rest = left.bytes();
@@ -172,7 +172,7 @@ mod tests {
         ];
         assert_eq!(kinds, expected);
         let found = skip_in(left.bytes(), Sequence(20), 11).unwrap();
-        assert_eq!((found.logged, found.by.as_str()), (21, "somebody"));
+        assert_eq!((found.logged, found.by.as_str()), (21, "operator"));
         assert_eq!(skip_in(left.bytes(), Sequence(20), 12), None);
     }
 }

@@ -14,7 +14,7 @@ use lockstep_journal::storage::DirectStorage;
 use lockstep_node::format_journal;
 use lockstep_node::path::{LogShare, OrderPath, PathEnds};
 use lockstep_pipeline::engine::EngineAgent;
-use lockstep_pipeline::segments::SegmentHelper;
+use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
@@ -133,7 +133,7 @@ impl Harness {
             ..
         } = path.log;
         let done = Arc::new(AtomicBool::new(false));
-        let thread = start_helper(SegmentHelper::new(preparer, None), &platform, &done)?;
+        let thread = start_helper(SegmentWorker::new(preparer, None), &platform, &done)?;
         let preparer = Preparer {
             thread: Some(thread),
             done,
@@ -159,7 +159,7 @@ impl Harness {
         };
         let upstream: Vec<Box<dyn Agent>> = vec![
             Box::new(path.sequencer),
-            Box::new(path.consensus.take(path.alone)),
+            Box::new(path.consensus.into_agent(path.alone)),
             Box::new(path.journal),
         ];
         let ends = Ends::new(path.ends);

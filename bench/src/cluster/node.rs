@@ -15,7 +15,7 @@ use lockstep_node::pipeline::Parts;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::logins::SharedLogins;
-use lockstep_pipeline::segments::SegmentHelper;
+use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
@@ -133,7 +133,7 @@ impl<S: Storage> Node<S> {
             buffer, preparer, ..
         } = path.log;
         let mut helpers = built.helpers;
-        helpers.push(Box::new(SegmentHelper::new(preparer, None)));
+        helpers.push(Box::new(SegmentWorker::new(preparer, None)));
         let mut node = Self {
             sequencer: Box::new(path.sequencer),
             consensus: (built.agent)()?,

@@ -8,7 +8,7 @@ use lockstep_api::admin::protocol::{Command, Outcome};
 use lockstep_api::proposals::{OPERATOR, Proposal};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Skip, skip_record};
-use lockstep_pipeline::questions::RecordResult;
+use lockstep_pipeline::queries::RecordResult;
 use lockstep_record::{LogIndex, Term};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::clock::ClockWatch;
@@ -299,7 +299,7 @@ impl Side {
         }
         let after_ms = (self.steps.now_ns() - begun_ns) / 1_000_000;
         tracing::info!(%term, after_ms, "cluster: this node leads and serves clients");
-        if context.status.succession.follows_outage() {
+        if context.status.leader_history.follows_outage() {
             context.say_what_is_closed().await;
         }
         Some(term)

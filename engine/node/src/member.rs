@@ -18,7 +18,7 @@ use lockstep_journal::{ClusterId, Lineage, LogTail};
 use lockstep_net::Waker;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::addresses::NodeAddress;
-use lockstep_pipeline::consensus_agent::ConsensusSeat;
+use lockstep_pipeline::consensus_agent::ConsensusParts;
 use lockstep_pipeline::digests::DigestTrail;
 use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
 use lockstep_pipeline::logins::SharedLogins;
@@ -75,10 +75,10 @@ pub struct LogEnds {
     pub tail: LogTail,
 }
 
-/// `seat`: of the consensus agent.
+/// `consensus_parts`: of the consensus agent.
 pub fn build<S: Storage, N: Network + 'static>(
     config: &Config,
-    seat: ConsensusSeat,
+    consensus_parts: ConsensusParts,
     mut member: MemberLog<S>,
     ends: LogEnds,
     log: &LogShare<S>,
@@ -145,7 +145,7 @@ pub fn build<S: Storage, N: Network + 'static>(
         PastHelper::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
     let (requests, from_operator) = lockstep_cluster::operator_requests();
     for member in &config.cluster.members {
-        seat.status.addresses.learn(NodeAddress {
+        consensus_parts.status.addresses.learn(NodeAddress {
             node: member.node,
             link: member.address,
             clients: member.clients.clone(),
@@ -196,7 +196,7 @@ pub fn build<S: Storage, N: Network + 'static>(
         platform: Arc::clone(&platform),
         superseded_by,
         mark: superseded::Mark::new(&log.storage),
-        status: Arc::clone(&seat.status),
+        status: Arc::clone(&consensus_parts.status),
         time: with_others.time,
         digests: with_others.digests,
         logins: with_others.logins,
@@ -216,7 +216,7 @@ pub fn build<S: Storage, N: Network + 'static>(
             monotonic_ns: platform.monotonic_ns(),
         };
         Ok(Box::new(
-            seat.take(GroupConsensus::new(parts, driver, now)?),
+            consensus_parts.into_agent(GroupConsensus::new(parts, driver, now)?),
         ))
     });
     Ok(MemberParts {

@@ -11,13 +11,13 @@ use lockstep_journal::writer::WriterOptions;
 use lockstep_journal::{Appender, LogBuffer};
 use lockstep_net::Waker;
 use lockstep_pipeline::consensus::Solo;
-use lockstep_pipeline::consensus_agent::ConsensusSeat;
+use lockstep_pipeline::consensus_agent::ConsensusParts;
 use lockstep_pipeline::digests::DigestTrail;
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::journal::JournalAgent;
 use lockstep_pipeline::leadership::Leadership;
-use lockstep_pipeline::questions::{self, Questions, RecordResultReceiver};
-use lockstep_pipeline::sequencer::{BatchBounds, Sequencer, SequencerAgent};
+use lockstep_pipeline::queries::{self, QuerySlot, RecordResultReceiver};
+use lockstep_pipeline::sequencer::{BatchLimits, Sequencer, SequencerAgent};
 use lockstep_pipeline::sink::{EgressSink, FRAME_MAX};
 use lockstep_pipeline::status::{AppliedDigest, Status};
 use lockstep_record::batch::BatchKind;
@@ -37,8 +37,8 @@ const OPERATOR_RING_BYTES: usize = 4 << 20;
 pub struct OrderPath<S: Storage = DirectStorage> {
     pub sequencer: SequencerAgent<Appender, SharedPlatform>,
     pub journal: JournalAgent<S>,
-    pub consensus: ConsensusSeat,
-    /// Takes that seat in a node that runs alone.
+    pub consensus: ConsensusParts,
+    /// The consensus of a standalone node.
     pub alone: Solo,
     /// What a member of a group has of its log, and its engine's digests; `None`: the node runs alone.
     pub member: Option<(MemberLog<S>, Arc<DigestTrail>)>,
@@ -59,7 +59,7 @@ pub struct PathEnds {
     /// The results of the operator's records.
     pub results: RecordResultReceiver,
     /// For questions about the state.
-    pub questions: Arc<Questions>,
+    pub queries: Arc<QuerySlot>,
     pub status: Arc<Status>,
 }
 
@@ -101,7 +101,7 @@ impl<S: Storage> OrderPath<S> {
             egress_readers,
             "egress ring",
         )?;
-        let (results, results_out, questions) = questions::create().map_err(|e| {
+        let (results, results_out, queries) = queries::create().map_err(|e| {
             Fatal::new(
                 ExitCode::Setup,
                 format!("ring of the operator's answers: {e}"),
@@ -110,12 +110,12 @@ impl<S: Storage> OrderPath<S> {
         let status = status_of(&machine);
         let (buffer, committed) = (Arc::clone(&log.buffer), log.end());
         let leadership = Arc::new(match log.member {
-            Some(_) => Leadership::of_group(),
+            Some(_) => Leadership::clustered(),
             None => Leadership::default(),
         });
         let policy = config.acknowledge.policy;
         status.set_may_write_late(policy != AcknowledgePolicy::Durable);
-        let bounds = BatchBounds {
+        let bounds = BatchLimits {
             records_max: config.journal.batch_records_max,
             // The journal's segments may be shorter than the present configuration would make them.
             bytes_max: (config.journal.batch_bytes_max as usize)
@@ -136,7 +136,7 @@ impl<S: Storage> OrderPath<S> {
             AfterOutage::Halt => BatchKind::TermStartAfterOutage,
             AfterOutage::Trade => BatchKind::TermStart,
         };
-        let consensus = ConsensusSeat {
+        let consensus = ConsensusParts {
             log: log.consensus_reader,
             buffer: Arc::clone(&buffer),
             status: Arc::clone(&status),
@@ -153,7 +153,7 @@ impl<S: Storage> OrderPath<S> {
             Arc::clone(&buffer),
             sink,
             Arc::clone(&status),
-            Arc::clone(&questions),
+            Arc::clone(&queries),
             counters,
         )
         .with_waker(waker)
@@ -175,7 +175,7 @@ impl<S: Storage> OrderPath<S> {
                 operator,
                 egress,
                 results: results_out,
-                questions,
+                queries,
                 status,
             },
             log: LogShare {

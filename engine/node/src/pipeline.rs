@@ -22,7 +22,7 @@ use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_net::Waker;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::journal::storage_fatal;
-use lockstep_pipeline::segments::SegmentHelper;
+use lockstep_pipeline::segments::SegmentWorker;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::NodeId;
 use lockstep_runtime::agent::Stop;
@@ -111,7 +111,7 @@ impl<S: Storage> Pipeline<S> {
 
         let cluster = match path.member.zip(time) {
             None => {
-                node.add_agent(AgentName::Consensus, path.consensus.take(path.alone));
+                node.add_agent(AgentName::Consensus, path.consensus.into_agent(path.alone));
                 None
             }
             Some(((member, digests), time)) => {
@@ -142,7 +142,7 @@ impl<S: Storage> Pipeline<S> {
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
         node.add_archiver(&path.log, keeper, streams.root().clone())?;
         node.add_backup(&path.log);
-        node.add_helper(SegmentHelper::new(
+        node.add_helper(SegmentWorker::new(
             path.log.preparer,
             helper_parts.segments_nice,
         ));
@@ -152,7 +152,7 @@ impl<S: Storage> Pipeline<S> {
         let control = ControlEnds {
             records: path.ends.operator,
             results: path.ends.results,
-            queries: path.ends.questions,
+            queries: path.ends.queries,
             engine_waker: wakers.engine(),
             cluster,
             bypass: parts.network.bypass(),

@@ -41,16 +41,16 @@ impl Addresses {
 
     /// Adds an unknown node, or the missing client address of a known one. Returns whether the
     /// table changed.
-    pub fn learn(&self, told: NodeAddress) -> bool {
+    pub fn learn(&self, address: NodeAddress) -> bool {
         let mut known = self.lock();
-        match known.iter_mut().find(|known| known.node == told.node) {
-            Some(known) if known.clients.is_empty() && !told.clients.is_empty() => {
-                known.clients = told.clients;
+        match known.iter_mut().find(|known| known.node == address.node) {
+            Some(known) if known.clients.is_empty() && !address.clients.is_empty() => {
+                known.clients = address.clients;
                 true
             }
             Some(_) => false,
             None => {
-                known.push(told);
+                known.push(address);
                 true
             }
         }

@@ -45,14 +45,14 @@ impl BatchLog for Appender {
         Self::erase(self);
     }
 
-    fn rest(&mut self) {
+    fn release(&mut self) {
         Self::rest(self);
     }
 
     fn resume_at(&mut self, end: LogEnd) -> LogTail {
         let tail = Self::resume_at(self, end.index.0, LogPosition(end.position));
-        let tail =
-            tail.unwrap_or_else(|error| unreachable!("consensus returned an invalid log end: {error}"));
+        let tail = tail
+            .unwrap_or_else(|error| unreachable!("consensus returned an invalid log end: {error}"));
         LogTail {
             next_index: LogIndex(tail.index + 1),
             next_sequence: Sequence(tail.next_sequence),
@@ -73,7 +73,7 @@ pub struct ConsensusAgent<C> {
     persisted: LogPosition,
     leadership: Arc<Leadership>,
     /// Whether the first leadership decision has been published.
-    has_decided: bool,
+    has_published: bool,
     /// The term last granted to the sequencer.
     leading: Option<Term>,
     /// Whether leadership was revoked and the sequencer has not yet acknowledged it.
@@ -83,7 +83,7 @@ pub struct ConsensusAgent<C> {
     /// The end of the last batch that was reported to consensus.
     end: LogEnd,
     /// Whether the node is shutting down.
-    is_ending: bool,
+    is_shutting_down: bool,
     commit_index: Counter,
     waker: Option<Waker>,
 }
@@ -93,7 +93,7 @@ const BATCHES_MAX: usize = 256;
 
 /// Everything that the agent needs except consensus, which may be created later, on the agent's thread.
 #[derive(Debug)]
-pub struct ConsensusSeat {
+pub struct ConsensusParts {
     pub log: LogBufferReader,
     pub buffer: Arc<LogBuffer>,
     pub status: Arc<Status>,
@@ -106,8 +106,8 @@ pub struct ConsensusSeat {
     pub waker: Option<Waker>,
 }
 
-impl ConsensusSeat {
-    pub fn take<C: Consensus>(self, consensus: C) -> ConsensusAgent<C> {
+impl ConsensusParts {
+    pub fn into_agent<C: Consensus>(self, consensus: C) -> ConsensusAgent<C> {
         ConsensusAgent {
             consensus,
             persisted: LogPosition(self.committed.position),
@@ -116,12 +116,12 @@ impl ConsensusSeat {
             status: self.status,
             committed: self.committed,
             leadership: self.leadership,
-            has_decided: false,
+            has_published: false,
             leading: None,
             is_stopping: false,
             begins_with: self.begins_with,
             end: self.committed,
-            is_ending: false,
+            is_shutting_down: false,
             commit_index: self.commit_index,
             waker: self.waker,
         }
@@ -130,7 +130,7 @@ impl ConsensusSeat {
 
 impl<C: Consensus> ConsensusAgent<C> {
     /// Reports new batches to consensus. Returns how many.
-    fn tell_appended(&mut self, batches_max: usize) -> usize {
+    fn report_appended(&mut self, batches_max: usize) -> usize {
         let mut work = 0;
         while work < batches_max {
             let Some(batch) = self.log.next_published() else {
@@ -170,14 +170,14 @@ impl<C: Consensus> ConsensusAgent<C> {
             if !self.leadership.is_followed() {
                 return false;
             }
-            self.tell_appended(usize::MAX);
+            self.report_appended(usize::MAX);
             self.consensus.handle_sequencer_stopped();
             self.is_stopping = false;
         } else {
             // The sequencer is stopped, so the end of the log is stable.
-            self.tell_appended(usize::MAX);
-            let succession = &self.status.succession;
-            let is_outage = term.is_some() && succession.begin_term(now.monotonic_ns);
+            self.report_appended(usize::MAX);
+            let leader_history = &self.status.leader_history;
+            let is_outage = term.is_some() && leader_history.begin_term(now.monotonic_ns);
             let begins_with = match is_outage {
                 true => self.begins_with,
                 false => BatchKind::TermStart,
@@ -192,7 +192,7 @@ impl<C: Consensus> ConsensusAgent<C> {
             self.leadership.decide(term.map(lead));
             self.wake_others();
             self.leading = term;
-            self.has_decided = true;
+            self.has_published = true;
         }
         true
     }
@@ -204,19 +204,19 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
     }
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
-        let mut work = self.tell_appended(BATCHES_MAX);
+        let mut work = self.report_appended(BATCHES_MAX);
         work += self.consensus.do_work(now)?;
         let mut term = self.consensus.poll_leadership();
-        if self.is_ending && self.consensus.gives_up() {
+        if self.is_shutting_down && self.consensus.gives_up() {
             term = None;
         }
-        if term != self.leading || !self.has_decided || self.is_stopping {
+        if term != self.leading || !self.has_published || self.is_stopping {
             work += usize::from(self.change_leader(term, now));
         }
         if self.leading.is_some()
             && let Some(record) = self.consensus.poll_order()
         {
-            self.leadership.order(record);
+            self.leadership.propose(record);
         }
         let persisted = self.buffer.durable_position();
         if persisted != self.persisted {
@@ -241,7 +241,7 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
     }
 
     fn on_stop_requested(&mut self) {
-        self.is_ending = true;
+        self.is_shutting_down = true;
         self.consensus.handle_stop_requested();
     }
 

@@ -44,8 +44,8 @@ impl DigestTrail {
         let before = slot.index.load(Ordering::Acquire);
         let digest = slot.digest.load(Ordering::Relaxed);
         fence(Ordering::Acquire);
-        let is_whole = before == index && slot.index.load(Ordering::Relaxed) == index;
-        (is_whole && index != 0).then_some(digest)
+        let is_consistent = before == index && slot.index.load(Ordering::Relaxed) == index;
+        (is_consistent && index != 0).then_some(digest)
     }
 }
 

@@ -6,8 +6,8 @@
 
 use crate::digests::DigestTrail;
 use crate::pages::StatePages;
-use crate::poison::{Decision, Hold, mark, skip_in, without};
-use crate::questions::Questions;
+use crate::poison::{Decision, Hold, apply_skips, mark, skip_in};
+use crate::queries::QuerySlot;
 use crate::sink::{EgressSink, YieldingSink};
 use crate::status::{AppliedDigest, FinalState, Status};
 use lockstep_core::{ApplyError, StateMachine};
@@ -38,7 +38,7 @@ pub struct EngineAgent {
     buffer: Arc<LogBuffer>,
     sink: EgressSink,
     status: Arc<Status>,
-    questions: Arc<Questions>,
+    queries: Arc<QuerySlot>,
     /// Page checksums for the scrub.
     pages: Arc<StatePages>,
     /// Wakes order entry if it parks on another thread.
@@ -65,7 +65,7 @@ impl EngineAgent {
         buffer: Arc<LogBuffer>,
         sink: EgressSink,
         status: Arc<Status>,
-        questions: Arc<Questions>,
+        queries: Arc<QuerySlot>,
         counters: &Counters,
     ) -> Self {
         Self {
@@ -74,7 +74,7 @@ impl EngineAgent {
             buffer,
             sink,
             status,
-            questions,
+            queries,
             pages: Arc::default(),
             waker: None,
             digests: None,
@@ -98,7 +98,7 @@ impl EngineAgent {
     /// Records the digests of recent batches in `digests`.
     pub fn with_digests(mut self, digests: Option<Arc<DigestTrail>>) -> Self {
         self.digests = digests;
-        self.note_digest();
+        self.record_digest();
         self
     }
 
@@ -124,7 +124,7 @@ impl EngineAgent {
     /// Returns whether the engine must hold before the next batch because it contains the poison
     /// record. Releases the hold once the record is resolved.
     #[cold]
-    fn waits(&mut self, yield_now: &mut dyn FnMut()) -> Result<bool, Fatal> {
+    fn must_hold(&mut self, yield_now: &mut dyn FnMut()) -> Result<bool, Fatal> {
         let Some(hold) = &mut self.hold else {
             return Ok(false);
         };
@@ -142,14 +142,14 @@ impl EngineAgent {
         // Read the flag before scanning the log: the log then contains everything that the peers
         // had when they applied the batch.
         let may_apply = self.status.may_apply_held();
-        hold.seen = hold.seen.max(end);
+        hold.scanned = hold.scanned.max(end);
         let mut decision = None;
         while decision.is_none()
-            && let Some(later) = self.log.peek_committed(hold.seen)
+            && let Some(later) = self.log.peek_committed(hold.scanned)
         {
             let first = Sequence(later.header.first_sequence);
             decision = skip_in(later.body(), first, hold.sequence.0);
-            hold.seen = later.end();
+            hold.scanned = later.end();
         }
         let Some(skip) = decision else {
             if may_apply {
@@ -157,15 +157,15 @@ impl EngineAgent {
                     sequence = hold.sequence.0,
                     "a majority of the peers has applied the record that aborted this node's last run; applying it again"
                 );
-                hold.keep(Decision::Apply)?;
-                self.let_go();
+                hold.persist(Decision::Apply)?;
+                self.release_hold();
             }
             return Ok(!may_apply);
         };
-        hold.keep(Decision::Skip(&skip))?;
+        hold.persist(Decision::Skip(&skip))?;
         if let Some(batch) = self.log.next_committed() {
             let info = batch_info(&batch.header)?;
-            let body = without(
+            let body = apply_skips(
                 batch.body(),
                 info.first_sequence,
                 std::slice::from_ref(&skip),
@@ -185,19 +185,19 @@ impl EngineAgent {
             mark::end();
         }
         tracing::warn!(sequence = skip.sequence, by = %skip.by, "skipped a poison record");
-        self.note_digest();
+        self.record_digest();
         self.publish_status();
-        self.let_go();
+        self.release_hold();
         Ok(false)
     }
 
-    fn let_go(&mut self) {
+    fn release_hold(&mut self) {
         self.hold = None;
         self.status.set_held(Sequence(0), LogIndex(0));
     }
 
     #[inline]
-    fn note_digest(&self) {
+    fn record_digest(&self) {
         if let Some(digests) = &self.digests {
             digests.note(self.machine.last_index().0, self.machine.digest());
         }
@@ -235,7 +235,7 @@ impl Agent for EngineAgent {
         let (mut applied, mut begins_term) = (0, false);
         let mut batches_max = BATCHES_MAX;
         if self.hold.is_some() {
-            batches_max = usize::from(!self.waits(yield_now)?);
+            batches_max = usize::from(!self.must_hold(yield_now)?);
         }
         while applied < batches_max && self.sink.drain() {
             let Some(batch) = self.log.next_committed() else {
@@ -250,7 +250,7 @@ impl Agent for EngineAgent {
             self.machine
                 .apply_for(&info, batch.body(), &[], &mut sink)
                 .map_err(|e| apply_fatal(&e))?;
-            self.note_digest();
+            self.record_digest();
             begins_term |= info.kind.begins_term();
             applied += 1;
         }
@@ -271,21 +271,21 @@ impl Agent for EngineAgent {
         }
         // At most one query, between two batches: the state is consistent there, and trading is
         // delayed only briefly.
-        let answered = self.questions.answer(&self.machine);
+        let served = self.queries.serve(&self.machine);
         // This does not count as work, or an idle venue would never park.
-        self.pages.answer(&self.machine);
-        Ok(applied + answered)
+        self.pages.serve(&self.machine);
+        Ok(applied + served)
     }
 
     fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
         // In a cluster, the last batches may still be uncommitted. Shutdown does not wait for them.
-        let (waits, committed) = (self.hold.is_some(), self.buffer.commit_position());
+        let (must_hold, committed) = (self.hold.is_some(), self.buffer.commit_position());
         let all = self.log.position() == committed;
         if all {
             self.log.release();
         }
-        let finished = (all || waits) && self.sink.drain();
-        if finished && !waits && self.status.final_state().is_none() {
+        let finished = (all || must_hold) && self.sink.drain();
+        if finished && !must_hold && self.status.final_state().is_none() {
             self.status.set_final(FinalState {
                 hash: self.machine.state_hash(),
                 sequence: self.machine.last_sequence(),

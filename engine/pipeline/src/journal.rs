@@ -23,7 +23,7 @@ const LAZY_NS: u64 = 50_000_000;
 
 /// What the journal agent does in one duty cycle.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Turn {
+enum WriteAction {
     Wait,
     /// The writer may defer the write for a few cycles.
     Write,
@@ -62,29 +62,29 @@ impl<S: Storage> JournalAgent<S> {
         }
     }
 
-    fn turn(&mut self, now: Now) -> Turn {
+    fn action(&mut self, now: Now) -> WriteAction {
         // During a truncation, this node accepts no batches and cannot be elected.
         if !self.status.may_write_late() || self.buffer.is_truncating() {
-            return Turn::Write;
+            return WriteAction::Write;
         }
         let pending = self.buffer.published_position().0 - self.buffer.durable_position().0;
         let is_time = now.monotonic_ns >= self.next_write_ns;
         if pending < LAZY_BYTES && !is_time {
-            return Turn::Wait;
+            return WriteAction::Wait;
         }
         self.next_write_ns = now.monotonic_ns + LAZY_NS;
         match is_time {
-            true => Turn::WriteAtOnce,
-            false => Turn::Write,
+            true => WriteAction::WriteAtOnce,
+            false => WriteAction::Write,
         }
     }
 
-    fn write(&mut self, turn: Turn) -> Result<usize, Fatal> {
+    fn write(&mut self, action: WriteAction) -> Result<usize, Fatal> {
         let stalls = self.writer.counts().stalls;
-        let worked = match turn {
-            Turn::Wait => return Ok(0),
-            Turn::Write => self.writer.do_work(),
-            Turn::WriteAtOnce => self.writer.do_work_at_once(),
+        let worked = match action {
+            WriteAction::Wait => return Ok(0),
+            WriteAction::Write => self.writer.do_work(),
+            WriteAction::WriteAtOnce => self.writer.do_work_at_once(),
         };
         let work = worked.map_err(|e| journal_fatal(&e))?;
         let counts = self.writer.counts();
@@ -108,13 +108,13 @@ impl<S: Storage> Agent for JournalAgent<S> {
 
     #[inline]
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
-        let turn = self.turn(now);
-        self.write(turn)
+        let action = self.action(now);
+        self.write(action)
     }
 
     fn on_stop(&mut self, _: Now) -> Result<bool, Fatal> {
         if !self.writer.is_drained() {
-            self.write(Turn::Write)?;
+            self.write(WriteAction::Write)?;
             return Ok(false);
         }
         self.writer.sync().map_err(|e| journal_fatal(&e))?;

@@ -39,10 +39,10 @@ pub struct Leadership {
     /// at any time.
     decision: Mutex<(u64, Option<Lead>)>,
     /// A record that consensus has proposed for a `Membership` batch.
-    order: Mutex<Option<Vec<u8>>>,
-    has_order: AtomicBool,
+    proposal: Mutex<Option<Vec<u8>>>,
+    has_proposal: AtomicBool,
     /// Whether this node must transfer leadership before it stops.
-    is_of_group: bool,
+    is_clustered: bool,
 }
 
 impl Leadership {
@@ -51,28 +51,28 @@ impl Leadership {
     }
 
     /// Creates the value for a cluster node.
-    pub fn of_group() -> Self {
+    pub fn clustered() -> Self {
         Self {
-            is_of_group: true,
+            is_clustered: true,
             ..Self::default()
         }
     }
 
     /// Whether consensus revokes leadership before the node stops.
-    pub fn is_of_group(&self) -> bool {
-        self.is_of_group
+    pub fn is_clustered(&self) -> bool {
+        self.is_clustered
     }
 
     /// Called by consensus. The sequencer writes the record next, unless its term ends first.
-    pub fn order(&self, record: Vec<u8>) {
-        *self.order.lock().unwrap_or_else(|e| e.into_inner()) = Some(record);
-        self.has_order.store(true, Ordering::Release);
+    pub fn propose(&self, record: Vec<u8>) {
+        *self.proposal.lock().unwrap_or_else(|e| e.into_inner()) = Some(record);
+        self.has_proposal.store(true, Ordering::Release);
     }
 
     /// Called by the sequencer. Takes the proposed record, if any.
     #[inline(always)]
-    pub fn take_order(&self) -> Option<Vec<u8>> {
-        match self.has_order.load(Ordering::Acquire) {
+    pub fn take_proposal(&self) -> Option<Vec<u8>> {
+        match self.has_proposal.load(Ordering::Acquire) {
             false => None,
             true => self.take(),
         }
@@ -80,8 +80,11 @@ impl Leadership {
 
     #[cold]
     fn take(&self) -> Option<Vec<u8>> {
-        self.has_order.store(false, Ordering::Relaxed);
-        self.order.lock().unwrap_or_else(|e| e.into_inner()).take()
+        self.has_proposal.store(false, Ordering::Relaxed);
+        self.proposal
+            .lock()
+            .unwrap_or_else(|e| e.into_inner())
+            .take()
     }
 
     /// Called by consensus. `None`: this node does not lead.

@@ -20,27 +20,27 @@ pub struct Proof {
 #[derive(Debug, Default)]
 struct Table {
     /// Indexed by session.
-    proofs: Vec<Option<Proof>>,
+    entries: Vec<Option<Proof>>,
     /// Sessions whose entry has not yet been sent to the peers.
-    news: Vec<u32>,
+    unsent: Vec<u32>,
 }
 
 /// The shared login cache. The password workers write to it, and consensus replicates it.
 #[derive(Debug)]
 pub struct SharedLogins {
     table: Mutex<Table>,
-    has_news: AtomicBool,
+    has_unsent: AtomicBool,
 }
 
 impl SharedLogins {
     pub fn new(sessions_max: u32) -> Self {
         let table = Table {
-            proofs: vec![None; sessions_max as usize + 1],
-            news: Vec::new(),
+            entries: vec![None; sessions_max as usize + 1],
+            unsent: Vec::new(),
         };
         Self {
             table: Mutex::new(table),
-            has_news: AtomicBool::new(false),
+            has_unsent: AtomicBool::new(false),
         }
     }
 
@@ -49,49 +49,53 @@ impl SharedLogins {
     }
 
     pub fn get(&self, session: u32) -> Option<Proof> {
-        self.table().proofs.get(session as usize).copied().flatten()
+        self.table()
+            .entries
+            .get(session as usize)
+            .copied()
+            .flatten()
     }
 
     /// Records a login verified on this node, and queues it for the peers.
-    pub fn note(&self, proof: Proof) {
+    pub fn note(&self, entry: Proof) {
         let mut table = self.table();
-        if self.put(&mut table, proof) {
-            table.news.push(proof.session);
-            self.has_news.store(true, Ordering::Release);
+        if self.put(&mut table, entry) {
+            table.unsent.push(entry.session);
+            self.has_unsent.store(true, Ordering::Release);
         }
     }
 
     /// Records a login verified by a peer.
-    pub fn handle(&self, proof: Proof) {
-        self.put(&mut self.table(), proof);
+    pub fn handle(&self, entry: Proof) {
+        self.put(&mut self.table(), entry);
     }
 
     /// Returns whether the entry changed.
-    fn put(&self, table: &mut Table, proof: Proof) -> bool {
-        let Some(kept) = table.proofs.get_mut(proof.session as usize) else {
+    fn put(&self, table: &mut Table, entry: Proof) -> bool {
+        let Some(slot) = table.entries.get_mut(entry.session as usize) else {
             return false;
         };
-        let is_new = kept.is_none_or(|kept| kept.mac != proof.mac || kept.network != proof.network);
-        *kept = Some(proof);
+        let is_new = slot.is_none_or(|slot| slot.mac != entry.mac || slot.network != entry.network);
+        *slot = Some(entry);
         is_new
     }
 
     /// Takes the entries not yet sent to the peers. Takes no lock if there are none.
     #[inline]
     pub fn take_news(&self) -> Vec<Proof> {
-        if !self.has_news.load(Ordering::Acquire) {
+        if !self.has_unsent.load(Ordering::Acquire) {
             return Vec::new();
         }
-        self.has_news.store(false, Ordering::Relaxed);
+        self.has_unsent.store(false, Ordering::Relaxed);
         let mut table = self.table();
-        let news = std::mem::take(&mut table.news);
-        let proofs = news.iter().filter_map(|at| table.proofs[*at as usize]);
-        proofs.collect()
+        let unsent = std::mem::take(&mut table.unsent);
+        let entries = unsent.iter().filter_map(|at| table.entries[*at as usize]);
+        entries.collect()
     }
 
     /// All entries, for a peer that has just connected.
     pub fn all(&self) -> Vec<Proof> {
-        self.table().proofs.iter().flatten().copied().collect()
+        self.table().entries.iter().flatten().copied().collect()
     }
 }
 
@@ -102,28 +106,28 @@ mod tests {
     #[test]
     fn verified_login_is_replicated_once() {
         let (one, two) = (SharedLogins::new(3), SharedLogins::new(3));
-        let proof = |session, mac| Proof {
+        let entry = |session, mac| Proof {
             session,
             mac: [mac; 32],
             network: 5,
             used_s: 6,
         };
-        one.note(proof(2, 9));
-        one.note(proof(2, 9));
-        one.note(proof(4, 9));
-        let news = one.take_news();
+        one.note(entry(2, 9));
+        one.note(entry(2, 9));
+        one.note(entry(4, 9));
+        let unsent = one.take_news();
         assert_eq!(
-            (news.as_slice(), one.take_news().len()),
-            (&[proof(2, 9)][..], 0)
+            (unsent.as_slice(), one.take_news().len()),
+            (&[entry(2, 9)][..], 0)
         );
-        news.into_iter().for_each(|proof| two.handle(proof));
-        assert_eq!(two.get(2), Some(proof(2, 9)));
+        unsent.into_iter().for_each(|entry| two.handle(entry));
+        assert_eq!(two.get(2), Some(entry(2, 9)));
         assert_eq!(
             (two.get(3), two.get(4), two.take_news().len()),
             (None, None, 0)
         );
-        one.note(proof(2, 8));
-        assert_eq!(one.take_news(), [proof(2, 8)]);
-        assert_eq!(one.all(), [proof(2, 8)]);
+        one.note(entry(2, 8));
+        assert_eq!(one.take_news(), [entry(2, 8)]);
+        assert_eq!(one.all(), [entry(2, 8)]);
     }
 }

@@ -11,7 +11,7 @@ use std::sync::{Mutex, MutexGuard};
 
 /// A page of the engine's state after a batch.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct SummedPage {
+pub struct PageChecksum {
     /// Index of the batch.
     pub index: u64,
     pub place: PagePlace,
@@ -23,13 +23,13 @@ struct Request {
     place: PagePlace,
     /// Number of pages still to be checksummed.
     wanted: usize,
-    done: Vec<SummedPage>,
+    done: Vec<PageChecksum>,
 }
 
 /// The scrub's pending request for page checksums, and the engine's results.
 #[derive(Debug, Default)]
 pub struct StatePages {
-    is_asked: AtomicBool,
+    is_requested: AtomicBool,
     request: Mutex<Request>,
 }
 
@@ -45,31 +45,31 @@ impl StatePages {
         // The engine must not allocate.
         request.done.reserve(wanted);
         (request.place, request.wanted) = (place, wanted);
-        self.is_asked.store(true, Ordering::Release);
+        self.is_requested.store(true, Ordering::Release);
     }
 
     /// The requested pages, once all are ready.
-    pub fn take(&self) -> Option<Vec<SummedPage>> {
-        let is_ready = !self.is_asked.load(Ordering::Acquire);
+    pub fn take(&self) -> Option<Vec<PageChecksum>> {
+        let is_ready = !self.is_requested.load(Ordering::Acquire);
         is_ready.then(|| std::mem::take(&mut self.lock().done))
     }
 
     /// Checksums one page, if any is requested. Only the engine calls this.
     #[inline(always)]
-    pub fn answer(&self, machine: &StateMachine) {
-        if self.is_asked.load(Ordering::Acquire) {
-            self.answer_one(machine);
+    pub fn serve(&self, machine: &StateMachine) {
+        if self.is_requested.load(Ordering::Acquire) {
+            self.serve_one(machine);
         }
     }
 
     #[cold]
-    fn answer_one(&self, machine: &StateMachine) {
+    fn serve_one(&self, machine: &StateMachine) {
         let Ok(mut request) = self.request.try_lock() else {
             return;
         };
         let place = request.place;
         let page = machine.page(place);
-        request.done.push(SummedPage {
+        request.done.push(PageChecksum {
             index: machine.last_index().0,
             place,
             page,
@@ -77,7 +77,7 @@ impl StatePages {
         request.place = page.next;
         request.wanted = request.wanted.saturating_sub(1);
         if request.wanted == 0 || page.next == PagePlace::default() {
-            self.is_asked.store(false, Ordering::Release);
+            self.is_requested.store(false, Ordering::Release);
         }
     }
 }

@@ -15,13 +15,13 @@ const RETRY: Duration = Duration::from_secs(1);
 /// soon. It runs until all agents have stopped, because a stopping writer may still need the next
 /// segment.
 #[derive(Debug)]
-pub struct SegmentHelper<S: Storage> {
+pub struct SegmentWorker<S: Storage> {
     preparer: SegmentPreparer<S>,
     nice: Option<i32>,
     tried_ns: u64,
 }
 
-impl<S: Storage> SegmentHelper<S> {
+impl<S: Storage> SegmentWorker<S> {
     /// `nice` should equal that of the thread that would wait for segments.
     pub fn new(preparer: SegmentPreparer<S>, nice: Option<i32>) -> Self {
         Self {
@@ -32,7 +32,7 @@ impl<S: Storage> SegmentHelper<S> {
     }
 }
 
-impl<S: Storage> Helper for SegmentHelper<S>
+impl<S: Storage> Helper for SegmentWorker<S>
 where
     SegmentPreparer<S>: Send,
 {

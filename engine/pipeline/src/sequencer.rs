@@ -20,7 +20,7 @@ use lockstep_runtime::ring::Consumer;
 use std::sync::Arc;
 
 /// Most records taken from one ring before moving to the next.
-const TURN_RECORDS: u32 = 32;
+const RING_BUDGET: u32 = 32;
 
 /// Limit on unapplied batches when an idle leader adds an empty one for an overdue deadline. A new
 /// order waits behind all of them. Two are enough to keep the engine busy.
@@ -50,7 +50,7 @@ pub trait BatchLog: Send {
     /// Drops the open batch.
     fn erase(&mut self);
     /// Releases the log to other writers when this node stops leading.
-    fn rest(&mut self);
+    fn release(&mut self);
     /// Continues the log, which must end at `end`.
     fn resume_at(&mut self, end: LogEnd) -> LogTail;
 }
@@ -66,7 +66,7 @@ pub struct LogTail {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct BatchBounds {
+pub struct BatchLimits {
     pub records_max: u32,
     pub bytes_max: usize,
 }
@@ -78,7 +78,7 @@ struct SequencerCounters {
     log_full: Counter,
     malformed: Counter,
     outdated: Counter,
-    leaps: Counter,
+    clock_steps: Counter,
     steps_back: Counter,
 }
 
@@ -87,11 +87,11 @@ pub struct Sequencer<L, C> {
     log: L,
     clock: BatchClock<C>,
     inputs: Vec<Consumer>,
-    turn: usize,
+    next_ring: usize,
     /// The term in which this node leads, if it does.
     term: Option<Term>,
     tail: LogTail,
-    bounds: BatchBounds,
+    limits: BatchLimits,
     status: Arc<Status>,
     counters: SequencerCounters,
 }
@@ -101,7 +101,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         log: L,
         clock: BatchClock<C>,
         inputs: Vec<Consumer>,
-        bounds: BatchBounds,
+        limits: BatchLimits,
         status: Arc<Status>,
         counters: &Counters,
     ) -> Self {
@@ -109,10 +109,10 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
             log,
             clock,
             inputs,
-            turn: 0,
+            next_ring: 0,
             term: None,
             tail: LogTail::default(),
-            bounds,
+            limits,
             status,
             counters: SequencerCounters {
                 batches: counters.counter(CounterId::Batches),
@@ -120,7 +120,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
                 log_full: counters.counter(CounterId::LogBufferFull),
                 malformed: counters.counter(CounterId::RecordsMalformed),
                 outdated: counters.counter(CounterId::RecordsOutdated),
-                leaps: counters.counter(CounterId::ClockLeaps),
+                clock_steps: counters.counter(CounterId::ClockLeaps),
                 steps_back: counters.counter(CounterId::ClockStepsBack),
             },
         }
@@ -135,10 +135,10 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
     }
 
     /// Stops leading.
-    pub fn rest(&mut self) {
+    pub fn release(&mut self) {
         self.term = None;
         self.status.set_leading(None);
-        self.log.rest();
+        self.log.release();
     }
 
     /// Drops the waiting records while this node does not lead. Returns how many there were.
@@ -161,7 +161,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         if !deadline_due && !self.has_input() {
             return Ok(0);
         }
-        if !self.log.begin(self.bounds.bytes_max) {
+        if !self.log.begin(self.limits.bytes_max) {
             self.counters.log_full.add(1);
             return Ok(0);
         }
@@ -189,12 +189,12 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
 
     /// Seals a batch with a single record from consensus. Returns false while the log buffer is
     /// full.
-    fn seal_ordered(&mut self, kind: BatchKind, record: &[u8], now: Now) -> Result<bool, Fatal> {
+    fn seal_record(&mut self, kind: BatchKind, record: &[u8], now: Now) -> Result<bool, Fatal> {
         if !self.log.begin(record.len()) {
             return Ok(false);
         }
-        let has_room = self.log.push(record);
-        debug_assert!(has_room, "the batch was opened with the record's length");
+        let fits = self.log.push(record);
+        debug_assert!(fits, "the batch was opened with the record's length");
         self.seal(kind, 1, now)?;
         Ok(true)
     }
@@ -220,10 +220,10 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
         let mut records = 0;
         let mut idle_inputs = 0;
         while idle_inputs < self.inputs.len() {
-            let input = &mut self.inputs[self.turn];
-            let mut turn_records = 0;
-            while turn_records < TURN_RECORDS {
-                if records == self.bounds.records_max {
+            let input = &mut self.inputs[self.next_ring];
+            let mut ring_records = 0;
+            while ring_records < RING_BUDGET {
+                if records == self.limits.records_max {
                     return records;
                 }
                 let Some(frame) = input.peek() else { break };
@@ -237,30 +237,30 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
                             return records;
                         }
                         records += 1;
-                        turn_records += 1;
+                        ring_records += 1;
                     }
                     Ok(_) | Err(_) => self.counters.malformed.add(1),
                 }
                 input.advance();
             }
-            idle_inputs = if turn_records == 0 {
+            idle_inputs = if ring_records == 0 {
                 idle_inputs + 1
             } else {
                 0
             };
-            self.turn = (self.turn + 1) % self.inputs.len();
+            self.next_ring = (self.next_ring + 1) % self.inputs.len();
         }
         records
     }
 
     fn seal(&mut self, kind: BatchKind, records: u32, now: Now) -> Result<(), Fatal> {
-        let timestamp = self.clock.stamp(now.monotonic_ns).map_err(|leap| {
-            self.counters.leaps.add(1);
+        let timestamp = self.clock.stamp(now.monotonic_ns).map_err(|step| {
+            self.counters.clock_steps.add(1);
             let what = format!(
                 "the wall clock was stepped {} by a total of {} ms while the node ran; the limit is {} ms. Fix time \
                  synchronisation (`timedatectl`, `chronyc tracking`) and restart",
-                if leap.by_ns < 0 { "back" } else { "forward" },
-                leap.by_ns.unsigned_abs() / 1_000_000,
+                if step.by_ns < 0 { "back" } else { "forward" },
+                step.by_ns.unsigned_abs() / 1_000_000,
                 LEAP_NS_MAX / 1_000_000
             );
             Fatal::new(ExitCode::Clock, what)
@@ -319,7 +319,7 @@ impl<L: BatchLog, C: WallClock> SequencerAgent<L, C> {
 
     #[cold]
     fn follow(&mut self) {
-        self.sequencer.rest();
+        self.sequencer.release();
         let (decision, lead) = self.leadership.decision();
         if let Some(lead) = &lead {
             debug_assert!(lead.begins_with.begins_term());
@@ -348,7 +348,7 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
         }
         if let Some(kind) = self.begins_with {
             let is_sealed = match &self.first_record {
-                Some(record) => self.sequencer.seal_ordered(kind, record, now)?,
+                Some(record) => self.sequencer.seal_record(kind, record, now)?,
                 None => self.sequencer.seal_empty(kind, now)?,
             };
             if is_sealed {
@@ -356,12 +356,12 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
             }
             return Ok(1);
         }
-        if let Some(record) = self.leadership.take_order() {
+        if let Some(record) = self.leadership.take_proposal() {
             if !self
                 .sequencer
-                .seal_ordered(BatchKind::Membership, &record, now)?
+                .seal_record(BatchKind::Membership, &record, now)?
             {
-                self.leadership.order(record);
+                self.leadership.propose(record);
             }
             return Ok(1);
         }
@@ -373,7 +373,7 @@ impl<L: BatchLog, C: WallClock> Agent for SequencerAgent<L, C> {
         // A cluster node first transfers leadership, which needs this agent.
         let has_all = self.begins_with.is_none()
             && !self.sequencer.has_input()
-            && !self.leadership.is_of_group();
+            && !self.leadership.is_clustered();
         Ok(self.decision != 0 && (!leads || has_all))
     }
 
@@ -395,9 +395,9 @@ mod tests {
         /// Runs when the sequencer releases the log.
         interruption: Option<Box<dyn FnOnce() + Send>>,
         full: bool,
-        is_resting: bool,
+        is_released: bool,
         open: Vec<u32>,
-        room: usize,
+        capacity: usize,
         /// The sealed batches: the sessions of their records, and their seals.
         sealed: Vec<(Vec<u32>, BatchSeal)>,
     }
@@ -407,15 +407,15 @@ mod tests {
     impl BatchLog for FakeLog {
         fn begin(&mut self, body_max: usize) -> bool {
             let mut shared = self.0.lock().unwrap();
-            shared.room = body_max;
+            shared.capacity = body_max;
             !shared.full
         }
         fn push(&mut self, record: &[u8]) -> bool {
             let mut shared = self.0.lock().unwrap();
-            if record.len() > shared.room {
+            if record.len() > shared.capacity {
                 return false;
             }
-            shared.room -= record.len();
+            shared.capacity -= record.len();
             let session = Record::parse(record).unwrap().0.header().source.session.0;
             shared.open.push(session);
             true
@@ -425,15 +425,15 @@ mod tests {
             let records = std::mem::take(&mut shared.open);
             shared.sealed.push((records, *seal));
         }
-        fn rest(&mut self) {
+        fn release(&mut self) {
             let mut shared = self.0.lock().unwrap();
-            shared.is_resting = true;
+            shared.is_released = true;
             if let Some(interrupt) = shared.interruption.take() {
                 interrupt();
             }
         }
         fn resume_at(&mut self, end: LogEnd) -> LogTail {
-            self.0.lock().unwrap().is_resting = false;
+            self.0.lock().unwrap().is_released = false;
             LogTail {
                 next_index: LogIndex(end.index.0 + 1),
                 next_sequence: Sequence(end.position),
@@ -456,17 +456,17 @@ mod tests {
         }
     }
 
-    struct Bed {
+    struct Harness {
         sequencer: Sequencer<FakeLog, FixedClock>,
         rings: Vec<Producer>,
         shared: Arc<Mutex<Shared>>,
         status: Arc<Status>,
-        _folder: tempfile::TempDir,
+        _directory: tempfile::TempDir,
     }
 
-    fn bed(rings: usize, bounds: BatchBounds) -> Bed {
-        let folder = tempfile::tempdir().unwrap();
-        let counters = Counters::create(&folder.path().join("c")).unwrap();
+    fn harness(rings: usize, limits: BatchLimits) -> Harness {
+        let directory = tempfile::tempdir().unwrap();
+        let counters = Counters::create(&directory.path().join("c")).unwrap();
         let (producers, consumers): (Vec<_>, Vec<_>) = (0..rings)
             .map(|_| {
                 let (p, mut c) = ring::create(64 << 10, 1).unwrap();
@@ -479,17 +479,17 @@ mod tests {
             FakeLog(Arc::clone(&shared)),
             BatchClock::new(FixedClock, Timestamp(7)),
             consumers,
-            bounds,
+            limits,
             Arc::clone(&status),
             &counters,
         );
         sequencer.lead(&lead(2, 4, 100));
-        Bed {
+        Harness {
             sequencer,
             rings: producers,
             shared,
             status,
-            _folder: folder,
+            _directory: directory,
         }
     }
 
@@ -506,7 +506,7 @@ mod tests {
         }
     }
 
-    const WIDE: BatchBounds = BatchBounds {
+    const WIDE: BatchLimits = BatchLimits {
         records_max: 1000,
         bytes_max: 60_000,
     };
@@ -534,27 +534,27 @@ mod tests {
 
     #[test]
     fn reads_rings_round_robin_with_contiguous_numbers() {
-        let mut bed = bed(2, WIDE);
-        push(&mut bed.rings[0], 1, 100);
-        push(&mut bed.rings[1], 2, 40);
-        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 140);
+        let mut harness = harness(2, WIDE);
+        push(&mut harness.rings[0], 1, 100);
+        push(&mut harness.rings[1], 2, 40);
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 140);
         assert_eq!(
-            bed.sequencer.do_work(NOW).unwrap(),
+            harness.sequencer.do_work(NOW).unwrap(),
             0,
             "an idle sequencer seals nothing"
         );
-        push(&mut bed.rings[1], 2, 1);
-        bed.sequencer.do_work(NOW).unwrap();
-        let shared = bed.shared.lock().unwrap();
+        push(&mut harness.rings[1], 2, 1);
+        harness.sequencer.do_work(NOW).unwrap();
+        let shared = harness.shared.lock().unwrap();
         let (records, seal) = &shared.sealed[0];
         assert_eq!(records.len(), 140);
-        let turn = TURN_RECORDS as usize;
+        let budget = RING_BUDGET as usize;
         assert!(
-            records[..turn].iter().all(|s| *s == 1),
+            records[..budget].iter().all(|s| *s == 1),
             "the first ring's budget"
         );
         assert!(
-            records[turn..2 * turn].iter().all(|s| *s == 2),
+            records[budget..2 * budget].iter().all(|s| *s == 2),
             "then the second ring's"
         );
         assert_eq!(
@@ -568,28 +568,28 @@ mod tests {
 
     #[test]
     fn splits_input_at_batch_limits() {
-        let mut bed = bed(
+        let mut harness = harness(
             1,
-            BatchBounds {
+            BatchLimits {
                 records_max: 10,
                 bytes_max: 60_000,
             },
         );
-        push(&mut bed.rings[0], 1, 25);
+        push(&mut harness.rings[0], 1, 25);
         for expected in [10, 10, 5, 0] {
-            assert_eq!(bed.sequencer.do_work(NOW).unwrap(), expected);
+            assert_eq!(harness.sequencer.do_work(NOW).unwrap(), expected);
         }
-        let mut bed = self::bed(
+        let mut harness = self::harness(
             1,
-            BatchBounds {
+            BatchLimits {
                 records_max: 1000,
                 bytes_max: 100,
             },
         );
-        push(&mut bed.rings[0], 1, 7);
+        push(&mut harness.rings[0], 1, 7);
         for expected in [3, 3, 1] {
             assert_eq!(
-                bed.sequencer.do_work(NOW).unwrap(),
+                harness.sequencer.do_work(NOW).unwrap(),
                 expected,
                 "3 records of 32 bytes fit 100"
             );
@@ -598,43 +598,44 @@ mod tests {
 
     #[test]
     fn full_log_leaves_input_in_ring() {
-        let mut bed = bed(1, WIDE);
-        push(&mut bed.rings[0], 1, 3);
-        bed.shared.lock().unwrap().full = true;
-        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 0);
-        bed.shared.lock().unwrap().full = false;
-        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 3);
+        let mut harness = harness(1, WIDE);
+        push(&mut harness.rings[0], 1, 3);
+        harness.shared.lock().unwrap().full = true;
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 0);
+        harness.shared.lock().unwrap().full = false;
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 3);
     }
 
     #[test]
     fn drops_malformed_records() {
-        let mut bed = bed(1, WIDE);
-        assert!(bed.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
-        push(&mut bed.rings[0], 1, 1);
-        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 1);
-        assert_eq!(bed.sequencer.counters.malformed.get(), 1);
-        assert!(bed.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
-        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 0);
+        let mut harness = harness(1, WIDE);
+        assert!(harness.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
+        push(&mut harness.rings[0], 1, 1);
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 1);
+        assert_eq!(harness.sequencer.counters.malformed.get(), 1);
+        assert!(harness.rings[0].push(2, b"garbage!garbage!garbage!garbage!"));
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 0);
         assert!(
-            !bed.sequencer.has_input(),
+            !harness.sequencer.has_input(),
             "a lone malformed record is dropped too"
         );
-        assert_eq!(bed.shared.lock().unwrap().sealed.len(), 1);
+        assert_eq!(harness.shared.lock().unwrap().sealed.len(), 1);
     }
 
     /// An empty batch of an idle leader lets the state machine handle its deadlines.
     #[test]
     fn a_due_deadline_seals_an_empty_batch() {
-        let mut bed = bed(1, WIDE);
+        let mut harness = harness(1, WIDE);
         let set = |at| {
-            bed.status
+            harness
+                .status
                 .set_applied(AppliedDigest::default(), Sequence(0), Some(Timestamp(at)))
         };
         set(2_000);
-        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 0);
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 0);
         set(999);
-        assert_eq!(bed.sequencer.do_work(NOW).unwrap(), 1);
-        let shared = bed.shared.lock().unwrap();
+        assert_eq!(harness.sequencer.do_work(NOW).unwrap(), 1);
+        let shared = harness.shared.lock().unwrap();
         assert!(shared.sealed[0].0.is_empty());
         assert_eq!(shared.sealed[0].1.first_sequence.0, 100);
     }
@@ -644,18 +645,18 @@ mod tests {
     /// order waited until the engine had applied them.
     #[test]
     fn an_idle_leader_does_not_run_ahead_of_the_engine() {
-        let mut bed = bed(1, WIDE);
+        let mut harness = harness(1, WIDE);
         let set = |index, at| {
             let applied = AppliedDigest {
                 index: LogIndex(index),
                 ..AppliedDigest::default()
             };
             let at = Some(Timestamp(at));
-            bed.status.set_applied(applied, Sequence(0), at);
+            harness.status.set_applied(applied, Sequence(0), at);
         };
         let mut sealed = |cycles| {
-            (0..cycles).for_each(|_| _ = bed.sequencer.do_work(NOW).unwrap());
-            bed.shared.lock().unwrap().sealed.len()
+            (0..cycles).for_each(|_| _ = harness.sequencer.do_work(NOW).unwrap());
+            harness.shared.lock().unwrap().sealed.len()
         };
         // The last batch has the index 4, and the timestamp 7.
         set(4, 7);
@@ -670,13 +671,13 @@ mod tests {
     /// later. It then sequenced orders that clients had abandoned.
     #[test]
     fn new_term_drops_stale_records_and_resumes_at_log_end() {
-        let Bed {
+        let Harness {
             sequencer,
             mut rings,
             shared,
             status,
-            _folder,
-        } = bed(1, WIDE);
+            _directory,
+        } = harness(1, WIDE);
         let leadership = Arc::new(Leadership::default());
         let mut agent = SequencerAgent::new(sequencer, Arc::clone(&leadership));
         let mut step = || agent.do_work(NOW).unwrap();
@@ -689,7 +690,7 @@ mod tests {
         push(&mut rings[0], 1, 4);
         leadership.decide(None);
         assert_eq!(step(), 4, "dropped");
-        assert!(leadership.is_followed() && shared.lock().unwrap().is_resting);
+        assert!(leadership.is_followed() && shared.lock().unwrap().is_released);
         assert_eq!((status.leading(), status.term_tag()), (None, 0));
 
         // Order entry writes with the old term, before and after the next term begins.
@@ -724,16 +725,16 @@ mod tests {
     /// wrote at the old log end, and aborted.
     #[test]
     fn concurrent_decision_is_applied_once() {
-        let bed = bed(1, WIDE);
+        let harness = harness(1, WIDE);
         let leadership = Arc::new(Leadership::default());
         let consensus = Arc::clone(&leadership);
-        bed.shared.lock().unwrap().interruption =
+        harness.shared.lock().unwrap().interruption =
             Some(Box::new(move || consensus.decide(Some(lead(2, 4, 100)))));
-        let mut agent = SequencerAgent::new(bed.sequencer, Arc::clone(&leadership));
+        let mut agent = SequencerAgent::new(harness.sequencer, Arc::clone(&leadership));
         leadership.decide(None);
         (0..3).for_each(|_| _ = agent.do_work(NOW).unwrap());
         assert!(leadership.is_followed());
-        let shared = bed.shared.lock().unwrap();
+        let shared = harness.shared.lock().unwrap();
         let indices = shared.sealed.iter().map(|(_, seal)| seal.index.0);
         assert!(indices.eq([5]), "the term begins once");
     }

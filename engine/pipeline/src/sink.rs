@@ -6,7 +6,7 @@
 
 use crate::egress::{self, MESSAGE_HEADER, TAG_CONTROL, TAG_MESSAGE};
 use crate::poison::mark;
-use crate::questions::RecordResultSender;
+use crate::queries::RecordResultSender;
 use crate::status::Status;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence};

@@ -2,7 +2,7 @@
 
 use crate::addresses::Addresses;
 use crate::audit::PendingAudit;
-use crate::succession::Succession;
+use crate::leader_history::LeaderHistory;
 use lockstep_net::Waker;
 use lockstep_record::{LogIndex, Sequence, Term, Timestamp};
 use lockstep_runtime::clock;
@@ -51,7 +51,7 @@ pub struct Status {
     /// Cluster only: the known leader; 0 = none.
     leader: AtomicU64,
     /// Cluster only: the history of previous leaders.
-    pub succession: Succession,
+    pub leader_history: LeaderHistory,
     /// Cluster only: the addresses of the nodes.
     pub addresses: Addresses,
     /// Cluster only: the audit entry for an accepted data loss, until it is in the log.
@@ -82,7 +82,7 @@ pub struct Status {
     /// Cluster only: wakes the consensus thread if it is parked.
     consensus_waker: OnceLock<Waker>,
     /// Wakes the order entry thread if it is parked.
-    gateway_waker: OnceLock<Waker>,
+    order_entry_waker: OnceLock<Waker>,
 }
 
 impl Status {
@@ -100,7 +100,7 @@ impl Status {
             leading_term: AtomicU64::new(0),
             logins_settled: AtomicBool::new(false),
             leader: AtomicU64::new(0),
-            succession: Succession::default(),
+            leader_history: LeaderHistory::default(),
             addresses: Addresses::default(),
             audit: PendingAudit::default(),
             disk_is_full: AtomicBool::new(false),
@@ -115,7 +115,7 @@ impl Status {
             held_index: AtomicU64::new(0),
             may_apply_held: AtomicBool::new(false),
             consensus_waker: OnceLock::new(),
-            gateway_waker: OnceLock::new(),
+            order_entry_waker: OnceLock::new(),
         }
     }
 
@@ -133,8 +133,8 @@ impl Status {
     }
 
     /// Call this once, before any thread runs.
-    pub fn set_gateway_waker(&self, waker: Waker) {
-        let _ = self.gateway_waker.set(waker);
+    pub fn set_order_entry_waker(&self, waker: Waker) {
+        let _ = self.order_entry_waker.set(waker);
     }
 
     /// Only the engine calls this.
@@ -178,9 +178,9 @@ impl Status {
 
     /// Only cluster consensus calls this. `term` is the leader's term; 0 if there is no leader.
     pub fn set_leader(&self, node: u64, term: u64) {
-        if self.leader() != node || self.succession.leader_term() != term {
+        if self.leader() != node || self.leader_history.leader_term() != term {
             self.leader.store(node, Ordering::Relaxed);
-            self.succession.set_leader_term(term);
+            self.leader_history.set_leader_term(term);
         }
     }
 
@@ -243,7 +243,7 @@ impl Status {
     /// Only the control thread of a cluster node calls this: the node accepts logins in `term`.
     pub fn set_serving(&self, term: Term) {
         self.serving_term.store(term.0, Ordering::Release);
-        if let Some(waker) = self.gateway_waker.get() {
+        if let Some(waker) = self.order_entry_waker.get() {
             waker.wake();
         }
     }

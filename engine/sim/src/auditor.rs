@@ -16,7 +16,7 @@ use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_journal::{BatchView, LogTail};
-use lockstep_pipeline::poison::{LeftOut, Skip, mark, read_skips};
+use lockstep_pipeline::poison::{Exclusions, Skip, mark, read_skips};
 use lockstep_pipeline::status::AppliedDigest;
 use lockstep_record::Record;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
@@ -234,7 +234,7 @@ impl Auditor {
             verify: true,
         };
         let skips = read_skips(&journal).map_err(|e| failed(&e))?;
-        self.replayer.leave_out(LeftOut {
+        self.replayer.leave_out(Exclusions {
             skips: skips.clone(),
             poison: None,
         });
@@ -503,7 +503,7 @@ fn waits(batch: &BatchView<'_>, skips: &[Skip]) -> bool {
     let (mut rest, mut sequence) = (batch.body(), batch.header.first_sequence);
     while let Ok((record, after)) = Record::parse(rest) {
         let is_skipped = || skips.iter().any(|skip| skip.sequence == sequence);
-        if mark::is_planted(&record) && !is_skipped() {
+        if mark::is_injected(&record) && !is_skipped() {
             return true;
         }
         (rest, sequence) = (after, sequence + 1);

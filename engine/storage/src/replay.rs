@@ -7,7 +7,7 @@
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::{BatchHeader, BatchView};
 use lockstep_pipeline::engine::{apply_fatal, batch_info};
-use lockstep_pipeline::poison::{Body, LeftOut, mark, without};
+use lockstep_pipeline::poison::{Body, Exclusions, apply_skips, mark};
 use lockstep_record::event::EventSink;
 use lockstep_record::{BatchInfo, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -46,7 +46,7 @@ pub struct Replayer {
     is_of_group: bool,
     /// The last digest that was compared was another one.
     difference: Option<Difference>,
-    left_out: LeftOut,
+    left_out: Exclusions,
     /// The first record from here on that is left out; `u64::MAX` = none.
     next_left_out: u64,
 }
@@ -62,19 +62,19 @@ impl Replayer {
             digests_too_old: 0,
             is_of_group: false,
             difference: None,
-            left_out: LeftOut::default(),
+            left_out: Exclusions::default(),
             next_left_out: u64::MAX,
         }
     }
 
     /// Leaves out what an operator has taken out of the log, and ends before a record that would abort this process.
-    pub fn without(mut self, left_out: LeftOut) -> Self {
+    pub fn without(mut self, left_out: Exclusions) -> Self {
         self.leave_out(left_out);
         self
     }
 
     /// The same for the records that follow.
-    pub fn leave_out(&mut self, left_out: LeftOut) {
+    pub fn leave_out(&mut self, left_out: Exclusions) {
         self.next_left_out = left_out.next_from(self.machine.last_sequence().0 + 1);
         self.left_out = left_out;
     }
@@ -155,7 +155,7 @@ impl Replayer {
         }
         self.next_left_out = self.left_out.next_from(header.next_sequence());
         let first = Sequence(header.first_sequence);
-        without(batch.body(), first, &self.left_out.skips).map_err(|e| {
+        apply_skips(batch.body(), first, &self.left_out.skips).map_err(|e| {
             let what = format!("batch {}: {e}", header.index);
             Fatal::new(ExitCode::JournalDamaged, what)
         })

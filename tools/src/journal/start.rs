@@ -6,7 +6,7 @@ use super::replay::Extent;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::LogTail;
 use lockstep_journal::snapshot::{SnapshotFacts, SnapshotFile};
-use lockstep_pipeline::poison::LeftOut;
+use lockstep_pipeline::poison::Exclusions;
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
 use lockstep_storage::replay::Replayer;
@@ -22,7 +22,7 @@ pub struct Begin {
 pub fn begin(opened: &Opened, extent: &Extent) -> Result<Begin, Failure> {
     let begin = begin_at(opened, extent)?;
     Ok(Begin {
-        replayer: begin.replayer.without(LeftOut::read(&opened.storage)?),
+        replayer: begin.replayer.without(Exclusions::read(&opened.storage)?),
         ..begin
     })
 }

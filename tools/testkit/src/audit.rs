@@ -10,7 +10,7 @@ use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
-use lockstep_pipeline::poison::LeftOut;
+use lockstep_pipeline::poison::Exclusions;
 use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Price, SessionId, Side};
 use lockstep_storage::replay::Replayer;
@@ -82,7 +82,7 @@ pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, AuditError> 
     let failed = |error: &dyn std::fmt::Display| AuditError::Replay(error.to_string());
     let storage = DirectStorage::open(journal).map_err(|e| failed(&e))?;
     let meta = read_meta(&storage).map_err(|e| failed(&e))?;
-    let left_out = LeftOut::read(&storage).map_err(|e| failed(&e))?;
+    let left_out = Exclusions::read(&storage).map_err(|e| failed(&e))?;
     let machine = StateMachine::new(Capacity::default());
     let mut replayer = Replayer::new(machine).without(left_out);
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);

@@ -10,7 +10,7 @@ use lockstep_api::config::Config;
 use lockstep_cluster::GroupQueries;
 use lockstep_order_entry::passwords::Passwords;
 use lockstep_pipeline::audit::AuditEntry;
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::event_log::Bucket;
 use lockstep_runtime::platform::SharedPlatform;

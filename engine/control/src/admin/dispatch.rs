@@ -13,8 +13,7 @@ use lockstep_api::config;
 use lockstep_api::config::AcknowledgePolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_order_entry::credentials;
-use lockstep_pipeline::questions;
-
+use lockstep_pipeline::queries;
 use lockstep_runtime::{counters, event_log};
 use lockstep_storage::snapshot::SnapshotRequest;
 use lockstep_wire::soup::User;
@@ -321,7 +320,7 @@ impl CommandContext {
 /// A record and its result, as the operator sees them.
 fn applied(
     record: &[u8],
-    result: Option<questions::RecordResult>,
+    result: Option<queries::RecordResult>,
     reason: Option<String>,
 ) -> Applied {
     Applied {

@@ -4,7 +4,7 @@ use super::views;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_api::proposals::Known;
 use lockstep_core::{Limits, StateMachine};
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command::{DefineFirm, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule};
 use lockstep_runtime::task::at_once;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -20,7 +20,7 @@ use lockstep_api::config::{DayConfig, definition};
 use lockstep_core::{
     Feature, GUARDS_MAX, Guard, Guarded, Guards, MEMBERS_MAX, Member, StateMachine, WITH_THE_DAY,
 };
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, PartTag, Timestamp};

@@ -26,9 +26,9 @@ impl CommandContext {
                 watch.served_term = served.0;
             }
         }
-        let leader_term = self.status.succession.leader_term();
+        let leader_term = self.status.leader_history.leader_term();
         if serves || (leader_term != 0 && leader_term == watch.served_term) {
-            self.status.succession.set_served(now_ns);
+            self.status.leader_history.set_served(now_ns);
         }
         self.status.set_disk_full(self.space.is_nearly_full());
         if is_due && serves {

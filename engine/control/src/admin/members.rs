@@ -10,7 +10,7 @@ use lockstep_api::config::definition::record;
 use lockstep_api::proposals::OPERATOR;
 use lockstep_cluster::{BuildVersion, members, reports};
 use lockstep_core::{Feature, MEMBERS_MAX, Member, REGISTRY, StateMachine};
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_raft::{Membership, NodeId};
 use lockstep_record::command::ReportMember;
 

@@ -1,7 +1,7 @@
 //! Sends the operator's records to the log, and waits for the result of each.
 
 use lockstep_api::config::definition::signed;
-use lockstep_pipeline::questions::{RecordResult, RecordResultReceiver};
+use lockstep_pipeline::queries::{RecordResult, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::ring::Producer;
@@ -166,7 +166,7 @@ fn report(result: &RecordResult) {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_pipeline::questions;
+    use lockstep_pipeline::queries;
     use lockstep_pipeline::status::AppliedDigest;
     use lockstep_record::command::DayClose;
     use lockstep_record::event::{Control, Refusal};
@@ -181,7 +181,7 @@ mod tests {
         const RECORDS: usize = 1_000;
         let (ring, mut out) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();
         let mut out = out.remove(0);
-        let (mut sender, results, _) = questions::create().unwrap();
+        let (mut sender, results, _) = queries::create().unwrap();
         let steps = Steps::default();
         let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
         let mut submitter = Submitter::new(ring, results, Arc::default(), steps.clone(), status);

@@ -67,7 +67,7 @@ impl CommandContext {
             return false;
         }
         let has_new_file = self.read_file_again();
-        let is_start = begun.handover.term.0 < self.status.succession.first_term();
+        let is_start = begun.handover.term.0 < self.status.leader_history.first_term();
         // The others apply the term's first batch meanwhile.
         if !is_start && !self.settle_logins_by_state().await {
             return false;
@@ -78,7 +78,7 @@ impl CommandContext {
         self.take_over_day(&begun, steps.now_ns());
         self.space.begin_term(begun.is_cancel_only);
         let now_ns = self.venue_now_ns();
-        let due = match self.status.succession.follows_outage() {
+        let due = match self.status.leader_history.follows_outage() {
             true => self.schedule.due_at_start(now_ns),
             false => self.schedule.due(now_ns),
         };
@@ -161,7 +161,7 @@ impl CommandContext {
 
     /// Continues the trading day as it was when clients were last served. What fell due since then is due now.
     fn take_over_day(&mut self, begun: &Begun, now_ns: u64) {
-        let unserved_ns = self.status.succession.unserved_ns(now_ns);
+        let unserved_ns = self.status.leader_history.unserved_ns(now_ns);
         let served_until_ns = unserved_ns.map_or(0, |ns| self.venue_now_ns().saturating_sub(ns));
         let day = &begun.day;
         let open_date = day.open.then_some(day.date);

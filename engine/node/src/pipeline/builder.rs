@@ -21,8 +21,8 @@ use lockstep_net::{Limits, Waker};
 use lockstep_order_entry::passwords::Verifier;
 use lockstep_order_entry::{Elsewhere, Gateway, GatewayAgent, GatewayParts, GatewaySetup, Network};
 use lockstep_pipeline::pages::StatePages;
-use lockstep_pipeline::questions::EngineQueries;
-use lockstep_pipeline::questions::{Questions, RecordResultReceiver};
+use lockstep_pipeline::queries::EngineQueries;
+use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
 use lockstep_pipeline::status::Status;
 use lockstep_runtime::agent::{Agent, Stop};
 use lockstep_runtime::counters::Counters;
@@ -68,7 +68,7 @@ pub(super) struct OrderEntryEnds {
 pub(super) struct ControlEnds {
     pub records: ring::Producer,
     pub results: RecordResultReceiver,
-    pub queries: Arc<Questions>,
+    pub queries: Arc<QuerySlot>,
     pub engine_waker: Option<Waker>,
     pub cluster: Option<OperatorRequests>,
     pub bypass: Option<BypassRequests>,
@@ -217,7 +217,7 @@ impl<'a> Builder<'a> {
         };
         let gateway = Gateway::new(gateway, self.counters);
         if let Some(waker) = &ends.waker {
-            self.status.set_gateway_waker(waker.clone());
+            self.status.set_order_entry_waker(waker.clone());
         }
         let setup = GatewaySetup {
             network: parts.network,

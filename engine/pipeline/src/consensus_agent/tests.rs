@@ -1,7 +1,7 @@
 //! A node loses and regains leadership, with a real log buffer between its agents.
 
 use super::*;
-use crate::sequencer::{BatchBounds, Sequencer, SequencerAgent};
+use crate::sequencer::{BatchLimits, Sequencer, SequencerAgent};
 use crate::status::AppliedDigest;
 use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Journal, StartOptions};
@@ -41,8 +41,8 @@ impl Consensus for Scripted {
     }
     fn handle_sequencer_stopped(&mut self) {
         let mut script = self.0.lock().unwrap();
-        let told = script.appended.len();
-        script.stopped_after.push(told);
+        let reported = script.appended.len();
+        script.stopped_after.push(reported);
     }
     fn handle_appended(&mut self, entry: LogEntry) {
         let batch = (entry.term.0, entry.end.index.0);
@@ -89,7 +89,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
     let counters = Counters::create(&memory.path().join("counters")).unwrap();
     let status = Arc::new(Status::new(AppliedDigest::default(), LogIndex(0)));
     let (script, leadership) = (Arc::<Mutex<Script>>::default(), Arc::default());
-    let seat = ConsensusSeat {
+    let parts = ConsensusParts {
         waker: None,
         log: reader,
         buffer,
@@ -99,9 +99,9 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
         begins_with: BatchKind::TermStart,
         commit_index: counters.counter(CounterId::CommitIndex),
     };
-    let mut consensus = seat.take(Scripted(Arc::clone(&script)));
+    let mut consensus = parts.into_agent(Scripted(Arc::clone(&script)));
     let clock = BatchClock::new(FixedClock, Timestamp(0));
-    let bounds = BatchBounds {
+    let limits = BatchLimits {
         records_max: 10,
         bytes_max: 1_000,
     };
@@ -110,7 +110,7 @@ fn sequencer_stops_before_another_writer_gets_the_log() {
         appender,
         clock,
         vec![],
-        bounds,
+        limits,
         status_of_sequencer,
         &counters,
     );

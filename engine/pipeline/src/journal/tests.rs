@@ -14,7 +14,7 @@ const SEGMENT_LENGTH: u64 = 1 << 20;
 const NOW: Now = Now { monotonic_ns: 0 };
 
 /// An empty journal whose log buffer is in `directory`.
-fn journal<S: Storage>(storage: &S, folder: &TempDir) -> Journal<S> {
+fn journal<S: Storage>(storage: &S, directory: &TempDir) -> Journal<S> {
     let options = FormatOptions {
         cluster_id: ClusterId([1; 16]),
         journal_id: JournalId([2; 16]),
@@ -29,7 +29,7 @@ fn journal<S: Storage>(storage: &S, folder: &TempDir) -> Journal<S> {
             allow_volatile: true,
         },
         host: None,
-        log_buffer_path: Some(folder.path().join("buffer")),
+        log_buffer_path: Some(directory.path().join("buffer")),
         ring_length: SEGMENT_LENGTH,
         ring_length_min: SEGMENT_LENGTH,
         from: LogTail::EMPTY,
@@ -66,12 +66,12 @@ fn seal(appender: &mut Appender) {
 /// waited if the quorum needed it.
 #[test]
 fn truncation_does_not_wait_for_write_timer() {
-    let folder = tempfile::tempdir().unwrap();
-    let journal = journal(&MemoryStorage::new(), &folder);
+    let directory = tempfile::tempdir().unwrap();
+    let journal = journal(&MemoryStorage::new(), &directory);
     let buffer = Arc::clone(&journal.buffer);
     let mut follower = buffer.follower().unwrap();
     let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
-    let counters = Counters::create(&folder.path().join("counters")).unwrap();
+    let counters = Counters::create(&directory.path().join("counters")).unwrap();
     let mut agent = agent(&journal, &counters);
     agent.status.set_may_write_late(true);
     let mut preparer = journal.preparer();
@@ -103,11 +103,11 @@ fn truncation_does_not_wait_for_write_timer() {
 fn deferred_writes_meet_deadline_at_every_rate() {
     const MS: u64 = 1_000_000;
     for records in [1, 8, 64] {
-        let folder = tempfile::tempdir().unwrap();
-        let journal = journal(&MemoryStorage::new(), &folder);
+        let directory = tempfile::tempdir().unwrap();
+        let journal = journal(&MemoryStorage::new(), &directory);
         let buffer = Arc::clone(&journal.buffer);
         let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
-        let counters = Counters::create(&folder.path().join("counters")).unwrap();
+        let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let mut agent = agent(&journal, &counters);
         agent.status.set_may_write_late(true);
         let mut preparer = journal.preparer();
@@ -137,13 +137,13 @@ fn deferred_writes_meet_deadline_at_every_rate() {
 /// not ready, and no counter showed it.
 #[test]
 fn segment_stall_is_counted_until_segment_is_ready() {
-    let folder = tempfile::tempdir().unwrap();
-    let storage = DirectStorage::create(&folder.path().join("journal")).unwrap();
-    let journal = journal(&storage, &folder);
+    let directory = tempfile::tempdir().unwrap();
+    let storage = DirectStorage::create(&directory.path().join("journal")).unwrap();
+    let journal = journal(&storage, &directory);
     let buffer = Arc::clone(&journal.buffer);
     let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
     let mut preparer = journal.preparer();
-    let path = folder.path().join("counters");
+    let path = directory.path().join("counters");
     let counters = Counters::create(&path).unwrap();
     let stalls = || read_counter(&path, CounterId::JournalStalls).unwrap();
     let mut agent = agent(&journal, &counters);
@@ -162,12 +162,12 @@ fn segment_stall_is_counted_until_segment_is_ready() {
         let durable = buffer.durable_position();
         assert!(durable.0 <= SEGMENT_LENGTH, "wrote beyond the last segment");
     }
-    let said = agent.awaits();
+    let awaited = agent.awaits();
     assert!(
-        said.ends_with(" bytes to write, 0 writes in flight"),
-        "{said}"
+        awaited.ends_with(" bytes to write, 0 writes in flight"),
+        "{awaited}"
     );
-    assert!(!said.contains(" 0 bytes"), "{said}");
+    assert!(!awaited.contains(" 0 bytes"), "{awaited}");
     while preparer.do_work() > 0 {}
     let waited = stalls();
     while buffer.durable_position() < buffer.published_position() {

@@ -105,7 +105,7 @@ pub fn read_poison<S: Storage>(journal: &S) -> Result<Option<Poison>, StorageErr
 }
 
 /// Removes the file once the record is resolved.
-pub fn forget_poison<S: Storage>(journal: &S) -> Result<(), StorageError> {
+pub fn remove_poison<S: Storage>(journal: &S) -> Result<(), StorageError> {
     remove_file(journal, POISON_NAME)?;
     journal.sync_folder()
 }
@@ -145,7 +145,7 @@ pub fn add_skip<S: Storage>(journal: &S, skip: &Skip) -> Result<(), Fatal> {
 
 /// Records that decisions are in the log. Each pair holds the sequences of the skipped record and
 /// of its `SkipRecord`.
-pub fn note_logged<S: Storage>(journal: &S, logged: &[(u64, u64)]) -> Result<(), Fatal> {
+pub fn mark_logged<S: Storage>(journal: &S, logged: &[(u64, u64)]) -> Result<(), Fatal> {
     let mut skips = read_skips(journal)?;
     for skip in &mut skips {
         let found = logged
@@ -174,7 +174,7 @@ mod tests {
         };
         write_poison(&journal, &poison).unwrap();
         assert_eq!(read_poison(&journal).unwrap(), Some(poison));
-        forget_poison(&journal).unwrap();
+        remove_poison(&journal).unwrap();
         assert_eq!(read_poison(&journal).unwrap(), None);
 
         let skip = |sequence, by: &str| Skip {
@@ -184,7 +184,7 @@ mod tests {
         };
         add_skip(&journal, &skip(20, "uid 7 pid 8: by chance\nrecord 9")).unwrap();
         add_skip(&journal, &skip(10, "operator")).unwrap();
-        note_logged(&journal, &[(10, 31)]).unwrap();
+        mark_logged(&journal, &[(10, 31)]).unwrap();
         let skips = read_skips(&journal).unwrap();
         let logged = |skip: &Skip| (skip.sequence, skip.logged);
         assert_eq!(

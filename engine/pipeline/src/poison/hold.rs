@@ -15,14 +15,14 @@ pub enum Decision<'a> {
 }
 
 /// Persists a decision, which every later start needs.
-type Keep = Box<dyn FnMut(Decision<'_>) -> Result<(), Fatal> + Send>;
+type Persist = Box<dyn FnMut(Decision<'_>) -> Result<(), Fatal> + Send>;
 
 /// The poison record before which the engine holds.
 pub struct Hold {
     pub sequence: Sequence,
     /// The log has been scanned for a decision up to this position.
-    pub seen: LogPosition,
-    keep: Keep,
+    pub scanned: LogPosition,
+    persist: Persist,
 }
 
 impl std::fmt::Debug for Hold {
@@ -32,15 +32,15 @@ impl std::fmt::Debug for Hold {
 }
 
 impl Hold {
-    pub fn new(sequence: Sequence, keep: Keep) -> Self {
+    pub fn new(sequence: Sequence, persist: Persist) -> Self {
         Self {
             sequence,
-            seen: LogPosition(0),
-            keep,
+            scanned: LogPosition(0),
+            persist,
         }
     }
 
-    pub fn keep(&mut self, decision: Decision<'_>) -> Result<(), Fatal> {
-        (self.keep)(decision)
+    pub fn persist(&mut self, decision: Decision<'_>) -> Result<(), Fatal> {
+        (self.persist)(decision)
     }
 }

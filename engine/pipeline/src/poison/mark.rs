@@ -15,7 +15,7 @@ thread_local! {
 #[inline(always)]
 pub fn begin(sequence: Sequence, record: &Record<'_>) {
     APPLYING.set(sequence.0);
-    assert!(!is_planted(record), "a test has injected a poison record");
+    assert!(!is_injected(record), "a test has injected a poison record");
 }
 
 /// Clears the mark at the end of a batch.
@@ -39,14 +39,14 @@ pub fn current() -> Option<Sequence> {
 
 /// Fault injection: an order with this client order id aborts the process. Debug builds only.
 #[cfg(debug_assertions)]
-const PLANTED: &[u8; 14] = b"poison-planted";
+const INJECTED: &[u8; 14] = b"poison-planted";
 
 /// Whether this is a poison record injected by a test.
 #[inline(always)]
-pub fn is_planted(record: &Record<'_>) -> bool {
+pub fn is_injected(record: &Record<'_>) -> bool {
     #[cfg(debug_assertions)]
     if let Some(order) = record.body::<lockstep_record::command::EnterOrder>() {
-        return order.client_order_id == *PLANTED;
+        return order.client_order_id == *INJECTED;
     }
     let _ = record;
     false

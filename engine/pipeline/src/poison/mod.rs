@@ -14,9 +14,9 @@
 mod files;
 mod hold;
 pub mod mark;
-mod rest;
+mod skip;
 
-pub use files::{POISON_NAME, Poison, Skip, forget_poison, read_poison, read_skips, write_poison};
-pub use files::{add_skip, note_logged};
+pub use files::{POISON_NAME, Poison, Skip, read_poison, read_skips, remove_poison, write_poison};
+pub use files::{add_skip, mark_logged};
 pub use hold::{Decision, Hold};
-pub use rest::{Body, LeftOut, skip_in, skip_record, without};
+pub use skip::{Body, Exclusions, apply_skips, skip_in, skip_record};

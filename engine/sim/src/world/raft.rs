@@ -99,7 +99,7 @@ impl World {
                 continue;
             }
             while let Some(batch) = log.poll_committed(status.commit_index().0) {
-                let leader_term = status.succession.leader_term();
+                let leader_term = status.leader_history.leader_term();
                 self.raft.check_committed(who, batch, leader_term)?;
             }
             if let Some(term) = status.leading() {

@@ -9,8 +9,8 @@ use lockstep_journal::storage::Storage;
 use lockstep_journal::{BootId, LogTail};
 use lockstep_pipeline::journal::{folder_fatal, read_fatal, storage_fatal};
 use lockstep_pipeline::poison::{
-    Decision, Hold, LeftOut, Poison, Skip, add_skip, forget_poison, note_logged, read_poison,
-    read_skips, skip_in,
+    Decision, Exclusions, Hold, Poison, Skip, add_skip, mark_logged, read_poison, read_skips,
+    remove_poison, skip_in,
 };
 use lockstep_record::{Record, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -36,7 +36,7 @@ pub struct Unlogged<S> {
 impl<S: Storage> Unlogged<S> {
     /// The log has them now: pairs of the record that was taken out, and of the one that says so.
     pub fn note(&self, logged: &[(u64, u64)]) -> Result<(), Fatal> {
-        note_logged(&self.journal, logged)
+        mark_logged(&self.journal, logged)
     }
 }
 
@@ -97,8 +97,8 @@ pub(super) fn left_out<S: Storage>(
     meta: &JournalMeta,
     from: &LogTail,
     start: &Start<'_>,
-) -> Result<LeftOut, Fatal> {
-    let mut left_out = LeftOut {
+) -> Result<Exclusions, Fatal> {
+    let mut left_out = Exclusions {
         skips: read_skips(journal)?,
         poison: None,
     };
@@ -107,7 +107,7 @@ pub(super) fn left_out<S: Storage>(
         return Ok(left_out);
     };
     let sequence = poison.sequence;
-    let forget = || forget_poison(journal).map_err(|e| storage_fatal(&e));
+    let forget = || remove_poison(journal).map_err(|e| storage_fatal(&e));
     let is_decided = left_out.skips.iter().any(|skip| skip.sequence == sequence);
     if is_decided || sequence < from.next_sequence {
         forget()?;
@@ -167,14 +167,14 @@ fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, decides: Deci
 }
 
 /// The engine's part, in a group.
-pub(super) fn hold<S: Storage>(journal: &S, left_out: &LeftOut) -> Option<Hold> {
+pub(super) fn hold<S: Storage>(journal: &S, left_out: &Exclusions) -> Option<Hold> {
     let sequence = Sequence(left_out.poison.as_ref()?.sequence);
     let journal = journal.clone();
     let keep = move |decision: Decision<'_>| {
         if let Decision::Skip(skip) = decision {
             add_skip(&journal, skip)?;
         }
-        forget_poison(&journal).map_err(|e| storage_fatal(&e))
+        remove_poison(&journal).map_err(|e| storage_fatal(&e))
     };
     Some(Hold::new(sequence, Box::new(keep)))
 }
@@ -183,7 +183,7 @@ pub(super) fn hold<S: Storage>(journal: &S, left_out: &LeftOut) -> Option<Hold> 
 pub(super) fn unlogged<S: Storage>(
     journal: &S,
     meta: &JournalMeta,
-    left_out: &LeftOut,
+    left_out: &Exclusions,
 ) -> Result<Unlogged<S>, Fatal> {
     let (mut skips, mut logged) = (Vec::new(), Vec::new());
     for skip in left_out.skips.iter().filter(|skip| skip.logged == 0) {
@@ -194,7 +194,7 @@ pub(super) fn unlogged<S: Storage>(
         }
     }
     if !logged.is_empty() {
-        note_logged(journal, &logged)?;
+        mark_logged(journal, &logged)?;
     }
     let journal = journal.clone();
     Ok(Unlogged { skips, journal })
@@ -233,5 +233,5 @@ pub fn skip_while_stopped<S: Storage>(journal: &S, sequence: u64, by: &str) -> R
         by: by.chars().take(BY_LENGTH_MAX).collect(),
     };
     add_skip(journal, &skip)?;
-    forget_poison(journal).map_err(|e| storage_fatal(&e))
+    remove_poison(journal).map_err(|e| storage_fatal(&e))
 }

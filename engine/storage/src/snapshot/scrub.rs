@@ -7,7 +7,7 @@
 use super::shadow::Shadow;
 use lockstep_core::image::PagePlace;
 use lockstep_journal::storage::Storage;
-use lockstep_pipeline::pages::{StatePages, SummedPage};
+use lockstep_pipeline::pages::{PageChecksum, StatePages};
 use lockstep_runtime::counters::Counter;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::collections::VecDeque;
@@ -23,7 +23,7 @@ pub struct Scrub {
     pages: Option<Arc<StatePages>>,
     is_asked: bool,
     /// Pages of the engine that the shadow has not come to yet.
-    waiting: VecDeque<SummedPage>,
+    waiting: VecDeque<PageChecksum>,
     next: PagePlace,
     passes: Counter,
 }
@@ -85,7 +85,7 @@ impl Scrub {
     }
 }
 
-fn differs(summed: &SummedPage) -> Fatal {
+fn differs(summed: &PageChecksum) -> Fatal {
     let what = format!(
         "the engine's memory is not what the log gives: {} differs after batch {}. A bit has flipped: test this machine's memory \
          (`dmesg`, `edac-util`, memtest). This node has stopped before more of it could be used; a start applies the log again \

@@ -13,7 +13,7 @@ use lockstep_journal::snapshot::{SnapshotHeader, read_back};
 use lockstep_journal::storage::{Storage, StorageFile, WriteMode};
 use lockstep_journal::{Lineage, LogTail};
 use lockstep_pipeline::journal::{read_fatal, storage_fatal};
-use lockstep_pipeline::poison::LeftOut;
+use lockstep_pipeline::poison::Exclusions;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 #[derive(Debug)]
@@ -64,7 +64,7 @@ impl<S: Storage> Shadow<S> {
             reader: JournalReader::beside_writer(storage.clone(), meta, options),
             storage: storage.clone(),
             meta: *meta,
-            replayer: replayer.without(LeftOut::read(storage)?),
+            replayer: replayer.without(Exclusions::read(storage)?),
             streams,
             lineage,
             synced: from.position.segment(meta.segment_data_length),

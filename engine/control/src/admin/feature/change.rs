@@ -10,7 +10,7 @@ use lockstep_api::admin::protocol::{
     RecordOutcome, RevertFeature,
 };
 use lockstep_core::{Feature, StateMachine};
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::event::Refusal;
 
 /// How many changes the node remembers, to tell an operator who was quicker. `lockstep feature history` has all.

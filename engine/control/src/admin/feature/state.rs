@@ -10,7 +10,7 @@ use lockstep_core::{
     Active, Asked, CONFIRMATION_TIME, Earlier, Feature, FeatureState, Features, Guard, Member,
     REGISTRY, StateMachine,
 };
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};

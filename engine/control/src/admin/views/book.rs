@@ -6,7 +6,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{DepthView, TradingState};
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::{InstrumentId, Price, Side};
 
 /// Number of levels on each side in one answer of the engine.

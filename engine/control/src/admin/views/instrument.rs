@@ -11,7 +11,7 @@ use lockstep_api::config::definition::InstrumentDefinition;
 use lockstep_api::config::{AllocationConfig, CollarActionConfig};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::{self, Allocation, Schedule, Statistics};
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::InstrumentId;
 use std::collections::BTreeMap;
 

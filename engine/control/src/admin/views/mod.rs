@@ -15,7 +15,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::DayConfig;
 use lockstep_api::config::definition::padded;
 use lockstep_core::{StateMachine, inspect};
-use lockstep_pipeline::questions::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
+use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES, PAGE_SCAN};
 use lockstep_record::event::Refusal;
 use lockstep_record::{InstrumentId, SessionId};
 use lockstep_runtime::notation::escaped;

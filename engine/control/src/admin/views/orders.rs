@@ -5,7 +5,7 @@ use lockstep_api::admin::protocol::{
     ORDERS_MAX, OrderCursor, OrderView, OrdersView, Problem, ShowOrders,
 };
 use lockstep_core::inspect;
-use lockstep_pipeline::questions::{EngineQueries, PAGE_ENTRIES};
+use lockstep_pipeline::queries::{EngineQueries, PAGE_ENTRIES};
 use lockstep_record::event::UserRef;
 use lockstep_record::{OrderReference, SessionId};
 

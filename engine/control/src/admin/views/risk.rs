@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
     ShowPositions, TradeSideView, TradeView,
 };
 use lockstep_core::{Exposure, Limits, StateMachine, inspect};
-use lockstep_pipeline::questions::EngineQueries;
+use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::event::Refusal;
 use lockstep_record::{FirmId, InstrumentId, MatchNumber, SessionId};
 

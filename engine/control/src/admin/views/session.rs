@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::SelfTradeModeConfig;
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
-use lockstep_pipeline::questions::{EngineQueries, PAGE_SCAN};
+use lockstep_pipeline::queries::{EngineQueries, PAGE_SCAN};
 use lockstep_record::SessionId;
 
 use std::collections::BTreeMap;

@@ -36,7 +36,7 @@ impl Body {
 }
 
 /// Replaces the skipped records in the body of a batch whose first sequence is `first`.
-pub fn without(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Body, RecordError> {
+pub fn apply_skips(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Body, RecordError> {
     let (mut rest, mut sequence, mut left) = (records, first.0, Vec::new());
     while !rest.is_empty() {
         let (record, after) = Record::parse(rest)?;
@@ -47,7 +47,7 @@ pub fn without(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Body, 
                 let body = SkipRecord {
                     sequence,
                     session: record.header().source.session.0,
-                    user_ref_num: number_of(&record),
+                    user_ref_num: user_ref_num_of(&record),
                     user_ref_idx: channel.and_then(|part| part.u8()).unwrap_or(0),
                     _reserved: [0; 7],
                 };
@@ -60,7 +60,7 @@ pub fn without(records: &[u8], first: Sequence, skips: &[Skip]) -> Result<Body, 
 }
 
 /// The `UserRefNum` that the response to a client's request must carry; 0 = none.
-fn number_of(record: &Record<'_>) -> u32 {
+fn user_ref_num_of(record: &Record<'_>) -> u32 {
     let enter = record.body::<EnterOrder>().map(|b| b.user_ref_num);
     let replace = || record.body::<ReplaceOrder>().map(|b| b.user_ref_num);
     let cancel = || record.body::<MassCancel>().map(|b| b.user_ref_num);
@@ -102,14 +102,14 @@ pub fn skip_in(records: &[u8], first: Sequence, poison: u64) -> Option<Skip> {
 
 /// The records that a replay must not apply.
 #[derive(Clone, Default, Debug)]
-pub struct LeftOut {
+pub struct Exclusions {
     /// In ascending order.
     pub skips: Vec<Skip>,
     /// The unresolved record that aborted the last run.
     pub poison: Option<Poison>,
 }
 
-impl LeftOut {
+impl Exclusions {
     /// Reads the current lists from the journal directory.
     pub fn read<S: Storage>(journal: &S) -> Result<Self, Fatal> {
         Ok(Self {
@@ -154,7 +154,7 @@ mod tests {
             logged: 0,
             by: "operator".to_owned(),
         };
-        let left = without(records.bytes(), Sequence(10), &[skip]).unwrap();
+        let left = apply_skips(records.bytes(), Sequence(10), &[skip]).unwrap();
         let mut rest = left.bytes();
         let mut kinds = Vec::new();
         while !rest.is_empty() {

@@ -22,26 +22,28 @@ pub const PAGE_ENTRIES: usize = 32;
 /// Most ids that one query may scan without finding an entry.
 pub const PAGE_SCAN: u32 = 256;
 /// An unserved query is cancelled after this time.
-const ANSWER_PATIENCE: Duration = Duration::from_secs(2);
+const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which the caller polls for the response.
-const ANSWER_PAUSE: Duration = Duration::from_micros(20);
+const POLL_INTERVAL: Duration = Duration::from_micros(20);
 /// Capacity of the result ring in bytes: enough for the results of all records in flight.
 const RESULTS_BYTES: usize = 64 << 10;
 
 /// A query with a preallocated response.
-trait Question: Send {
-    fn look(&mut self, machine: &StateMachine);
+trait Query: Send {
+    fn read(&mut self, machine: &StateMachine);
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send>;
 }
 
-struct Asked<R, F> {
+struct PendingQuery<R, F> {
     response: R,
-    look: F,
+    read: F,
 }
 
-impl<R: Send + 'static, F: FnMut(&StateMachine, &mut R) + Send + 'static> Question for Asked<R, F> {
-    fn look(&mut self, machine: &StateMachine) {
-        (self.look)(machine, &mut self.response);
+impl<R: Send + 'static, F: FnMut(&StateMachine, &mut R) + Send + 'static> Query
+    for PendingQuery<R, F>
+{
+    fn read(&mut self, machine: &StateMachine) {
+        (self.read)(machine, &mut self.response);
     }
 
     fn into_any(self: Box<Self>) -> Box<dyn Any + Send> {
@@ -51,62 +53,62 @@ impl<R: Send + 'static, F: FnMut(&StateMachine, &mut R) + Send + 'static> Questi
 
 /// Passes one query at a time from the control thread to the engine, and its response back.
 #[derive(Default)]
-pub struct Questions {
-    asked: AtomicBool,
-    question: Mutex<Option<Box<dyn Question>>>,
-    answered: AtomicU64,
+pub struct QuerySlot {
+    is_pending: AtomicBool,
+    query: Mutex<Option<Box<dyn Query>>>,
+    served: AtomicU64,
 }
 
-impl std::fmt::Debug for Questions {
+impl std::fmt::Debug for QuerySlot {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("QuerySlot")
-            .field("is_pending", &self.asked)
+            .field("is_pending", &self.is_pending)
             .finish_non_exhaustive()
     }
 }
 
-impl Questions {
+impl QuerySlot {
     /// Serves the pending query, if any. Only the engine calls this. Returns the work count.
     #[inline(always)]
-    pub fn answer(&self, machine: &StateMachine) -> usize {
-        if self.asked.load(Ordering::Acquire) {
-            self.answer_one(machine)
+    pub fn serve(&self, machine: &StateMachine) -> usize {
+        if self.is_pending.load(Ordering::Acquire) {
+            self.serve_one(machine)
         } else {
             0
         }
     }
 
     #[cold]
-    fn answer_one(&self, machine: &StateMachine) -> usize {
+    fn serve_one(&self, machine: &StateMachine) -> usize {
         // The caller holds this lock only while it cancels the query.
-        let Ok(mut question) = self.question.try_lock() else {
+        let Ok(mut query) = self.query.try_lock() else {
             return 0;
         };
-        if let Some(question) = question.as_mut() {
-            question.look(machine);
+        if let Some(query) = query.as_mut() {
+            query.read(machine);
         }
-        self.answered.fetch_add(1, Ordering::Relaxed);
+        self.served.fetch_add(1, Ordering::Relaxed);
         // This must happen under the lock. Otherwise a late store could clear the flag of the next
         // query.
-        self.asked.store(false, Ordering::Release);
+        self.is_pending.store(false, Ordering::Release);
         1
     }
 
     /// Number of queries served so far.
-    pub fn answered(&self) -> u64 {
-        self.answered.load(Ordering::Relaxed)
+    pub fn served(&self) -> u64 {
+        self.served.load(Ordering::Relaxed)
     }
 
-    fn place(&self, question: Option<Box<dyn Question>>) -> Option<Box<dyn Question>> {
-        let mut slot = self.question.lock().unwrap_or_else(|e| e.into_inner());
-        std::mem::replace(&mut *slot, question)
+    fn replace(&self, query: Option<Box<dyn Query>>) -> Option<Box<dyn Query>> {
+        let mut pending = self.query.lock().unwrap_or_else(|e| e.into_inner());
+        std::mem::replace(&mut *pending, query)
     }
 }
 
 /// The control thread's handle for querying the engine.
 #[derive(Debug)]
 pub struct EngineQueries {
-    questions: Arc<Questions>,
+    slot: Arc<QuerySlot>,
     steps: Steps,
     /// Wakes the engine's thread, if it may sleep.
     waker: Option<Waker>,
@@ -114,9 +116,9 @@ pub struct EngineQueries {
 
 impl EngineQueries {
     /// `steps` belongs to the calling task.
-    pub fn new(questions: Arc<Questions>, steps: Steps) -> Self {
+    pub fn new(slot: Arc<QuerySlot>, steps: Steps) -> Self {
         Self {
-            questions,
+            slot,
             steps,
             waker: None,
         }
@@ -141,24 +143,24 @@ impl EngineQueries {
     pub async fn ask<R: Send + 'static>(
         &self,
         response: R,
-        look: impl FnMut(&StateMachine, &mut R) + Send + 'static,
+        read: impl FnMut(&StateMachine, &mut R) + Send + 'static,
     ) -> Option<R> {
-        let questions = &*self.questions;
-        questions.place(Some(Box::new(Asked { response, look })));
-        questions.asked.store(true, Ordering::Release);
+        let slot = &*self.slot;
+        slot.replace(Some(Box::new(PendingQuery { response, read })));
+        slot.is_pending.store(true, Ordering::Release);
         if let Some(waker) = &self.waker {
             waker.wake();
         }
-        let until_ns = self.steps.now_ns() + ANSWER_PATIENCE.as_nanos() as u64;
-        let answered = || (!questions.asked.load(Ordering::Acquire)).then_some(());
+        let until_ns = self.steps.now_ns() + QUERY_TIMEOUT.as_nanos() as u64;
+        let served = || (!slot.is_pending.load(Ordering::Acquire)).then_some(());
         let steps = &self.steps;
-        let _ = steps.wait_until(until_ns, ANSWER_PAUSE, answered).await;
-        let question = questions.place(None)?;
+        let _ = steps.wait_until(until_ns, POLL_INTERVAL, served).await;
+        let query = slot.replace(None)?;
         // Whether cancelled or served, the engine no longer uses the query, because it accesses it
         // only under the lock.
-        let was_answered = !questions.asked.swap(false, Ordering::AcqRel);
-        let response = question.into_any().downcast::<R>().ok()?;
-        was_answered.then_some(*response)
+        let was_served = !slot.is_pending.swap(false, Ordering::AcqRel);
+        let response = query.into_any().downcast::<R>().ok()?;
+        was_served.then_some(*response)
     }
 }
 
@@ -215,7 +217,7 @@ impl RecordResultReceiver {
 }
 
 /// Creates the result ring and the query slot.
-pub fn create() -> std::io::Result<(RecordResultSender, RecordResultReceiver, Arc<Questions>)> {
+pub fn create() -> std::io::Result<(RecordResultSender, RecordResultReceiver, Arc<QuerySlot>)> {
     let (ring, mut consumers) = lockstep_runtime::ring::create(RESULTS_BYTES, 1)?;
     let receiver = RecordResultReceiver {
         ring: consumers.remove(0),
@@ -234,10 +236,10 @@ mod tests {
     use std::sync::mpsc::{Receiver, channel};
 
     /// A task that queries the last sequence, and a receiver for its response.
-    fn asker(questions: &Arc<Questions>) -> (Task, Receiver<Option<Vec<u64>>>) {
+    fn query_task(slot: &Arc<QuerySlot>) -> (Task, Receiver<Option<Vec<u64>>>) {
         let (sender, receiver) = channel();
         let steps = Steps::default();
-        let queries = EngineQueries::new(Arc::clone(questions), steps.clone());
+        let queries = EngineQueries::new(Arc::clone(slot), steps.clone());
         let task = Task::new(steps, async move {
             let response = queries.ask(Vec::with_capacity(1), |machine, response| {
                 response.push(machine.last_sequence().0);
@@ -254,29 +256,29 @@ mod tests {
 
     #[test]
     fn query_is_served_once_when_engine_polls() {
-        let questions = Arc::new(Questions::default());
+        let slot = Arc::new(QuerySlot::default());
         let machine = StateMachine::new(Capacity::default());
-        assert_eq!(questions.answer(&machine), 0, "no query is pending");
-        let (mut task, response) = asker(&questions);
+        assert_eq!(slot.serve(&machine), 0, "no query is pending");
+        let (mut task, response) = query_task(&slot);
         assert!(!step(&mut task, 0) && !step(&mut task, 1));
-        assert_eq!(questions.answer(&machine), 1);
+        assert_eq!(slot.serve(&machine), 1);
         assert!(step(&mut task, 2));
         assert_eq!(response.recv(), Ok(Some(vec![0])));
-        assert_eq!(questions.answer(&machine), 0);
-        assert_eq!(questions.answered(), 1);
+        assert_eq!(slot.serve(&machine), 0);
+        assert_eq!(slot.served(), 1);
     }
 
     /// A hung engine must not block the control thread, and must not run the stale query when it
     /// resumes.
     #[test]
     fn query_is_cancelled_on_timeout() {
-        let questions = Arc::new(Questions::default());
-        let (mut task, response) = asker(&questions);
+        let slot = Arc::new(QuerySlot::default());
+        let (mut task, response) = query_task(&slot);
         assert!(!step(&mut task, 0) && !step(&mut task, 1_999));
         assert!(step(&mut task, 2_000));
         assert_eq!(response.recv(), Ok(None));
         let machine = StateMachine::new(Capacity::default());
-        assert_eq!(questions.answer(&machine), 0);
+        assert_eq!(slot.serve(&machine), 0);
     }
 
     #[test]

@@ -14,7 +14,7 @@ pub const OUTAGE_NS_MIN: u64 = 5_000_000_000;
 /// Shared by consensus, which records the leader's term, and the control thread, which records when
 /// clients were served.
 #[derive(Debug, Default)]
-pub struct Succession {
+pub struct LeaderHistory {
     /// Term of the known leader; 0 = none.
     leader_term: AtomicU64,
     /// The first such term since this node's start.
@@ -24,7 +24,7 @@ pub struct Succession {
     follows_outage: AtomicBool,
 }
 
-impl Succession {
+impl LeaderHistory {
     /// Only cluster consensus calls this. `term` is that of the known leader, possibly this node; 0
     /// = none.
     pub fn set_leader_term(&self, term: u64) {
@@ -82,13 +82,16 @@ mod tests {
     /// before any participant could log in.
     #[test]
     fn outage_is_detected_by_elapsed_time() {
-        let succession = Succession::default();
-        assert!(succession.begin_term(S), "the first start");
-        succession.set_served(2 * S);
-        assert!(!succession.begin_term(3 * S));
-        assert!(!succession.begin_term(4 * S), "the first election failed");
-        assert!(succession.begin_term(3_900 * S));
+        let leader_history = LeaderHistory::default();
+        assert!(leader_history.begin_term(S), "the first start");
+        leader_history.set_served(2 * S);
+        assert!(!leader_history.begin_term(3 * S));
+        assert!(
+            !leader_history.begin_term(4 * S),
+            "the first election failed"
+        );
+        assert!(leader_history.begin_term(3_900 * S));
         // This leader fails before it serves any client, so the outage continues.
-        assert!(succession.begin_term(3_901 * S));
+        assert!(leader_history.begin_term(3_901 * S));
     }
 }

@@ -1,8 +1,6 @@
 //! One member of the group: a journal on a disk in memory, with the same parts as in a running node.
 
-use lockstep_journal::folder::{
-    AcknowledgementPolicy, FormatOptions, HardState, OpenOptions, format,
-};
+use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Host, Journal, StartOptions};
 use lockstep_journal::recovery::Decides;
 use lockstep_journal::segment::{SegmentHeader, SegmentPreparer, segment_name};
@@ -166,26 +164,6 @@ impl Member {
         self.read();
     }
 
-    /// Consensus stores what it knows to be committed, but never more than is on disk.
-    pub fn store_hard_state(&mut self) {
-        let durable = self.life().journal.buffer.durable_position();
-        let commit_index = self.life().journal.buffer.commit_index();
-        let stored = self
-            .log
-            .iter()
-            .filter(|entry| entry.end.position <= durable)
-            .count() as u64;
-        let hard_state = &mut self.life().journal.hard_state;
-        let state = *hard_state.state();
-        let commit_index = state.commit_index.max(commit_index.min(stored));
-        hard_state
-            .store(&HardState {
-                commit_index,
-                ..state
-            })
-            .unwrap();
-    }
-
     pub fn life(&mut self) -> &mut Life {
         self.life.as_mut().expect("a member that runs")
     }
@@ -283,19 +261,12 @@ impl Member {
         self.read();
     }
 
-    /// The last batch that counts as stored with this member's policy.
-    pub fn stored_index(&mut self) -> u64 {
-        if self.tail().index < self.owed_index {
-            return 0;
+    /// Appends a leader's batches as a follower.
+    pub fn receive(&mut self, batches: &[Entry]) {
+        for entry in batches {
+            self.life().follower.append(&entry.bytes).unwrap();
         }
-        let policy = self.policy;
-        let buffer = &self.life().journal.buffer;
-        let stored = match policy {
-            AcknowledgementPolicy::Durable => buffer.durable_position(),
-            _ => buffer.published_position(),
-        };
-        let is_stored = |entry: &&Entry| entry.end.position <= stored;
-        self.log.iter().take_while(is_stored).count() as u64
+        self.read();
     }
 
     pub fn commit(&mut self, index: u64) {

@@ -11,14 +11,11 @@ use lockstep_raft::{
 
 const MS: u64 = 1_000_000;
 
-struct Random(u64);
+struct Random(lockstep_random::Random);
 
 impl Random {
     fn below(&mut self, bound: u64) -> u64 {
-        self.0 ^= self.0 << 13;
-        self.0 ^= self.0 >> 7;
-        self.0 ^= self.0 << 17;
-        (self.0 >> 11) % bound
+        self.0.below(bound)
     }
 
     fn is(&mut self, one_in: u64) -> bool {
@@ -151,7 +148,7 @@ fn serve(member: &mut Member, begun: &mut Option<Term>, random: &mut Random) {
 }
 
 fn listen(seed: u64) -> usize {
-    let mut random = Random(seed * 2 + 1);
+    let mut random = Random(lockstep_random::Random(seed));
     let voters = [NodeId(1), NodeId(2), NodeId(3)];
     let policy = match random.is(2) {
         true => AcknowledgePolicy::Durable,

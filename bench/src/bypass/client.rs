@@ -3,9 +3,8 @@
 use super::server::driver;
 use super::{BYPASS, KERNEL, MESSAGE_BYTES, TIMEOUT};
 use anyhow::{Result, anyhow, bail};
-use lockstep_net::{
-    AnyDriver, CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId,
-};
+use lockstep_net::{CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
+use lockstep_xdp::HostDriver;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -23,7 +22,7 @@ enum Way {
     /// An ordinary client.
     Socket(TcpStream),
     /// A client with kernel bypass of its own.
-    Bypass(Box<AnyDriver>, ConnectionId, Answers),
+    Bypass(Box<HostDriver>, ConnectionId, Answers),
 }
 
 #[derive(Default)]
@@ -89,8 +88,8 @@ impl Client {
         self.message[0] = carrier;
         if let Way::Bypass(driver, id, _) = &mut self.way {
             match carrier {
-                BYPASS => driver.let_leave(Some(*id)),
-                _ => driver.give_back(Some(*id)),
+                BYPASS => driver.enable_bypass(Some(*id)),
+                _ => driver.fall_back(Some(*id)),
             }
         }
     }
@@ -144,7 +143,7 @@ fn patiently<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result<T>)
     }
 }
 
-fn open(driver: &mut AnyDriver, address: SocketAddr) -> io::Result<(ConnectionId, Answers)> {
+fn open(driver: &mut HostDriver, address: SocketAddr) -> io::Result<(ConnectionId, Answers)> {
     let id = driver.connect(address).map_err(io::Error::other)?;
     let (mut answers, began) = (Answers::default(), Instant::now());
     while !answers.is_connected {
@@ -174,7 +173,7 @@ fn exchange(stream: &mut TcpStream, message: &Message, answer: &mut Message) -> 
 }
 
 impl Answers {
-    fn exchange(&mut self, driver: &mut AnyDriver, answer: &mut Message) -> io::Result<()> {
+    fn exchange(&mut self, driver: &mut HostDriver, answer: &mut Message) -> io::Result<()> {
         let began = Instant::now();
         while self.bytes.len() < answer.len() {
             driver.flush();

@@ -23,7 +23,7 @@ use crate::runner::{Report, progress};
 use anyhow::{Result, anyhow};
 use clap::Args;
 use client::Client;
-use lockstep_net::VirtualWire;
+use lockstep_xdp::VirtualWire;
 use serde::Serialize;
 use server::Server;
 use std::fmt;
@@ -166,7 +166,7 @@ fn on_this_machine(args: &BypassArgs) -> Result<BypassReport> {
             _ => {
                 let wire = VirtualWire::new(1);
                 let wire = wire.map_err(virtual_error)?;
-                (wire, VirtualWire::CARD)
+                (wire, VirtualWire::NIC)
             }
         };
         let venue: IpAddr = VirtualWire::VENUE.parse().expect("an address");

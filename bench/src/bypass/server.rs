@@ -2,32 +2,33 @@
 
 use super::{BYPASS, KERNEL, MESSAGE_BYTES};
 use lockstep_net::{
-    AnyDriver, BypassRequests, BypassSetup, CloseReason, ConnectionId, Connections, Driver,
-    DriverKind, Handler, Limits, ListenerId, NetError,
+    CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
+    NetError,
 };
+use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 use std::io::ErrorKind;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 /// A driver with kernel bypass for all its connections.
-pub fn driver(card: &str) -> Result<AnyDriver, NetError> {
+pub fn driver(nic: &str) -> Result<HostDriver, NetError> {
     let setup = BypassSetup {
-        card: card.to_owned(),
+        nic: nic.to_owned(),
         listen: None,
-        carries_everyone: true,
-        carried_max: u32::MAX,
+        bypasses_all: true,
+        bypassed_max: u32::MAX,
         requests: BypassRequests::default(),
     };
     let limits = Limits {
         connections_max: 16,
         ..Limits::default()
     };
-    AnyDriver::with_bypass(DriverKind::Auto, &limits, &setup)
+    HostDriver::with_bypass(DriverKind::Auto, &limits, &setup)
 }
 
 #[derive(Debug)]
 pub struct Server {
-    driver: AnyDriver,
+    driver: HostDriver,
 }
 
 /// Collects the messages of one duty cycle.
@@ -59,8 +60,8 @@ impl Handler for Requests {
 }
 
 impl Server {
-    pub fn new(card: &str, address: SocketAddr) -> Result<Self, NetError> {
-        let mut driver = driver(card)?;
+    pub fn new(nic: &str, address: SocketAddr) -> Result<Self, NetError> {
+        let mut driver = driver(nic)?;
         driver.listen(address, 16)?;
         Ok(Self { driver })
     }
@@ -93,18 +94,18 @@ impl Server {
 
     fn change(&mut self, id: ConnectionId, wanted: u8) {
         match wanted {
-            BYPASS => self.driver.let_leave(Some(id)),
-            _ => self.driver.give_back(Some(id)),
+            BYPASS => self.driver.enable_bypass(Some(id)),
+            _ => self.driver.fall_back(Some(id)),
         }
     }
 
     /// Answers whether the kernel or the bypass serves the connection, and if it is the kernel, why.
     fn answer(&mut self, id: ConnectionId) {
         let mut answer = [b' '; MESSAGE_BYTES];
-        let carriage = self.driver.carriage(id);
-        let is_carried = carriage.is_some_and(|carriage| carriage.is_carried);
-        answer[0] = if is_carried { BYPASS } else { KERNEL };
-        let why = carriage.and_then(|carriage| carriage.why);
+        let path_status = self.driver.path_status(id);
+        let is_bypassed = path_status.is_some_and(|path_status| path_status.is_bypassed);
+        answer[0] = if is_bypassed { BYPASS } else { KERNEL };
+        let why = path_status.and_then(|status| status.reason);
         let text = why.map_or("", |why| why.text()).bytes();
         answer[1..]
             .iter_mut()

@@ -198,10 +198,10 @@ pub fn limits(others: usize) -> Limits {
         connections_max: 2 * others as u32 + STRANGERS_MAX,
         listeners_max: 1,
         send_buffer_bytes: SEND_BUFFER_BYTES,
-        send_turn_bytes: TURN_BYTES,
+        send_budget_bytes: TURN_BYTES,
         receive_tail_max: FRAME_LENGTH_MAX + frame::HEADER_LENGTH as u32,
-        receive_turn_bytes: TURN_BYTES,
-        short_turn_bytes: TURN_BYTES,
+        receive_budget_bytes: TURN_BYTES,
+        short_budget_bytes: TURN_BYTES,
         ..Limits::default()
     }
 }

@@ -19,7 +19,6 @@ use lockstep_api::config::{
 use lockstep_control::admin::AdminServer;
 use lockstep_journal::folder::{self, FormatOptions, JournalMeta};
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
-use lockstep_net::BypassRequests;
 use lockstep_order_entry::{Network, Sockets};
 use lockstep_pipeline::journal;
 use lockstep_pipeline::status::{FinalState, Status};
@@ -39,6 +38,7 @@ use lockstep_runtime::{affinity, residence, signals};
 use lockstep_storage::keeper::KeeperParts;
 use lockstep_storage::recovery::Finish;
 use lockstep_storage::snapshot::SnapshotRequest;
+use lockstep_xdp::BypassRequests;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -2,10 +2,12 @@
 
 use lockstep_api::config::{BypassChoice, DriverChoice, NetworkConfig};
 use lockstep_net::{
-    AnyDriver, BypassRequests, BypassSetup, BypassStats, Driver, DriverKind, Limits, MemoryDriver,
-    MemoryNetwork, NetError, ReservedAddress, XdpMode, card_of, require_bypass,
+    Driver, DriverKind, Limits, MemoryDriver, MemoryNetwork, NetError, ReservedAddress,
 };
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
+use lockstep_xdp::{
+    BypassRequests, BypassSetup, BypassStats, HostDriver, XdpMode, nic_of, require_bypass,
+};
 use std::fmt::Debug;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -130,31 +132,31 @@ impl Sockets {
     }
 
     /// The network card for the bypass.
-    fn card(&self) -> Result<String, NetError> {
+    fn nic(&self) -> Result<String, NetError> {
         match &self.interface {
             Some(name) => Ok(name.clone()),
-            None => card_of(self.address.map(|address| address.ip())),
+            None => Ok(nic_of(self.address.map(|address| address.ip()))?),
         }
     }
 
-    fn with_bypass(&self, limits: &Limits) -> Result<AnyDriver, NetError> {
+    fn with_bypass(&self, limits: &Limits) -> Result<HostDriver, NetError> {
         let setup = BypassSetup {
-            card: self.card()?,
+            nic: self.nic()?,
             listen: self.address,
-            carries_everyone: false,
-            carried_max: self.bypass_sessions_max,
+            bypasses_all: false,
+            bypassed_max: self.bypass_sessions_max,
             requests: self.requests.clone(),
         };
-        let driver = AnyDriver::with_bypass(self.kind, limits, &setup)?;
+        let driver = HostDriver::with_bypass(self.kind, limits, &setup)?;
         if let Some(report) = driver.bypass_report() {
             tracing::info!(
-                interface = report.card.name,
+                interface = report.nic.name,
                 native = report.mode == XdpMode::Native,
                 zero_copy = report.is_zero_copy,
                 "kernel bypass is on"
             );
             if let Some(error) = &report.native_refused {
-                let interface = &report.card.name;
+                let interface = &report.nic.name;
                 tracing::warn!(
                     interface,
                     error,
@@ -175,13 +177,13 @@ fn driver_kind(choice: DriverChoice) -> DriverKind {
 }
 
 impl Network for Sockets {
-    type Driver = AnyDriver;
+    type Driver = HostDriver;
 
     fn reserve(&mut self, address: SocketAddr) -> Result<(), NetError> {
         self.reserved = Some(ReservedAddress::new(address)?);
         self.address = Some(address);
         if self.bypass == BypassChoice::Required {
-            require_bypass(&self.card()?, Some(address))?;
+            require_bypass(&self.nic()?, Some(address))?;
         }
         Ok(())
     }
@@ -196,7 +198,7 @@ impl Network for Sockets {
         Self::of_kernel(DriverKind::Epoll)
     }
 
-    fn driver(&mut self, limits: &Limits) -> Result<AnyDriver, NetError> {
+    fn driver(&mut self, limits: &Limits) -> Result<HostDriver, NetError> {
         let mut driver = self.any_driver(limits)?;
         if !self.busy_poll.is_zero()
             && let Err(error) = driver.busy_poll(self.busy_poll)
@@ -211,7 +213,7 @@ impl Network for Sockets {
     }
 
     #[inline]
-    fn report_failures(&mut self, driver: &AnyDriver, now_ns: u64) {
+    fn report_failures(&mut self, driver: &HostDriver, now_ns: u64) {
         if let Some(stats) = driver.bypass_stats()
             && stats.fallbacks_failed != self.fallback_failures.logged
         {
@@ -219,17 +221,17 @@ impl Network for Sockets {
         }
     }
 
-    fn stop(&mut self, driver: &mut AnyDriver) {
-        driver.give_back(None);
+    fn stop(&mut self, driver: &mut HostDriver) {
+        driver.fall_back(None);
         // The last warning is exempt from the rate limit.
         self.report_failures(driver, u64::MAX);
     }
 }
 
 impl Sockets {
-    fn any_driver(&self, limits: &Limits) -> Result<AnyDriver, NetError> {
+    fn any_driver(&self, limits: &Limits) -> Result<HostDriver, NetError> {
         if self.bypass == BypassChoice::Off {
-            return AnyDriver::new(self.kind, limits);
+            return HostDriver::new(self.kind, limits);
         }
         match self.with_bypass(limits) {
             Err(error) if self.bypass == BypassChoice::Auto => {
@@ -237,7 +239,7 @@ impl Sockets {
                 if let Some(refused) = &self.refused {
                     refused.add(1);
                 }
-                AnyDriver::new(self.kind, limits)
+                HostDriver::new(self.kind, limits)
             }
             driver => driver,
         }

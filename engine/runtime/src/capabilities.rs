@@ -3,11 +3,11 @@
 //! A thread inherits them from the main thread, which must keep them until it has started the gateway's thread. So every
 //! thread of a node calls [`restrict`] itself (decision 0049).
 
-pub use lockstep_net::Retain;
+pub use lockstep_xdp::Retain;
 
 /// Drops the capabilities of kernel bypass on the calling thread. A failure is logged, because the node still works.
 pub fn restrict(retain: Retain) {
-    if let Err(error) = lockstep_net::drop_bypass_capabilities(retain) {
+    if let Err(error) = lockstep_xdp::drop_bypass_capabilities(retain) {
         tracing::warn!(
             %error,
             "cannot drop CAP_BPF, CAP_NET_ADMIN and CAP_NET_RAW; allow the system calls capget and capset"

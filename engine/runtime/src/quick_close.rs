@@ -69,7 +69,7 @@ fn without_signals<T>(work: impl FnOnce() -> T) -> T {
 /// The second process. `watched`: a descriptor that is readable when the first one is dead.
 extern "C" fn end_connections(watched: *mut libc::c_void) -> libc::c_int {
     // This process cannot log. If the call fails here, it also fails on the node's threads, which report it.
-    let _ = lockstep_net::drop_bypass_capabilities(lockstep_net::Retain::Nothing);
+    let _ = lockstep_xdp::drop_bypass_capabilities(lockstep_xdp::Retain::Nothing);
     let mut watched = libc::pollfd {
         fd: watched.addr() as libc::c_int,
         events: libc::POLLIN,

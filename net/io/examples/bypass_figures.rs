@@ -8,7 +8,11 @@
 //! An echo server spins on one core and a client on the other, with one message of 60 bytes on its way. Kernel and
 //! bypass take turns, so a change of the machine's load meets both.
 
-#[path = "../tests/common/wire.rs"]
+#[path = "../tests/common"]
+mod common {
+    pub mod wire;
+}
+#[path = "../../xdp/tests/bypassed/wire.rs"]
 mod wire;
 
 use std::io::{ErrorKind, Read, Write};
@@ -21,8 +25,11 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use lockstep_net::{
-    AnyDriver, BareCard, BypassOrder, BypassRequests, BypassSetup, BypassView, CloseReason,
-    ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId, PacketLoss, Why,
+    CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
+};
+use lockstep_xdp::{
+    BareNic, BypassCommand, BypassRequests, BypassSetup, BypassView, FallbackReason, HostDriver,
+    PacketLoss,
 };
 use wire::Wire;
 
@@ -30,7 +37,7 @@ const MESSAGE: [u8; 60] = [7; 60];
 const TURN: Duration = Duration::from_millis(20);
 /// After a change, the first round trips are not counted, except for the longest one.
 const CHANGE: Duration = Duration::from_millis(5);
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 /// The two threads that spin.
 const CLIENT_CORE: usize = 0;
 const SERVER_CORE: usize = 1;
@@ -63,15 +70,15 @@ impl Handler for End {
     fn closed(&mut self, _: &mut Connections, _: ConnectionId, _: CloseReason) {}
 }
 
-fn driver(card: &str, requests: &BypassRequests) -> AnyDriver {
+fn driver(nic: &str, requests: &BypassRequests) -> HostDriver {
     let setup = BypassSetup {
-        card: card.to_owned(),
+        nic: nic.to_owned(),
         listen: None,
-        carries_everyone: true,
-        carried_max: u32::MAX,
+        bypasses_all: true,
+        bypassed_max: u32::MAX,
         requests: requests.clone(),
     };
-    AnyDriver::with_bypass(DriverKind::Auto, &Limits::default(), &setup).expect("kernel bypass")
+    HostDriver::with_bypass(DriverKind::Auto, &Limits::default(), &setup).expect("kernel bypass")
 }
 
 /// A running echo server; stops when dropped.
@@ -84,15 +91,15 @@ struct Server {
 
 impl Server {
     fn start() -> Self {
-        Self::on(|requests| driver(wire::CARD, requests))
+        Self::on(|requests| driver(wire::NIC, requests))
     }
 
     /// Without kernel bypass, so that the card has no XDP program.
     fn of_kernel() -> Self {
-        Self::on(|_| AnyDriver::new(DriverKind::Auto, &Limits::default()).expect("a driver"))
+        Self::on(|_| HostDriver::new(DriverKind::Auto, &Limits::default()).expect("a driver"))
     }
 
-    fn on(make: impl FnOnce(&BypassRequests) -> AnyDriver + Send + 'static) -> Self {
+    fn on(make: impl FnOnce(&BypassRequests) -> HostDriver + Send + 'static) -> Self {
         let (requests, stop) = (BypassRequests::default(), Arc::new(AtomicBool::new(false)));
         let (sender, address) = mpsc::channel();
         let (its_requests, its_stop) = (requests.clone(), Arc::clone(&stop));
@@ -120,27 +127,29 @@ impl Server {
         }
     }
 
-    fn ask(&self, order: BypassOrder) -> BypassView {
-        let answer = self.requests.ask(order, PATIENCE);
+    fn ask(&self, order: BypassCommand) -> BypassView {
+        let answer = self.requests.ask(order, TIMEOUT);
         answer.expect("the server's thread answers")
     }
 
     fn permit(&self, bypass: bool) {
         self.ask(match bypass {
-            true => BypassOrder::LetLeave(None),
-            false => BypassOrder::GiveBack(None),
+            true => BypassCommand::Enable(None),
+            false => BypassCommand::FallBack(None),
         });
     }
 
-    fn carried(&self) -> u64 {
-        self.ask(BypassOrder::Look).stats.carried
+    fn bypassed(&self) -> u64 {
+        self.ask(BypassCommand::Query).stats.bypassed
     }
 
     /// Why the kernel has the last connection.
     fn reason(&self) -> &'static str {
-        let sessions = self.ask(BypassOrder::Look).sessions;
-        let why = sessions.last().and_then(|(_, carriage)| carriage.why);
-        why.map_or("no reason", Why::text)
+        let sessions = self.ask(BypassCommand::Query).sessions;
+        let why = sessions
+            .last()
+            .and_then(|(_, path_status)| path_status.reason);
+        why.map_or("no reason", FallbackReason::text)
     }
 }
 
@@ -252,7 +261,7 @@ fn compare(
             while started.elapsed() < TURN {
                 turn.push(step(Step::Round));
             }
-            if (server.carried() == 1) == bypass {
+            if (server.bypassed() == 1) == bypass {
                 times[usize::from(bypass)].0.extend(turn);
             } else {
                 lost_turns += 1;
@@ -281,14 +290,14 @@ fn venues(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
             };
             let mut stream = connect(wire, server.address);
             let began = Instant::now();
-            while began.elapsed() < turn / 10 || has_bypass && server.carried() == 0 {
+            while began.elapsed() < turn / 10 || has_bypass && server.bypassed() == 0 {
                 plain_round(&mut stream);
             }
             let began = Instant::now();
             while began.elapsed() < turn {
                 times.0.push(plain_round(&mut stream));
             }
-            assert!(!has_bypass || server.carried() == 1, "the kernel has it");
+            assert!(!has_bypass || server.bypassed() == 1, "the kernel has it");
         }
     }
     let title = "a server without and one with kernel bypass, the client is an ordinary one";
@@ -318,14 +327,14 @@ fn plain_client(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
 /// A client with kernel bypass. It must be created, used and dropped on the client's side, because sockets that return to
 /// the kernel are made by its thread.
 struct QuickClient {
-    driver: AnyDriver,
+    driver: HostDriver,
     end: End,
     id: ConnectionId,
 }
 
 impl QuickClient {
     fn connect(server: &Server) -> Self {
-        let mut driver = driver(wire::CLIENT_CARD, &BypassRequests::default());
+        let mut driver = driver(wire::CLIENT_NIC, &BypassRequests::default());
         let id = driver.connect(server.address).expect("connect");
         let mut end = End {
             echoes: false,
@@ -361,8 +370,8 @@ fn both_ends(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
                 Step::Change(bypass) => {
                     server.permit(bypass);
                     match bypass {
-                        true => client.driver.let_leave(None),
-                        false => client.driver.give_back(None),
+                        true => client.driver.enable_bypass(None),
+                        false => client.driver.fall_back(None),
                     }
                 }
             }
@@ -381,29 +390,29 @@ fn both_ends(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
 fn bare_rounds(wire: &Wire, time: Duration) -> Vec<u64> {
     let at = |host: &str, port| SocketAddr::new(host.parse().unwrap(), port);
     let venue = at(wire::VENUE, 9_000);
-    let client = at(lockstep_net::VirtualWire::CLIENT, 40_000);
+    let client = at(lockstep_xdp::VirtualWire::CLIENT, 40_000);
     let stop = Arc::new(AtomicBool::new(false));
     let its_stop = Arc::clone(&stop);
     let (ready, is_ready) = mpsc::channel();
     let server = thread::spawn(move || {
         wire::stay_on_core(SERVER_CORE);
-        let mut card = BareCard::new(wire::CARD, venue, client).expect("the venue's card");
+        let mut nic = BareNic::new(wire::NIC, venue, client).expect("the venue's card");
         ready.send(()).unwrap();
         while !its_stop.load(Ordering::Relaxed) {
-            if card.receive() {
-                card.send(&MESSAGE);
+            if nic.receive() {
+                nic.send(&MESSAGE);
             }
         }
     });
     is_ready.recv().expect("the server's thread is ready");
     let rounds = wire.as_client(|| {
-        let mut card = BareCard::new(wire::CLIENT_CARD, client, venue).expect("the client's card");
+        let mut nic = BareNic::new(wire::CLIENT_NIC, client, venue).expect("the client's card");
         let (mut rounds, began) = (Vec::new(), Instant::now());
         while began.elapsed() < time {
             let sent_at = Instant::now();
-            card.send(&MESSAGE);
-            while !card.receive() {
-                assert!(sent_at.elapsed() < PATIENCE, "a frame was lost");
+            nic.send(&MESSAGE);
+            while !nic.receive() {
+                assert!(sent_at.elapsed() < TIMEOUT, "a frame was lost");
             }
             rounds.push(sent_at.elapsed().as_nanos() as u64);
         }
@@ -427,11 +436,11 @@ fn floor(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
             let (mut rounds, mut began) = (Vec::new(), Instant::now());
             while began.elapsed() < turn {
                 let round = client.round();
-                let carried = client
+                let bypassed = client
                     .driver
                     .bypass_stats()
-                    .map_or(0, |stats| stats.carried);
-                match carried {
+                    .map_or(0, |stats| stats.bypassed);
+                match bypassed {
                     0 if rounds.is_empty() => began = Instant::now(),
                     _ => rounds.push(round),
                 }
@@ -459,19 +468,19 @@ fn many_sessions(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
     for (count, times) in [1, SESSIONS].into_iter().zip(&mut times) {
         streams.resize_with(count, || connect(wire, server.address));
         let began = Instant::now();
-        while server.carried() < count as u64 && began.elapsed() < 2 * PATIENCE {
+        while server.bypassed() < count as u64 && began.elapsed() < 2 * TIMEOUT {
             for stream in &mut streams {
                 plain_round(stream);
             }
         }
         let (started, mut next) = (Instant::now(), 0);
-        while started.elapsed() < Duration::from_secs(seconds).min(PATIENCE / 2) / 2 {
+        while started.elapsed() < Duration::from_secs(seconds).min(TIMEOUT / 2) / 2 {
             times.0.push(plain_round(&mut streams[next]));
             next = (next + 1) % count.min(AT_WORK);
         }
         bars.push(Bar {
             name: "sessions without kernel bypass, of 1 and of 1,000",
-            value: count as f64 - server.carried() as f64,
+            value: count as f64 - server.bypassed() as f64,
             limit: count as f64 / 20.0,
         });
     }
@@ -499,7 +508,7 @@ fn flooded(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
     let mut times = <[Times; 2]>::default();
     for _ in 0..seconds {
         for (is_flood, times) in [false, true].into_iter().zip(&mut times) {
-            while server.carried() == 0 {
+            while server.bypassed() == 0 {
                 plain_round(&mut stream);
             }
             let (started, mut next) = (Instant::now(), Duration::ZERO);
@@ -535,25 +544,25 @@ fn lost_answers(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
     let server = Server::start();
     let mut stream = connect(wire, server.address);
     let lose = || {
-        PacketLoss::of_received(wire::CLIENT_CARD, LOST_OF_A_MILLION).expect("Linux 6.6 or later")
+        PacketLoss::of_received(wire::CLIENT_NIC, LOST_OF_A_MILLION).expect("Linux 6.6 or later")
     };
     let _loss = wire.as_client(lose);
     let is_slow = |time: &u64| *time > SLOW_NS;
-    let [mut carried, mut returned, mut kernel] = <[Times; 3]>::default();
+    let [mut bypassed, mut returned, mut kernel] = <[Times; 3]>::default();
     let (half, began) = (Duration::from_secs(seconds) / 2, Instant::now());
     while began.elapsed() < half {
         // After a loss the kernel serves the connection for a while.
         server.permit(true);
-        while server.carried() == 0 {
+        while server.bypassed() == 0 {
             let time = Some(plain_round(&mut stream));
             returned.0.extend(time.filter(is_slow));
         }
         let mut rounds = (0..5_000).map(|_| plain_round(&mut stream));
         let lost = rounds.find(is_slow);
         // After the last loss, the connection may have returned to the kernel in the meantime.
-        match server.carried() {
+        match server.bypassed() {
             0 => returned.0.extend(lost),
-            _ => carried.0.extend(lost),
+            _ => bypassed.0.extend(lost),
         }
     }
     server.permit(false);
@@ -569,7 +578,7 @@ fn lost_answers(wire: &Wire, seconds: u64, bars: &mut Vec<Bar>) {
         (
             "with bypass",
             "a lost answer with bypass, ms (p99)",
-            &mut carried,
+            &mut bypassed,
         ),
         (
             "soon after a return",

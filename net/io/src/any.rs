@@ -6,15 +6,12 @@ use std::net::SocketAddr;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::bypass::{
-    BypassDriver, BypassReport, BypassRequests, BypassStats, Carriage, Carrier, require_bypass,
-};
 use crate::connections::Connections;
+use crate::driver::{ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::epoll::EpollDriver;
 use crate::error::NetError;
 use crate::limits::Limits;
 use crate::probe::probe;
-use crate::seam::{ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::uring::UringDriver;
 use crate::waker::Waker;
 
@@ -64,32 +61,13 @@ impl FromStr for DriverKind {
     }
 }
 
-/// Which connections the bypass may carry, and on which network card.
-#[derive(Clone, Debug)]
-pub struct BypassSetup {
-    /// The network card, as `ip link` shows it.
-    pub card: String,
-    /// Where clients will connect, if it is known. The preflight check tests this address and port.
-    pub listen: Option<SocketAddr>,
-    /// True for every connection. Otherwise only those that [`Connections::let_bypass`] names.
-    pub carries_everyone: bool,
-    /// Highest number of connections that user space carries at the same time.
-    pub carried_max: u32,
-    /// Lets other threads ask about the bypass.
-    pub requests: BypassRequests,
-}
-
-/// One of the drivers.
+/// One of the kernel's drivers.
 #[derive(Debug)]
 pub enum AnyDriver {
     /// io_uring.
     IoUring(Box<UringDriver>),
     /// epoll.
     Epoll(Box<EpollDriver>),
-    /// io_uring, with quick connections carried in user space.
-    IoUringBypass(Box<BypassDriver<UringDriver>>),
-    /// epoll, with quick connections carried in user space.
-    EpollBypass(Box<BypassDriver<EpollDriver>>),
 }
 
 impl AnyDriver {
@@ -109,90 +87,18 @@ impl AnyDriver {
         }
     }
 
-    /// Like [`AnyDriver::new`], with kernel bypass.
-    ///
-    /// # Errors
-    /// [`NetError::BypassImpossible`] or [`NetError::Bypass`] if the host does not allow it.
-    pub fn with_bypass(
-        kind: DriverKind,
-        limits: &Limits,
-        setup: &BypassSetup,
-    ) -> Result<Self, NetError> {
-        // Limits are checked before the card is touched.
-        limits.check()?;
-        require_bypass(&setup.card, setup.listen)?;
-        let carrier = Carrier::new(setup, limits.connections_max)?;
-        let report = carrier.report();
-        let driver = match Self::new(kind, limits)? {
-            Self::IoUring(driver) => {
-                Self::IoUringBypass(Box::new(BypassDriver::new(*driver, carrier)))
-            }
-            Self::Epoll(driver) => Self::EpollBypass(Box::new(BypassDriver::new(*driver, carrier))),
-            other => other,
-        };
-        setup.requests.set_report(report);
-        Ok(driver)
-    }
-
     /// Makes [`Driver::wait`] look at the network card for `time` before the thread sleeps, so that a packet does not
     /// wait for its interrupt. A thread that never waits gains nothing.
     ///
     /// # Errors
-    /// If the driver is not io_uring alone, or the kernel is older than 6.9.
+    /// If the driver is not io_uring, or the kernel is older than 6.9.
     pub fn busy_poll(&mut self, time: Duration) -> io::Result<()> {
         match self {
             Self::IoUring(driver) => driver.busy_poll(time),
-            _ => Err(io::Error::new(
+            Self::Epoll(_) => Err(io::Error::new(
                 io::ErrorKind::Unsupported,
-                "only the driver io_uring without kernel bypass can do this",
+                "busy polling needs the driver io_uring",
             )),
-        }
-    }
-
-    /// Returns one connection or all of them to the kernel; see [`BypassDriver::give_back`].
-    pub fn give_back(&mut self, connection: Option<ConnectionId>) {
-        match self {
-            Self::IoUringBypass(driver) => driver.give_back(connection),
-            Self::EpollBypass(driver) => driver.give_back(connection),
-            _ => {}
-        }
-    }
-
-    /// Allows the bypass to carry one connection, or all of them, again.
-    pub fn let_leave(&mut self, connection: Option<ConnectionId>) {
-        match self {
-            Self::IoUringBypass(driver) => driver.let_leave(connection),
-            Self::EpollBypass(driver) => driver.let_leave(connection),
-            _ => {}
-        }
-    }
-
-    /// Whether the kernel or the bypass carries the connection. `None` if the bypass is off.
-    pub fn carriage(&mut self, connection: ConnectionId) -> Option<Carriage> {
-        match self {
-            Self::IoUringBypass(driver) => driver.carriage(connection),
-            Self::EpollBypass(driver) => driver.carriage(connection),
-            _ => None,
-        }
-    }
-
-    /// How the bypass is attached. `None` if it is off.
-    #[must_use]
-    pub fn bypass_report(&self) -> Option<BypassReport> {
-        match self {
-            Self::IoUringBypass(driver) => Some(driver.report()),
-            Self::EpollBypass(driver) => Some(driver.report()),
-            _ => None,
-        }
-    }
-
-    /// Counters of the bypass. `None` if it is off.
-    #[must_use]
-    pub fn bypass_stats(&self) -> Option<&BypassStats> {
-        match self {
-            Self::IoUringBypass(driver) => Some(driver.bypass_stats()),
-            Self::EpollBypass(driver) => Some(driver.bypass_stats()),
-            _ => None,
         }
     }
 
@@ -200,8 +106,8 @@ impl AnyDriver {
     #[must_use]
     pub fn kind(&self) -> DriverKind {
         match self {
-            Self::IoUring(_) | Self::IoUringBypass(_) => DriverKind::IoUring,
-            Self::Epoll(_) | Self::EpollBypass(_) => DriverKind::Epoll,
+            Self::IoUring(_) => DriverKind::IoUring,
+            Self::Epoll(_) => DriverKind::Epoll,
         }
     }
 }
@@ -211,8 +117,6 @@ macro_rules! either {
         match $self {
             AnyDriver::IoUring($driver) => $call,
             AnyDriver::Epoll($driver) => $call,
-            AnyDriver::IoUringBypass($driver) => $call,
-            AnyDriver::EpollBypass($driver) => $call,
         }
     };
 }

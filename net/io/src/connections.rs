@@ -10,10 +10,10 @@ use std::ops::Range;
 use crate::accepts::Accepts;
 use crate::clock::Clock;
 use crate::closing::ClosingList;
+use crate::driver::{Close, CloseReason, ConnectionId, DriverStats};
 use crate::error::NetError;
 use crate::limits::Limits;
 use crate::pool::Pool;
-use crate::seam::{Close, CloseReason, ConnectionId, DriverStats};
 use crate::slot::{Due, Phase, Slot};
 
 /// Sends up to this length go before longer ones in the same flush. This is the length of about five answers.
@@ -230,7 +230,8 @@ impl Connections {
     }
 }
 
-/// For drivers and for delivery.
+/// For drivers and for delivery. The public methods belong to [`crate::lending`].
+#[doc(hidden)]
 impl Connections {
     pub(crate) fn slot(&self, index: u32) -> &Slot {
         &self.slots[index as usize]
@@ -240,11 +241,11 @@ impl Connections {
         &mut self.slots[index as usize]
     }
 
-    pub(crate) fn phase(&self, index: u32) -> Phase {
+    pub fn phase(&self, index: u32) -> Phase {
         self.slot(index).phase
     }
 
-    pub(crate) fn id(&self, index: u32) -> ConnectionId {
+    pub fn id(&self, index: u32) -> ConnectionId {
         ConnectionId::new(index, self.slot(index).generation)
     }
 
@@ -285,7 +286,7 @@ impl Connections {
     }
 
     /// Adds the slot to the queue for the next flush, if it is not in it.
-    pub(crate) fn attend(&mut self, index: u32) {
+    pub fn attend(&mut self, index: u32) {
         let slot = &mut self.slots[index as usize];
         if !slot.attended {
             slot.attended = true;
@@ -339,7 +340,7 @@ impl Connections {
     }
 
     /// Records that the kernel took `count` bytes from the front of the out buffer.
-    pub(crate) fn sent(&mut self, index: u32, count: usize) {
+    pub fn sent(&mut self, index: u32, count: usize) {
         self.stats.sends += 1;
         self.stats.bytes_sent += count as u64;
         let capacity = self.out.piece_bytes();
@@ -358,8 +359,8 @@ impl Connections {
 
     /// The next bytes to send, as a range and as memory.
     pub(crate) fn out_front(&self, index: u32) -> Range<usize> {
-        let turn = self.limits.send_turn_bytes as usize;
-        self.slot(index).out.front(self.out.piece_bytes(), turn)
+        let budget = self.limits.send_budget_bytes as usize;
+        self.slot(index).out.front(self.out.piece_bytes(), budget)
     }
 
     pub(crate) fn out_pool(&self) -> &Pool {
@@ -368,7 +369,7 @@ impl Connections {
 
     /// Ends the connection without sending what is queued. The driver resets it at its next turn. The first reason
     /// stays.
-    pub(crate) fn abort(&mut self, index: u32, reason: CloseReason) {
+    pub fn abort(&mut self, index: u32, reason: CloseReason) {
         self.closing.remove(&mut self.slots, index);
         let slot = self.slot_mut(index);
         debug_assert!(slot.phase != Phase::Free);
@@ -435,10 +436,19 @@ impl Connections {
     }
 }
 
-/// For the bypass.
+/// For [`crate::lending`].
+#[doc(hidden)]
 impl Connections {
+    pub fn is_paused(&self, index: u32) -> bool {
+        self.slot(index).paused
+    }
+
+    pub fn close_reason(&self, index: u32) -> Option<CloseReason> {
+        self.slot(index).reason
+    }
+
     /// Allows connections to be lent from now on.
-    pub(crate) fn start_lending(&mut self, is_for_all: bool) {
+    pub fn start_lending(&mut self, is_for_all: bool) {
         self.lent = Lent {
             is_on: true,
             is_for_all,
@@ -455,12 +465,12 @@ impl Connections {
     }
 
     /// Moves the connection to user space or back. The new side handles it next.
-    pub(crate) fn lend(&mut self, index: u32, lent: bool) {
+    pub fn lend(&mut self, index: u32, lent: bool) {
         self.slot_mut(index).lent = lent;
     }
 
     /// Like `take_attention`, for lent connections.
-    pub(crate) fn take_lent_attention(&mut self, spare: &mut Vec<u32>) {
+    pub fn take_lent_attention(&mut self, spare: &mut Vec<u32>) {
         debug_assert!(spare.is_empty());
         std::mem::swap(&mut self.lent.attention, spare);
         for &index in spare.iter() {
@@ -468,21 +478,21 @@ impl Connections {
         }
     }
 
-    pub(crate) fn needs_lent_flush(&self) -> bool {
+    pub fn needs_lent_flush(&self) -> bool {
         !self.lent.attention.is_empty()
     }
 
     /// The next connection that may be lent, with its label. Each is returned once.
-    pub(crate) fn next_welcomed(&mut self) -> Option<(u32, u32)> {
+    pub fn next_welcomed(&mut self) -> Option<(u32, u32)> {
         self.lent.welcomed.pop()
     }
 
-    pub(crate) fn out_length(&self, index: u32) -> usize {
+    pub fn out_length(&self, index: u32) -> usize {
         self.slot(index).out.length()
     }
 
     /// Queued bytes from `offset` on, in two parts.
-    pub(crate) fn out_bytes(&self, index: u32, offset: usize, length: usize) -> [&[u8]; 2] {
+    pub fn out_bytes(&self, index: u32, offset: usize, length: usize) -> [&[u8]; 2] {
         let (first, second) = self
             .slot(index)
             .out

@@ -5,24 +5,20 @@
 use std::net::SocketAddr;
 
 use crate::connections::Connections;
+use crate::driver::{CloseReason, Handler, ListenerId};
 use crate::inbox::Inboxes;
-use crate::seam::{CloseReason, Handler, ListenerId};
 use crate::slot::Phase;
 
 /// Holds what one poll needs: the connections, for callbacks, and the inboxes with received bytes.
-pub(crate) struct Delivery<'a, H> {
-    pub(crate) connections: &'a mut Connections,
-    pub(crate) inboxes: &'a mut Inboxes,
-    pub(crate) handler: &'a mut H,
+#[derive(Debug)]
+pub struct Delivery<'a, H> {
+    pub connections: &'a mut Connections,
+    pub inboxes: &'a mut Inboxes,
+    pub handler: &'a mut H,
 }
 
 /// Records `count` bytes (more than 0) that arrived in the inbox. [`Delivery::offer_new`] must follow in the same poll.
-pub(crate) fn store(
-    connections: &mut Connections,
-    inboxes: &mut Inboxes,
-    index: u32,
-    count: usize,
-) {
+pub fn store(connections: &mut Connections, inboxes: &mut Inboxes, index: u32, count: usize) {
     let stats = &mut connections.stats;
     stats.receives += 1;
     stats.bytes_received += count as u64;
@@ -73,7 +69,7 @@ impl<H: Handler> Delivery<'_, H> {
     }
 
     /// Offers bytes that were stored in this poll.
-    pub(crate) fn offer_new(&mut self, index: u32) {
+    pub fn offer_new(&mut self, index: u32) {
         let slot = self.connections.slot(index);
         match slot.phase {
             Phase::Open if slot.paused || slot.due.offer => {}
@@ -84,7 +80,7 @@ impl<H: Handler> Delivery<'_, H> {
     }
 
     /// Handles that the peer shut down its side.
-    pub(crate) fn peer_finished(&mut self, index: u32) {
+    pub fn peer_finished(&mut self, index: u32) {
         let slot = self.connections.slot_mut(index);
         slot.peer_finished = true;
         let is_held = slot.phase == Phase::Open && slot.held;
@@ -97,7 +93,7 @@ impl<H: Handler> Delivery<'_, H> {
     }
 
     /// Handles a permanent error in sending or receiving.
-    pub(crate) fn failed(&mut self, index: u32, errno: i32) {
+    pub fn failed(&mut self, index: u32, errno: i32) {
         match self.connections.phase(index) {
             Phase::Free | Phase::Aborting => self.connections.attend(index),
             _ => self.connections.abort(index, CloseReason::of_errno(errno)),

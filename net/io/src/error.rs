@@ -2,7 +2,7 @@
 //! connection, or are counted.
 
 use std::io;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
 use crate::probe::Lack;
 
@@ -36,30 +36,9 @@ pub enum NetError {
     /// io_uring was requested, but the host does not have it or does not allow it.
     #[error("io_uring: {0}")]
     IoUring(Lack),
-    /// No network card has this address, so the bypass cannot know which card to use.
-    #[error("kernel bypass: {}", no_card(*address))]
-    NoCard {
-        /// The address that clients connect to.
-        address: Option<IpAddr>,
-    },
-    /// The host or the card lacks something that kernel bypass needs.
-    #[error("kernel bypass on {card} is not possible: {lacks}")]
-    BypassImpossible {
-        /// The network card.
-        card: String,
-        /// Everything that is missing, with its remedies.
-        lacks: String,
-    },
-    /// Kernel bypass passed the preflight check, but could not be attached.
-    #[error("kernel bypass: cannot {what} on {card}: {source}")]
-    Bypass {
-        /// What failed.
-        what: &'static str,
-        /// The network card.
-        card: String,
-        /// The system's reason.
-        source: io::Error,
-    },
+    /// Kernel bypass could not be set up. The cause is a `lockstep_xdp::BypassError`.
+    #[error(transparent)]
+    Bypass(Box<dyn std::error::Error + Send + Sync>),
     /// epoll could not be set up.
     #[error("cannot set up epoll ({0}); check the open files limit (ulimit -n)")]
     Epoll(io::Error),
@@ -94,16 +73,4 @@ pub enum NetError {
         /// The system's reason.
         source: io::Error,
     },
-}
-
-/// Why no card was found for the clients' address, and what to do.
-fn no_card(address: Option<IpAddr>) -> &'static str {
-    match address.map(|address| address.to_canonical()) {
-        Some(IpAddr::V6(ip)) if !ip.is_unspecified() => {
-            "clients over IPv6 stay with the kernel; give network.listen an IPv4 address"
-        }
-        _ => {
-            "no network card has the address of network.listen alone; name the card in network.interface"
-        }
-    }
 }

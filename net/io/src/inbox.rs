@@ -15,24 +15,24 @@ struct Kept {
     end: u32,
 }
 
-/// The inboxes of a driver. Each has `receive_tail_max + receive_turn_bytes` bytes: room for one more turn after a full
+/// The inboxes of a driver. Each has `receive_tail_max + receive_budget_bytes` bytes: room for one more turn after a full
 /// tail. A paused connection cannot use more than this.
 #[derive(Debug)]
 pub struct Inboxes {
     pool: Pool,
     kept: Box<[Kept]>,
-    turn_bytes: usize,
+    budget_bytes: usize,
     tail_max: usize,
 }
 
 impl Inboxes {
     pub(crate) fn map(limits: &Limits) -> Result<Self, NetError> {
         let tail_max = limits.receive_tail_max as usize;
-        let turn_bytes = limits.receive_turn_bytes as usize;
+        let budget_bytes = limits.receive_budget_bytes as usize;
         Ok(Self {
-            pool: Pool::map(limits.connections_max, tail_max + turn_bytes)?,
+            pool: Pool::map(limits.connections_max, tail_max + budget_bytes)?,
             kept: vec![Kept::default(); limits.connections_max as usize].into_boxed_slice(),
-            turn_bytes,
+            budget_bytes,
             tail_max,
         })
     }
@@ -74,7 +74,7 @@ impl Inboxes {
 
     /// Prepares the next receive: moves the kept bytes to the front, and returns the room for one turn after them.
     /// `None` if there is no room. No receive may be in progress.
-    pub(crate) fn arm(&mut self, slot: u32) -> Option<Range<usize>> {
+    pub fn arm(&mut self, slot: u32) -> Option<Range<usize>> {
         let Kept { start, end } = self.kept[slot as usize];
         let length = (end - start) as usize;
         if start > 0 {
@@ -87,7 +87,7 @@ impl Inboxes {
                 end: length as u32,
             };
         }
-        let room = (self.pool.piece_bytes() - length).min(self.turn_bytes);
+        let room = (self.pool.piece_bytes() - length).min(self.budget_bytes);
         (room > 0).then_some(length..length + room)
     }
 
@@ -108,7 +108,7 @@ impl Inboxes {
     }
 
     /// The memory for the range that `arm` returned.
-    pub(crate) fn armed(&mut self, slot: u32, range: Range<usize>) -> &mut [u8] {
+    pub fn armed(&mut self, slot: u32, range: Range<usize>) -> &mut [u8] {
         self.pool.bytes_mut(slot, range)
     }
 }
@@ -117,11 +117,11 @@ impl Inboxes {
 mod tests {
     use super::*;
 
-    fn inboxes(tail: u32, turn: u32) -> Inboxes {
+    fn inboxes(tail: u32, budget: u32) -> Inboxes {
         let limits = Limits {
             connections_max: 2,
             receive_tail_max: tail,
-            receive_turn_bytes: turn,
+            receive_budget_bytes: budget,
             ..Limits::default()
         };
         Inboxes::map(&limits).unwrap()

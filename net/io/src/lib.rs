@@ -5,12 +5,12 @@
 //! [`Connections`] (requests for a connection, also from inside a callback). All drivers pass the same tests. [`probe()`]
 //! says which of the kernel's drivers this host allows, and why.
 //!
-//! `connections`, `inbox`, `delivery`, `turns` and `accepts` are the same for all drivers and own no socket. `uring`
+//! `connections`, `inbox`, `delivery`, `budget` and `accepts` are the same for all drivers and own no socket. `uring`
 //! and `polled` own sockets, and ask those modules what to do next. `polled` works with any `transport`: `epoll` or
-//! `memory`.
+//! `memory`. [`lending`], [`socket`] and [`sockopt`] are public only for the kernel bypass in `lockstep-xdp`.
 //!
-//! This crate must never show a descriptor or a ring above its interface, know a protocol, block in [`Driver::poll`],
-//! allocate or take a lock after the start, let one connection take more than one turn in a duty cycle, or keep an
+//! This crate must never show a descriptor or a ring in the [`Driver`] interface, know a protocol, block in [`Driver::poll`],
+//! allocate or take a lock after the start, let one connection exceed its budget for a duty cycle, or keep an
 //! unlimited number of bytes for anybody.
 //!
 //! # One duty cycle
@@ -61,52 +61,43 @@
 //! ```
 //!
 //! # Unsafe
-//! Unsafe code is allowed only in `pool`, `socket`, `host`, `uring`, `waker`, `epoll::selector`, and in the parts of
-//! `bypass` which contain the kernel's interface.
+//! Unsafe code is allowed only in `pool`, `sockopt` and `uring`.
 
 mod accepts;
 mod any;
-mod bypass;
+mod budget;
 mod clock;
 mod closing;
 mod connections;
 mod delivery;
+mod driver;
 mod epoll;
 mod error;
 mod host;
 mod inbox;
+pub mod lending;
 mod limits;
 mod memory;
-mod nic;
 mod outbound;
 mod polled;
 mod pool;
 mod probe;
-mod seam;
 mod slot;
-mod socket;
+pub mod socket;
+pub mod sockopt;
 mod transport;
-mod turns;
 mod uring;
 mod waker;
 
-pub use any::{AnyDriver, BypassSetup, DriverKind, UnknownDriver};
-#[doc(hidden)]
-pub use bypass::fuzz as bypass_fuzz;
-pub use bypass::{
-    BareCard, BypassDriver, BypassFinding, BypassOrder, BypassReport, BypassRequests, BypassStats,
-    BypassView, Card, Carriage, FallbackError, Fitness, PacketLoss, Retain, VirtualWire, Why,
-    XdpMode, card_of, drop_bypass_capabilities, examine_bypass, pcap_header, require_bypass,
-};
+pub use any::{AnyDriver, DriverKind, UnknownDriver};
 pub use connections::Connections;
+pub use driver::{Close, CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 pub use epoll::EpollDriver;
 pub use error::NetError;
 pub use limits::Limits;
 pub use memory::{Link, MemoryDriver, MemoryListener, MemoryNetwork, MemoryStream};
-pub use nic::NicSettings;
 pub use polled::PolledDriver;
 pub use probe::{Lack, ProbeReport, probe};
-pub use seam::{Close, CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 pub use socket::ReservedAddress;
 pub use uring::UringDriver;
 pub use waker::Waker;

@@ -6,7 +6,7 @@ use std::time::Duration;
 use crate::error::NetError;
 
 /// The limits of one driver. Its memory is
-/// `connections_max × (send_buffer_bytes + receive_tail_max + receive_turn_bytes)` bytes of address space. Only the
+/// `connections_max × (send_buffer_bytes + receive_tail_max + receive_budget_bytes)` bytes of address space. Only the
 /// parts that a connection has used take real memory.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
 pub struct Limits {
@@ -17,15 +17,15 @@ pub struct Limits {
     /// Size of a connection's out buffer, in bytes.
     pub send_buffer_bytes: u32,
     /// Highest number of bytes that one connection passes to the kernel in one duty cycle.
-    pub send_turn_bytes: u32,
+    pub send_budget_bytes: u32,
     /// Highest number of bytes kept for a handler that waits for the rest of a frame. It must be at least the length of
     /// the longest frame.
     pub receive_tail_max: u32,
     /// Highest number of bytes that one connection may receive in one duty cycle.
-    pub receive_turn_bytes: u32,
+    pub receive_budget_bytes: u32,
     /// A lower limit for a connection that always has more to send, while connections that send little are active. Such
     /// busy connections then also take turns, one in each duty cycle.
-    pub short_turn_bytes: u32,
+    pub short_budget_bytes: u32,
     /// Highest number of kernel events handled in one duty cycle. The others wait in order in the kernel's queue.
     pub events_per_poll_max: u32,
     /// Number of connections that are accepted at once. After that, one is accepted in each `accept_interval`. A
@@ -42,7 +42,7 @@ pub(crate) const CONNECTIONS_MAX_MAX: u32 = 10_000;
 pub(crate) const LISTENERS_MAX_MAX: u32 = 64;
 const BUFFER_BYTES_MAX: u32 = 1 << 30;
 const EVENTS_PER_POLL_MAX_MAX: u32 = 65_536;
-const TURN_BYTES_MIN: u32 = 64;
+const BUDGET_BYTES_MIN: u32 = 64;
 
 impl Default for Limits {
     /// Enough for a thousand sessions and their operators.
@@ -51,10 +51,10 @@ impl Default for Limits {
             connections_max: 1_024,
             listeners_max: 8,
             send_buffer_bytes: 256 * 1024,
-            send_turn_bytes: 16 * 1024,
+            send_budget_bytes: 16 * 1024,
             receive_tail_max: 64 * 1024,
-            receive_turn_bytes: 2 * 1024,
-            short_turn_bytes: 512,
+            receive_budget_bytes: 2 * 1024,
+            short_budget_bytes: 512,
             events_per_poll_max: 256,
             accept_burst: 1_024,
             accept_interval: Duration::from_micros(500),
@@ -64,7 +64,11 @@ impl Default for Limits {
 }
 
 impl Limits {
-    pub(crate) fn check(&self) -> Result<(), NetError> {
+    /// Checks that every limit is in its range.
+    ///
+    /// # Errors
+    /// [`NetError::Limit`] for the first one that is not.
+    pub fn check(&self) -> Result<(), NetError> {
         let bounds = [
             (
                 "connections_max",
@@ -76,13 +80,13 @@ impl Limits {
             (
                 "send_buffer_bytes",
                 self.send_buffer_bytes,
-                TURN_BYTES_MIN,
+                BUDGET_BYTES_MIN,
                 BUFFER_BYTES_MAX,
             ),
             (
-                "send_turn_bytes",
-                self.send_turn_bytes,
-                TURN_BYTES_MIN,
+                "send_budget_bytes",
+                self.send_budget_bytes,
+                BUDGET_BYTES_MIN,
                 BUFFER_BYTES_MAX,
             ),
             (
@@ -92,15 +96,15 @@ impl Limits {
                 BUFFER_BYTES_MAX,
             ),
             (
-                "receive_turn_bytes",
-                self.receive_turn_bytes,
-                TURN_BYTES_MIN,
+                "receive_budget_bytes",
+                self.receive_budget_bytes,
+                BUDGET_BYTES_MIN,
                 BUFFER_BYTES_MAX,
             ),
             (
-                "short_turn_bytes",
-                self.short_turn_bytes,
-                TURN_BYTES_MIN,
+                "short_budget_bytes",
+                self.short_budget_bytes,
+                BUDGET_BYTES_MIN,
                 BUFFER_BYTES_MAX,
             ),
             (
@@ -137,10 +141,12 @@ mod tests {
             ("connections_max", |l| l.connections_max = 0),
             ("listeners_max", |l| l.listeners_max = LISTENERS_MAX_MAX + 1),
             ("send_buffer_bytes", |l| l.send_buffer_bytes = 0),
-            ("send_turn_bytes", |l| l.send_turn_bytes = 1),
+            ("send_budget_bytes", |l| l.send_budget_bytes = 1),
             ("receive_tail_max", |l| l.receive_tail_max = 0),
-            ("receive_turn_bytes", |l| l.receive_turn_bytes = u32::MAX),
-            ("short_turn_bytes", |l| l.short_turn_bytes = 63),
+            ("receive_budget_bytes", |l| {
+                l.receive_budget_bytes = u32::MAX
+            }),
+            ("short_budget_bytes", |l| l.short_budget_bytes = 63),
             ("accept_burst", |l| l.accept_burst = 0),
             ("events_per_poll_max", |l| l.events_per_poll_max = 0),
         ];

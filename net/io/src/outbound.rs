@@ -18,10 +18,10 @@ impl OutPosition {
         self.length as usize
     }
 
-    /// The next bytes for the kernel: contiguous, at most `turn`.
-    pub(crate) fn front(self, capacity: usize, turn: usize) -> Range<usize> {
+    /// The next bytes for the kernel: contiguous, at most `budget`.
+    pub(crate) fn front(self, capacity: usize, budget: usize) -> Range<usize> {
         let head = self.head as usize;
-        head..head + self.length().min(capacity - head).min(turn)
+        head..head + self.length().min(capacity - head).min(budget)
     }
 
     /// `length` queued bytes from `offset` on, as two ranges. The second is for the part after the wrap.

@@ -6,22 +6,22 @@
 use std::io;
 use std::marker::PhantomData;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::RawFd;
+use std::os::fd::BorrowedFd;
 use std::time::Duration;
 
-use crate::bypass::Lender;
+use crate::budget::{Budget, Budgets};
 use crate::clock::Clock;
 use crate::connections::{Connections, Settled};
 use crate::delivery::Delivery;
+use crate::driver::{CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::epoll::EpollDriver;
 use crate::error::NetError;
 use crate::inbox::Inboxes;
+use crate::lending::Lender;
 use crate::limits::Limits;
-use crate::seam::{CloseReason, ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::slot::Phase;
 use crate::socket::{self, Mode};
 use crate::transport::{Event, Transport};
-use crate::turns::{Turn, Turns};
 use crate::waker::Waker;
 
 /// What the events so far say about a slot's socket.
@@ -69,7 +69,7 @@ pub struct PolledDriver<T: Transport> {
     /// Destinations of outgoing connections, by slot.
     addresses: Box<[Option<SocketAddr>]>,
     readiness: Box<[Readiness]>,
-    turns: Turns,
+    budgets: Budgets,
     listeners: Vec<Listener<T::Listener>>,
     /// Sockets to read in the next poll, each once.
     ready: Vec<u32>,
@@ -94,7 +94,7 @@ impl<T: Transport> PolledDriver<T> {
             sockets: (0..count).map(|_| None).collect(),
             addresses: vec![None; count].into_boxed_slice(),
             readiness: vec![Readiness::default(); count].into_boxed_slice(),
-            turns: Turns::new(limits.connections_max),
+            budgets: Budgets::new(limits.connections_max),
             listeners: Vec::with_capacity(limits.listeners_max as usize),
             ready: Vec::with_capacity(count),
             spare_ready: Vec::with_capacity(count),
@@ -195,9 +195,9 @@ impl<T: Transport> PolledDriver<T> {
 
     /// Gives one turn to each readable socket.
     fn read_ready<H: Handler>(&mut self, handler: &mut H) -> usize {
-        self.turns.begin_cycle();
+        self.budgets.begin_cycle();
         let mut count = 0;
-        while let Some(index) = self.turns.next() {
+        while let Some(index) = self.budgets.next() {
             count += 1;
             self.read(handler, index);
         }
@@ -217,16 +217,16 @@ impl<T: Transport> PolledDriver<T> {
         if !slot.wants_bytes() || !self.readiness[index as usize].readable {
             return;
         }
-        let turn = self.turns.ask(index);
-        if turn == Turn::Later {
+        let budget = self.budgets.ask(index);
+        if budget == Budget::Later {
             return;
         }
         let (Some(mut range), Some(socket)) = (inboxes.arm(index), &self.sockets[index as usize])
         else {
             return;
         };
-        if turn == Turn::Short {
-            let short = connections.limits().short_turn_bytes as usize;
+        if budget == Budget::Short {
+            let short = connections.limits().short_budget_bytes as usize;
             range.end = range.end.min(range.start + short);
         }
         let room = range.len();
@@ -244,7 +244,7 @@ impl<T: Transport> PolledDriver<T> {
             }
             Ok(count) => {
                 readiness.readable = count == room || readiness.ended;
-                self.turns.received(index, count, count < room);
+                self.budgets.received(index, count, count < room);
                 delivery.received(index, count);
             }
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => readiness.readable = false,
@@ -379,7 +379,10 @@ impl<T: Transport> PolledDriver<T> {
     fn has_work(&self) -> bool {
         let accepts =
             self.connections.may_accept() && self.listeners.iter().any(Listener::may_accept);
-        accepts || !self.ready.is_empty() || self.turns.has_waiting() || self.connections.has_due()
+        accepts
+            || !self.ready.is_empty()
+            || self.budgets.has_waiting()
+            || self.connections.has_due()
     }
 }
 
@@ -514,12 +517,16 @@ impl Lender for EpollDriver {
     }
 
     fn received_elsewhere(&mut self, index: u32, count: usize) {
-        self.turns.received(index, count, true);
+        self.budgets.received(index, count, true);
     }
 
-    fn prepare_wait(&mut self) -> Option<RawFd> {
+    fn prepare_wait(&mut self) -> bool {
         self.flush();
         self.polls_to_housekeeping = 1;
-        (!self.has_work()).then(|| self.transport.descriptor())
+        !self.has_work()
+    }
+
+    fn descriptor(&self) -> BorrowedFd<'_> {
+        self.transport.descriptor()
     }
 }

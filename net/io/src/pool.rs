@@ -1,11 +1,13 @@
 //! Memory that the kernel reads and writes at the same time: one anonymous mapping for each purpose, divided into equal
-//! pieces, one for each slot. It must never give out two overlapping mutable views.
+//! pieces, one for each slot. It must never give out two overlapping mutable views. A driver drops a pool only when no
+//! operation uses it.
 #![allow(unsafe_code)]
 
 use std::io;
 use std::ops::Range;
-use std::ptr::{self, NonNull};
 use std::slice;
+
+use memmap2::{MmapOptions, MmapRaw};
 
 use crate::error::NetError;
 
@@ -15,8 +17,7 @@ use crate::error::NetError;
 /// would be in the same set of each cache, and a thousand sessions would evict each other.
 #[derive(Debug)]
 pub(crate) struct Pool {
-    base: NonNull<u8>,
-    bytes: usize,
+    mapping: MmapRaw,
     stride: usize,
     piece_bytes: usize,
 }
@@ -35,27 +36,11 @@ impl Pool {
                 bytes: usize::MAX,
                 source: io::Error::from_raw_os_error(libc::ENOMEM),
             })?;
-        // SAFETY: a fresh anonymous mapping at an address of the kernel's choice touches nothing.
-        let address = unsafe {
-            libc::mmap(
-                ptr::null_mut(),
-                bytes,
-                libc::PROT_READ | libc::PROT_WRITE,
-                libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE,
-                -1,
-                0,
-            )
-        };
-        if address == libc::MAP_FAILED {
-            return Err(NetError::Memory {
-                bytes,
-                source: io::Error::last_os_error(),
-            });
-        }
-        let base = NonNull::new(address.cast()).expect("mmap never returns null unless asked to");
+        let mapping = MmapOptions::new().len(bytes).no_reserve_swap().map_anon();
         Ok(Self {
-            base,
-            bytes,
+            mapping: mapping
+                .map_err(|source| NetError::Memory { bytes, source })?
+                .into(),
             stride,
             piece_bytes,
         })
@@ -69,9 +54,9 @@ impl Pool {
     pub(crate) fn pointer(&self, slot: u32, range: &Range<usize>) -> *mut u8 {
         assert!(range.start <= range.end && range.end <= self.piece_bytes);
         let offset = slot as usize * self.stride + range.start;
-        assert!(offset + range.len() <= self.bytes);
+        assert!(offset + range.len() <= self.mapping.len());
         // SAFETY: in bounds of the mapping, by the assertion above.
-        unsafe { self.base.as_ptr().add(offset) }
+        unsafe { self.mapping.as_mut_ptr().add(offset) }
     }
 
     pub(crate) fn bytes(&self, slot: u32, range: Range<usize>) -> &[u8] {
@@ -86,13 +71,6 @@ impl Pool {
         // SAFETY: as in `bytes`; `&mut self` excludes any other view of ours. The kernel reads only
         // in-flight ranges, which `outbound` never gives out for writing.
         unsafe { slice::from_raw_parts_mut(pointer, range.len()) }
-    }
-}
-
-impl Drop for Pool {
-    fn drop(&mut self) {
-        // SAFETY: exactly what `map` got; drivers drop a pool only once no operation uses it.
-        unsafe { libc::munmap(self.base.as_ptr().cast(), self.bytes) };
     }
 }
 

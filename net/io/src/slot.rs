@@ -3,13 +3,13 @@
 use std::io;
 use std::time::Duration;
 
+use crate::driver::CloseReason;
 use crate::outbound::OutPosition;
-use crate::seam::CloseReason;
 
 /// The phases in the life of a connection. A slot moves only downwards in this list, and from the last phase to the
 /// first.
 #[derive(Copy, Clone, Eq, PartialEq, Debug)]
-pub(crate) enum Phase {
+pub enum Phase {
     /// Not in use.
     Free,
     /// An outgoing connection which is not open yet.

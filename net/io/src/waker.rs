@@ -2,12 +2,13 @@
 //!
 //! The waiting side sets the flag, checks once more for work, then waits. The other side makes its work visible, then
 //! checks the flag. Each side has a fence between its two steps, so at least one of them sees the other.
-#![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, OwnedFd, RawFd};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering, fence};
+
+use rustix::event::{EventfdFlags, eventfd};
 
 #[derive(Debug)]
 struct Shared {
@@ -28,13 +29,7 @@ impl Waker {
     /// # Errors
     /// If the system has no file descriptors left.
     pub fn new() -> io::Result<Self> {
-        // SAFETY: no memory is passed.
-        let fd = unsafe { libc::eventfd(0, libc::EFD_CLOEXEC | libc::EFD_NONBLOCK) };
-        if fd < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: a new descriptor that nobody else owns.
-        let event = unsafe { OwnedFd::from_raw_fd(fd) };
+        let event = eventfd(0, EventfdFlags::CLOEXEC | EventfdFlags::NONBLOCK)?;
         Ok(Self {
             shared: Arc::new(Shared {
                 event,
@@ -58,16 +53,8 @@ impl Waker {
         if !self.shared.waiting.swap(false, Ordering::AcqRel) {
             return;
         }
-        let one = 1u64;
-        // SAFETY: 8 bytes of a value that lives through the call. It can only fail if the count is at its
-        // end, and then the waiter is awake.
-        unsafe {
-            libc::write(
-                self.shared.event.as_raw_fd(),
-                std::ptr::from_ref(&one).cast(),
-                size_of::<u64>(),
-            )
-        };
+        // This fails only if the counter is full, and then the waiter is awake.
+        let _ = rustix::io::write(self, &1u64.to_ne_bytes());
     }
 
     /// Called by the waiter before it waits. It must then check for work once more.
@@ -79,26 +66,20 @@ impl Waker {
     /// Called by the waiter after its wait. Earlier wake-ups are forgotten.
     pub fn retract(&self) {
         self.shared.waiting.store(false, Ordering::Relaxed);
-        let mut count = 0u64;
-        // SAFETY: 8 writable bytes that live through the call; the descriptor does not block, and nothing to
-        // read is no error here.
-        unsafe {
-            libc::read(
-                self.shared.event.as_raw_fd(),
-                std::ptr::from_mut(&mut count).cast(),
-                size_of::<u64>(),
-            )
-        };
-    }
-
-    pub(crate) fn descriptor(&self) -> RawFd {
-        self.shared.event.as_raw_fd()
+        // EAGAIN means that there was no wake-up.
+        let _ = rustix::io::read(self, &mut [0u8; size_of::<u64>()]);
     }
 }
 
-/// Readable after a wake-up, for a waiter that is no driver and polls by itself.
+/// Readable after a wake-up, for a waiter that is not a driver and polls by itself.
+impl AsFd for Waker {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.shared.event.as_fd()
+    }
+}
+
 impl AsRawFd for Waker {
     fn as_raw_fd(&self) -> RawFd {
-        self.descriptor()
+        self.shared.event.as_raw_fd()
     }
 }

@@ -13,10 +13,11 @@ use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
 use lockstep_net::{
-    AnyDriver, BypassRequests, BypassSetup, Close, CloseReason, ConnectionId, Connections, Driver,
-    DriverKind, Handler, Limits, ListenerId, probe,
+    Close, CloseReason, ConnectionId, Connections, Driver, DriverKind, Handler, Limits, ListenerId,
+    probe,
 };
 use lockstep_testkit_alloc::process_allocations;
+use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 
 /// Echoes whole 16-byte frames. Pauses when the out buffer is full.
 ///
@@ -73,7 +74,7 @@ impl Handler for Frames {
     }
 }
 
-fn turn(driver: &mut AnyDriver, frames: &mut Frames) {
+fn poll_once(driver: &mut HostDriver, frames: &mut Frames) {
     // Every wait of this test passes here. A watchdog thread would allocate.
     static BEGUN: LazyLock<Instant> = LazyLock::new(Instant::now);
     assert!(BEGUN.elapsed().as_secs() < 900, "the test does not end");
@@ -81,18 +82,18 @@ fn turn(driver: &mut AnyDriver, frames: &mut Frames) {
     driver.flush();
 }
 
-fn peer(driver: &mut AnyDriver, frames: &mut Frames, address: SocketAddr) -> TcpStream {
+fn peer(driver: &mut HostDriver, frames: &mut Frames, address: SocketAddr) -> TcpStream {
     let stream = TcpStream::connect(address).unwrap();
     stream.set_nonblocking(true).unwrap();
     let before = frames.accepted;
     while frames.accepted == before {
-        turn(driver, frames);
+        poll_once(driver, frames);
     }
     stream
 }
 
 /// Sends pieces of odd lengths until neither the kernel nor the driver accepts more, then reads some bytes back.
-fn exchange(driver: &mut AnyDriver, frames: &mut Frames, stream: &mut TcpStream, bytes: usize) {
+fn exchange(driver: &mut HostDriver, frames: &mut Frames, stream: &mut TcpStream, bytes: usize) {
     let (mut sent, mut received) = (0, 0);
     let mut buffer = [0u8; 4096];
     while received < bytes {
@@ -101,46 +102,46 @@ fn exchange(driver: &mut AnyDriver, frames: &mut Frames, stream: &mut TcpStream,
             Ok(count) if count > 0 => sent += count,
             _ => received += stream.read(&mut buffer).unwrap_or(0),
         }
-        turn(driver, frames);
+        poll_once(driver, frames);
     }
 }
 
-fn open_and_close(driver: &mut AnyDriver, frames: &mut Frames, address: SocketAddr) {
+fn open_and_close(driver: &mut HostDriver, frames: &mut Frames, address: SocketAddr) {
     for how in [Close::AfterFlush, Close::Now] {
         let mut stream = peer(driver, frames, address);
         exchange(driver, frames, &mut stream, 10 * FRAME);
         let closed = frames.closed;
         driver.close(frames.last.unwrap(), how);
-        turn(driver, frames);
+        poll_once(driver, frames);
         drop(stream);
         while frames.closed == closed {
-            turn(driver, frames);
+            poll_once(driver, frames);
         }
     }
     let outgoing = driver.connect(address).unwrap();
     let accepted = frames.accepted;
     while frames.accepted == accepted || !driver.connections().is_open(outgoing) {
-        turn(driver, frames);
+        poll_once(driver, frames);
     }
     driver.close(outgoing, Close::Now);
     while driver.connections().live() > 1 {
-        turn(driver, frames);
+        poll_once(driver, frames);
     }
 }
 
 /// Small messages with kernel bypass, with changes of the carrier in between.
-fn changes_of_carrier(limits: &Limits, kind: DriverKind) {
+fn changes_of_data_path(limits: &Limits, kind: DriverKind) {
     const ROUNDS: usize = 20_000;
     const CHANGES: usize = 40;
     let wire = wire::Wire::new();
     let setup = BypassSetup {
-        card: wire::CARD.into(),
+        nic: wire::NIC.into(),
         listen: None,
-        carries_everyone: true,
-        carried_max: u32::MAX,
+        bypasses_all: true,
+        bypassed_max: u32::MAX,
         requests: BypassRequests::default(),
     };
-    let mut driver = AnyDriver::with_bypass(kind, limits, &setup).unwrap();
+    let mut driver = HostDriver::with_bypass(kind, limits, &setup).unwrap();
     let any = SocketAddr::new(wire::VENUE.parse().unwrap(), 0);
     let (_, address) = driver.listen(any, 16).unwrap();
     let mut frames = Frames::default();
@@ -151,8 +152,8 @@ fn changes_of_carrier(limits: &Limits, kind: DriverKind) {
     for round in 1..=ROUNDS {
         exchange(&mut driver, &mut frames, &mut stream, FRAME);
         if round % (ROUNDS / CHANGES) == 0 {
-            driver.give_back(None);
-            driver.let_leave(None);
+            driver.fall_back(None);
+            driver.enable_bypass(None);
         }
     }
     let count = process_allocations() - before;
@@ -166,7 +167,7 @@ fn main() {
     let limits = Limits {
         connections_max: 8,
         send_buffer_bytes: 8 * 1024,
-        receive_turn_bytes: 1024,
+        receive_budget_bytes: 1024,
         accept_interval: Duration::ZERO,
         ..Limits::default()
     };
@@ -175,7 +176,7 @@ fn main() {
             eprintln!("SKIP: no io_uring here: {lack}");
             continue;
         }
-        let mut driver = AnyDriver::new(kind, &limits).unwrap();
+        let mut driver = HostDriver::new(kind, &limits).unwrap();
         let (_, address) = driver.listen("127.0.0.1:0".parse().unwrap(), 16).unwrap();
         let mut frames = Frames::default();
         let mut stream = peer(&mut driver, &mut frames, address);
@@ -196,7 +197,7 @@ fn main() {
         drop(driver);
         if wire::allowed() {
             // In a thread of its own, because it moves to another network.
-            std::thread::spawn(move || changes_of_carrier(&limits, kind))
+            std::thread::spawn(move || changes_of_data_path(&limits, kind))
                 .join()
                 .unwrap();
         }

@@ -99,7 +99,7 @@ fn split_frames_are_offered_contiguously(kind: Kind) {
         world.write(&mut peer, &frames[position..end]);
         position = end;
         if random.below(4) > 0 {
-            world.turn();
+            world.poll_once();
         }
     }
     world.until("all frames", |world| {
@@ -170,7 +170,7 @@ fn pause_stops_the_peer_and_resume_loses_nothing(kind: Kind) {
     /// More than fits into the kernel's buffers.
     const BYTES: usize = 24 << 20;
     let limits = Limits {
-        receive_turn_bytes: 64 * 1024,
+        receive_budget_bytes: 64 * 1024,
         ..small_limits()
     };
     let mut world = World::new(kind, limits);
@@ -190,7 +190,7 @@ fn pause_stops_the_peer_and_resume_loses_nothing(kind: Kind) {
     });
     assert!(written < BYTES, "the peer was never stopped");
     let stats = *world.driver.stats();
-    let kept_max = limits.receive_tail_max + limits.receive_turn_bytes;
+    let kept_max = limits.receive_tail_max + limits.receive_budget_bytes;
     assert!(stats.bytes_received <= u64::from(kept_max));
     assert_eq!(stats.pauses, 1);
     world.recorder.consume = Box::new(|_, _, bytes| bytes.len());
@@ -260,7 +260,7 @@ fn a_peer_that_never_reads_costs_the_others_nothing(kind: Kind) {
 /// In each poll, a connection at line rate may receive one turn of bytes, and the others theirs.
 fn a_flood_gets_one_turn_a_poll(kind: Kind) {
     let mut world = World::new(kind, small_limits());
-    let turn = world.driver.connections().limits().receive_turn_bytes as usize;
+    let poll_once = world.driver.connections().limits().receive_budget_bytes as usize;
     let (mut flood, flood_id) = world.peer();
     let (mut victim, victim_id) = world.peer();
     let bytes = vec![1; 1 << 16];
@@ -268,7 +268,7 @@ fn a_flood_gets_one_turn_a_poll(kind: Kind) {
     let mut keep_full = move || while flood.write(&bytes).is_ok() {};
     world.until("the flood runs", |world| {
         keep_full();
-        world.recorder.offers.contains(&(flood_id, turn))
+        world.recorder.offers.contains(&(flood_id, poll_once))
     });
     let mut full_turns = 0;
     for round in 0..200 {
@@ -277,15 +277,15 @@ fn a_flood_gets_one_turn_a_poll(kind: Kind) {
         let mut polls = 0;
         while world.recorder.bytes_of(victim_id).len() < expected || polls < 20 {
             keep_full();
-            world.turn();
+            world.poll_once();
             polls += 1;
             let mut bytes_of: HashMap<_, usize> = HashMap::new();
             for &(id, length) in &world.recorder.offers {
                 *bytes_of.entry(id).or_default() += length;
-                full_turns += usize::from(id == flood_id && length == turn);
+                full_turns += usize::from(id == flood_id && length == poll_once);
             }
             assert!(
-                bytes_of.values().all(|&bytes| bytes <= turn),
+                bytes_of.values().all(|&bytes| bytes <= poll_once),
                 "{bytes_of:?}"
             );
             assert!(polls < 1_000_000, "the victim starves");
@@ -304,7 +304,7 @@ fn a_flood_gets_one_turn_a_poll(kind: Kind) {
 fn floods_make_way_for_who_sends_little(kind: Kind) {
     const FLOODS: usize = 3;
     let mut world = World::new(kind, small_limits());
-    let short = world.driver.connections().limits().short_turn_bytes as usize;
+    let short = world.driver.connections().limits().short_budget_bytes as usize;
     let (mut light, light_id) = world.peer();
     let mut floods: Vec<_> = (0..FLOODS).map(|_| world.peer()).collect();
     for round in 1..=300_usize {
@@ -348,10 +348,10 @@ fn the_smallest_bounds_work(kind: Kind) {
         connections_max: 2,
         listeners_max: 1,
         send_buffer_bytes: 64,
-        send_turn_bytes: 64,
+        send_budget_bytes: 64,
         receive_tail_max: 1,
-        receive_turn_bytes: 64,
-        short_turn_bytes: 64,
+        receive_budget_bytes: 64,
+        short_budget_bytes: 64,
         events_per_poll_max: 1,
         accept_burst: 1,
         accept_interval: Duration::ZERO,
@@ -374,7 +374,7 @@ fn the_smallest_bounds_work(kind: Kind) {
         let mut some = [0; 999];
         let count = peer.read(&mut some).unwrap_or(0);
         echoed.extend_from_slice(&some[..count]);
-        world.turn();
+        world.poll_once();
     }
     assert!(echoed == bytes);
     assert_eq!(world.recorder.bytes_of(connection).len(), 20_000);

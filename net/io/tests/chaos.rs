@@ -212,10 +212,10 @@ impl Run {
             connections_max: 200,
             listeners_max: 1,
             send_buffer_bytes: 8_000,
-            send_turn_bytes: 1_500,
+            send_budget_bytes: 1_500,
             receive_tail_max: 64,
-            receive_turn_bytes: 700,
-            short_turn_bytes: 100,
+            receive_budget_bytes: 700,
+            short_budget_bytes: 100,
             events_per_poll_max: 5,
             accept_burst: 1,
             accept_interval: Duration::ZERO,
@@ -250,7 +250,7 @@ impl Run {
         }
     }
 
-    fn turn(&mut self) {
+    fn poll_once(&mut self) {
         self.place.step();
         self.driver.poll(&mut self.model);
         self.driver.flush();
@@ -271,7 +271,7 @@ impl Run {
             46 if length < 500 => drop(self.peers.swap_remove(index)),
             47..60 => self.ask(index, choice),
             60..62 => self.driver.wait(Duration::from_micros(50)),
-            _ => self.turn(),
+            _ => self.poll_once(),
         }
         self.drop_ended_peers();
     }
@@ -337,7 +337,7 @@ impl Run {
                 peer.read(1 << 14);
             }
             self.drop_ended_peers();
-            self.turn();
+            self.poll_once();
         }
         let stats = self.driver.stats();
         assert_eq!(stats.accepted, stats.closed);

@@ -147,7 +147,7 @@ fn close_after_flush_survives_what_the_peer_still_sends(kind: Kind) {
         // This fails only if the connection was reset.
         world.write(&mut stream, &pattern(part, 1_000));
         for _ in 0..10 {
-            world.turn();
+            world.poll_once();
         }
     }
     assert_eq!(world.read_to_end(&mut stream).unwrap(), b"rejected");
@@ -264,7 +264,7 @@ fn close_while_connecting(kind: Kind) {
         .driver
         .connect("192.0.2.1:9".parse().unwrap())
         .unwrap();
-    world.turn();
+    world.poll_once();
     world.driver.close(in_flight, Close::AfterFlush);
     for id in [before_flush, in_flight] {
         world.until("the outcome", |world| {

@@ -29,7 +29,7 @@ fn idle_polls_cost_at_most_one_call(kind: Kind) {
     world.settle();
     let before = *world.driver.stats();
     for _ in 0..10_000 {
-        assert_eq!(world.turn(), 0);
+        assert_eq!(world.poll_once(), 0);
     }
     let after = *world.driver.stats();
     assert_eq!(after.polls - before.polls, 10_000);
@@ -83,7 +83,7 @@ fn wait_ends_when_bytes_come(kind: Kind) {
     let start = Instant::now();
     while world.recorder.bytes_of(id).is_empty() {
         world.driver.wait(Duration::from_secs(10));
-        world.turn();
+        world.poll_once();
     }
     assert!(start.elapsed() < Duration::from_secs(5));
     assert!(world.driver.stats().polls - before < 1_000, "it slept");
@@ -108,7 +108,7 @@ fn wait_does_not_sleep_on_work(kind: Kind) {
     let mut world = World::new(
         kind,
         Limits {
-            receive_turn_bytes: 64,
+            receive_budget_bytes: 64,
             ..small_limits()
         },
     );
@@ -122,12 +122,12 @@ fn wait_does_not_sleep_on_work(kind: Kind) {
     while world.recorder.bytes_of(id).len() < 200 {
         world.driver.resume(id);
         world.driver.wait(Duration::from_secs(10));
-        world.turn();
+        world.poll_once();
     }
     world.driver.close(id, Close::Now);
     while world.driver.connections().live() > 0 {
         world.driver.wait(Duration::from_secs(10));
-        world.turn();
+        world.poll_once();
     }
     assert!(start.elapsed() < Duration::from_secs(5));
 }

@@ -36,14 +36,14 @@ fn cycle(world: &mut World, random: &mut Random) {
         world.driver.pause(id);
     }
     for _ in 0..random.below(4) {
-        world.turn();
+        world.poll_once();
     }
     match random.below(6) {
         0 => drop(stream),
         1 => {
             stream.finish_sending();
             world.driver.resume(id);
-            world.turn();
+            world.poll_once();
         }
         2 => world.driver.close(id, Close::Now),
         3 => {

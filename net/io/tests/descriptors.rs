@@ -1,6 +1,5 @@
 //! Tests a driver without file descriptors: it neither spins nor stops, and serves again when there are some. It is the
 //! only test in its process, because the limit is that of the process.
-#![allow(unsafe_code)]
 
 mod common;
 
@@ -10,17 +9,12 @@ use std::net::TcpStream;
 
 use common::{Kind, World, small_limits};
 use lockstep_net::Driver;
+use rustix::process::{Resource, getrlimit, setrlimit};
 
 fn set_open_files_limit(soft: u64) {
-    // SAFETY: all-zero bytes are a valid rlimit.
-    let mut limit: libc::rlimit = unsafe { std::mem::zeroed() };
-    // SAFETY: the struct lives through the call.
-    let got = unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &mut limit) };
-    assert_eq!(got, 0);
-    limit.rlim_cur = soft;
-    // SAFETY: as above.
-    let set = unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &limit) };
-    assert_eq!(set, 0);
+    let mut limit = getrlimit(Resource::Nofile);
+    limit.current = Some(soft);
+    setrlimit(Resource::Nofile, limit).unwrap();
 }
 
 #[test]
@@ -44,7 +38,7 @@ fn accepting_stalls_and_recovers() {
         });
         let before = *world.driver.stats();
         for _ in 0..2_000 {
-            world.turn();
+            world.poll_once();
         }
         let after = *world.driver.stats();
         let tries = after.accept_errors - before.accept_errors;

@@ -35,8 +35,7 @@ fn forbid_io_uring() -> bool {
         len: filter.len() as libc::c_ushort,
         filter: filter.as_mut_ptr(),
     };
-    // SAFETY: no memory is passed.
-    let privileges = unsafe { libc::prctl(libc::PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) };
+    let privileges = rustix::thread::set_no_new_privs(true);
     // SAFETY: the program and its filter live through the call, which copies them.
     let installed = unsafe {
         libc::prctl(
@@ -45,7 +44,7 @@ fn forbid_io_uring() -> bool {
             &raw const program,
         )
     };
-    privileges == 0 && installed == 0
+    privileges.is_ok() && installed == 0
 }
 
 fn main() {

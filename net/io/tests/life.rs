@@ -189,7 +189,7 @@ fn a_dropped_driver_lets_its_peers_go(kind: Kind) {
         .driver
         .connect("192.0.2.1:9".parse().unwrap())
         .unwrap();
-    world.turn();
+    world.poll_once();
     let start = Instant::now();
     let World {
         place,

@@ -262,25 +262,25 @@ fn a_driver_sees_faults_as_reasons() {
     let elsewhere = driver.listen(SocketAddr::new(host(3), 0), 8);
     assert!(elsewhere.is_err(), "an address of another host");
     let mut recorder = Recorder::new();
-    let mut turn = |driver: &mut MemoryDriver, by| {
+    let mut poll_once = |driver: &mut MemoryDriver, by| {
         advance(&network, by);
         driver.poll(&mut recorder);
         driver.flush();
         recorder.told.last().copied()
     };
     let client = network.connect(host(1), address);
-    turn(&mut driver, MS);
-    let Some(Told::Accepted(_, id, peer)) = turn(&mut driver, MS) else {
+    poll_once(&mut driver, MS);
+    let Some(Told::Accepted(_, id, peer)) = poll_once(&mut driver, MS) else {
         panic!("not accepted");
     };
     assert_eq!(peer, client.local_addr());
     network.power_off(host(1));
     driver.send(id, b"are you there?");
-    turn(&mut driver, MS);
-    turn(&mut driver, 2_000 * SECOND);
-    turn(&mut driver, MS);
+    poll_once(&mut driver, MS);
+    poll_once(&mut driver, 2_000 * SECOND);
+    poll_once(&mut driver, MS);
     let reason = CloseReason::Error(libc::ETIMEDOUT);
-    assert_eq!(turn(&mut driver, MS), Some(Told::Closed(id, reason)));
+    assert_eq!(poll_once(&mut driver, MS), Some(Told::Closed(id, reason)));
 }
 
 /// One end of a connection in `bytes_arrive_in_order_whatever_happens`.

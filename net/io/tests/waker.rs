@@ -3,7 +3,8 @@
 mod common;
 
 use common::*;
-use lockstep_net::{AnyDriver, Driver, Limits, Waker};
+use lockstep_net::{Driver, Limits, Waker};
+use lockstep_xdp::HostDriver;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -11,12 +12,12 @@ use std::time::{Duration, Instant};
 /// Longer than the whole test may take. A wait that ends only by its timeout is a failure.
 const NEVER: Duration = Duration::from_secs(120);
 
-fn driver(kind: Kind) -> AnyDriver {
+fn driver(kind: Kind) -> HostDriver {
     let limits = Limits {
         connections_max: 4,
         ..Limits::default()
     };
-    AnyDriver::new(kind.of_kernel(), &limits).expect("a driver")
+    HostDriver::new(kind.of_kernel(), &limits).expect("a driver")
 }
 
 fn work_from_another_thread_ends_the_wait(kind: Kind) {
@@ -39,7 +40,7 @@ fn work_from_another_thread_ends_busy_polling() {
 
 /// Another thread announces work through memory, a thousand times. Each time it is noticed, and no wait ends by its
 /// timeout.
-fn work_is_noticed(mut driver: AnyDriver) {
+fn work_is_noticed(mut driver: HostDriver) {
     const ROUNDS: u64 = 1_000;
     let waker = Waker::new().expect("an eventfd");
     let (work, seen) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
@@ -108,8 +109,8 @@ on_kernel_drivers!(
     an_old_ring_is_forgotten
 );
 
-/// With kernel bypass, the driver waits for its card, too.
-fn work_from_another_thread_ends_the_wait_for_a_card(kind: Kind) {
+/// With kernel bypass, the driver waits for its NIC, too.
+fn work_from_another_thread_ends_the_wait_for_a_nic(kind: Kind) {
     let place = Place::new(kind);
     let TestDriver::Kernel(driver) = place.driver(&small_limits()).unwrap() else {
         unreachable!("it uses a card");
@@ -117,4 +118,4 @@ fn work_from_another_thread_ends_the_wait_for_a_card(kind: Kind) {
     work_is_noticed(driver);
 }
 
-on_bypass!(work_from_another_thread_ends_the_wait_for_a_card);
+on_bypass!(work_from_another_thread_ends_the_wait_for_a_nic);

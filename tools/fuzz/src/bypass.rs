@@ -2,14 +2,14 @@
 
 /// Any frame is refused with a reason, or means the same after it was written again.
 pub mod bypass_frame {
-    use lockstep_net::bypass_fuzz;
+    use lockstep_xdp::fuzz;
 
     pub fn run(data: &[u8]) {
-        bypass_fuzz::check_frame(data);
+        fuzz::check_frame(data);
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
-        bypass_fuzz::frames()
+        fuzz::frames()
     }
 }
 
@@ -17,7 +17,7 @@ pub mod bypass_frame {
 /// it.
 pub mod bypass_flow {
     pub fn run(data: &[u8]) {
-        lockstep_net::bypass_fuzz::check_flow(data);
+        lockstep_xdp::fuzz::check_flow(data);
     }
 
     /// Bytes that wait, a send, time that passes, an acknowledgement, a request.

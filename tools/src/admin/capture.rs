@@ -52,7 +52,7 @@ impl CaptureArguments {
         check: impl Fn(io::Result<()>) -> Result<(), Fatal>,
     ) -> Result<(), Fatal> {
         let began = Instant::now();
-        check(out.write_all(&lockstep_net::pcap_header()))?;
+        check(out.write_all(&lockstep_xdp::pcap_header()))?;
         let mut is_last = false;
         loop {
             let packets = hex::decode(&view.packets).map_err(|_| {

@@ -11,10 +11,10 @@ use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
 use lockstep_bench::measure::latency::{Summary, us};
 use lockstep_bench::measure::stats::median;
-use lockstep_net::{PacketLoss, VirtualWire};
 use lockstep_runtime::signals;
 use lockstep_testkit::flow::Flow;
 use lockstep_testkit::venue::{self, VenueDir, VenueOptions, VenueProcess};
+use lockstep_xdp::{PacketLoss, VirtualWire};
 use std::path::Path;
 use std::time::Duration;
 
@@ -160,7 +160,7 @@ impl Demo {
             flow.stop_when(signals::stop_requested);
             flow.connect(address, PATIENCE)
                 .map_err(DemoError::of_clients)?;
-            let loss = PacketLoss::new(VirtualWire::CLIENT_CARD, LOST_OF_A_MILLION)
+            let loss = PacketLoss::new(VirtualWire::CLIENT_NIC, LOST_OF_A_MILLION)
                 .map_err(DemoError::Wire)?;
             flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested())
                 .map_err(DemoError::of_clients)?;

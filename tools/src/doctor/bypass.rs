@@ -3,7 +3,7 @@
 
 use super::finding::Finding;
 use lockstep_api::config::{BypassChoice, Config};
-use lockstep_net::{BypassFinding, Fitness, card_of, examine_bypass};
+use lockstep_xdp::{PreflightFinding, PreflightStatus, nic_of, run_preflight};
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::net::UnixStream;
 
@@ -30,12 +30,12 @@ impl BypassPlan {
     pub fn of_venue(config: &Config) -> Self {
         let admin_socket = config.admin.socket_path(&config.data.directory);
         let config = &config.network;
-        let card = match &config.interface {
+        let nic = match &config.interface {
             Some(name) => Ok(name.clone()),
-            None => card_of(Some(config.listen.ip())).map_err(|error| error.to_string()),
+            None => nic_of(Some(config.listen.ip())).map_err(|error| error.to_string()),
         };
         Self {
-            cards: vec![card],
+            cards: vec![nic],
             address: Some(config.listen),
             is_required: config.bypass == BypassChoice::Required,
             is_running: UnixStream::connect(admin_socket).is_ok(),
@@ -44,10 +44,10 @@ impl BypassPlan {
 }
 
 pub fn examine(plan: &BypassPlan, findings: &mut Vec<Finding>) {
-    for card in &plan.cards {
-        match card {
+    for nic in &plan.cards {
+        match nic {
             Ok(name) => {
-                let all = examine_bypass(name, plan.address).into_iter();
+                let all = run_preflight(name, plan.address).into_iter();
                 findings.extend(all.map(|finding| translate(name, finding, plan)));
             }
             Err(error) => findings.push(Finding::warn(
@@ -64,19 +64,21 @@ pub fn examine(plan: &BypassPlan, findings: &mut Vec<Finding>) {
     }
 }
 
-fn translate(card: &str, finding: BypassFinding, plan: &BypassPlan) -> Finding {
-    let name = format!("bypass on {card}: {}", finding.name);
-    match finding.fitness {
-        Fitness::Good => Finding::pass(name, finding.what),
-        Fitness::Unknown => Finding::unknown(name, finding.what),
-        Fitness::Slow => Finding::warn(name, finding.what, finding.remedy),
-        Fitness::Impossible if plan.is_running && finding.name == BypassFinding::OTHER_PROGRAM => {
+fn translate(nic: &str, finding: PreflightFinding, plan: &BypassPlan) -> Finding {
+    let name = format!("bypass on {nic}: {}", finding.name);
+    match finding.status {
+        PreflightStatus::Good => Finding::pass(name, finding.what),
+        PreflightStatus::Unknown => Finding::unknown(name, finding.what),
+        PreflightStatus::Slow => Finding::warn(name, finding.what, finding.remedy),
+        PreflightStatus::Impossible
+            if plan.is_running && finding.name == PreflightFinding::OTHER_PROGRAM =>
+        {
             Finding::unknown(
                 name,
                 "one is attached, and this venue is running; `lockstep admin show bypass` shows whether it is the venue's",
             )
         }
-        Fitness::Impossible => {
+        PreflightStatus::Impossible => {
             let what = format!("impossible: {}", finding.what);
             match plan.is_required {
                 true => Finding::fail(name, what, finding.remedy),

@@ -3,7 +3,7 @@
 use super::Plan;
 use super::finding::Finding;
 use super::host::Host;
-use lockstep_net::NicSettings;
+use lockstep_xdp::NicSettings;
 
 const NET: &str = "/sys/class/net";
 

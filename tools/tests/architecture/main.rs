@@ -30,15 +30,16 @@ const CRATES: &[Crate] = &[
     ("journal/log",        "lockstep-journal",     "random testkit-alloc"),
     ("net/wire",           "lockstep-wire",        "record"),
     ("net/io",             "lockstep-net",         "random wire testkit-alloc"),
+    ("net/xdp",            "lockstep-xdp",         "random net"),
     ("net/client",         "lockstep-client",      "record wire net"),
     ("engine/feed",        "lockstep-feed",        "record core wire"),
-    ("engine/runtime",     "lockstep-runtime",     "random record core journal net"),
+    ("engine/runtime",     "lockstep-runtime",     "random record core journal net xdp"),
     ("engine/api",         "lockstep-api",         "record core raft journal wire runtime"),
     ("engine/pipeline",    "lockstep-pipeline",    "record core journal wire net runtime api"),
     ("engine/storage",     "lockstep-storage",     "random record core journal wire runtime api pipeline"),
     ("engine/cluster",     "lockstep-cluster",     "record core raft journal net runtime api pipeline storage"),
-    ("engine/order-entry", "lockstep-order-entry", "record journal wire net runtime api pipeline storage"),
-    ("engine/control",     "lockstep-control",     "record core raft journal wire net runtime api pipeline storage cluster order-entry"),
+    ("engine/order-entry", "lockstep-order-entry", "record journal wire net xdp runtime api pipeline storage"),
+    ("engine/control",     "lockstep-control",     "record core raft journal wire net xdp runtime api pipeline storage cluster order-entry"),
     ("engine/node",        "lockstep-node",        "*"),
     ("engine/sim",         "lockstep-sim",         "*"),
     ("tools/testkit",      "lockstep-testkit",     "*"),
@@ -87,6 +88,12 @@ fn crate_dependencies_follow_the_architecture() {
         );
         for kind in ["dependencies", "dev-dependencies", "build-dependencies"] {
             for dependency in dependencies(&manifest, kind) {
+                // The only upward edge: the tests of the `Driver` interface also run on the drivers with kernel bypass.
+                if (*name, kind, &*dependency)
+                    == ("lockstep-net", "dev-dependencies", "lockstep-xdp")
+                {
+                    continue;
+                }
                 if let Some(to) = row(&dependency) {
                     let short = dependency.trim_start_matches("lockstep-");
                     let is_listed = *allowed == "*" || allowed.split(' ').any(|it| it == short);

@@ -7,8 +7,8 @@ use crate::raw::{Raw, bid, typed};
 use crate::venue::VenueOptions;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
-use lockstep_net::VirtualWire;
 use lockstep_runtime::counters::CounterId;
+use lockstep_xdp::VirtualWire;
 use std::time::Duration;
 
 const SESSIONS: u32 = 3;
@@ -116,7 +116,7 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
         let mut flow = Flow::new(&fixture.folder, 7).expect("traders");
         flow.connect(venue.address, PATIENCE).expect("logins");
         trade_until(&mut flow, &mut admin, "sessions leave the kernel", |it| {
-            assert_eq!(it.interface, VirtualWire::CARD);
+            assert_eq!(it.interface, VirtualWire::NIC);
             it.sessions.len() == 3 && it.takeovers >= 3 && it.packets_sent > 0
         });
         check_capture(&fixture, &mut flow);
@@ -180,7 +180,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     });
     // User space needs no route, but the fallback does.
     let mut ip = std::process::Command::new("ip");
-    crate::common::succeed(ip.args(["route", "flush", "dev", VirtualWire::CARD]));
+    crate::common::succeed(ip.args(["route", "flush", "dev", VirtualWire::NIC]));
     let cause = "cannot find a route to the client";
     let heartbeat = typed(b'R', b"");
     for which in ["1", "--all"] {

@@ -7,8 +7,8 @@ use crate::flow::Flow;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command as Admin, SetBypass};
-use lockstep_net::VirtualWire;
 use lockstep_testkit::child::{WithDeadline, children_of};
+use lockstep_xdp::VirtualWire;
 use std::fs;
 use std::net::{TcpListener, TcpStream};
 use std::process::Command;
@@ -110,7 +110,7 @@ fn assert_doctor(mut command: Command, fixture: &Fixture, check: &str, status: &
         .output_in_time()
         .expect("doctor");
     let report: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-    let name = format!("bypass on {}: {check}", VirtualWire::CARD);
+    let name = format!("bypass on {}: {check}", VirtualWire::NIC);
     let mut findings = report["findings"].as_array().expect("findings").iter();
     let finding = findings.find(|finding| finding["name"] == *name);
     let finding = finding.unwrap_or_else(|| panic!("no finding {name:?} in {report}"));

@@ -137,7 +137,12 @@ fn members_are_named_and_a_kill_says_what_it_hits_first() {
     );
     bad(folder, &["break-trade", "7"], 1, "match number 7");
     good(folder, &["--yes", "break-trade", "1"]);
-    bad(folder, &["show", "trade", "1"], 1, "this trade is already broken");
+    bad(
+        folder,
+        &["show", "trade", "1"],
+        1,
+        "this trade is already broken",
+    );
     good(folder, &["--yes", "kill", "--firm", "demo"]);
     client.hear_of(b'C', 2);
     good(folder, &["enable", "--firm", "DEMO"]);

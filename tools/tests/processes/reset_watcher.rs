@@ -10,9 +10,9 @@ use crate::replace::{self, CLUSTER, NODES};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command};
-use lockstep_net::VirtualWire;
 use lockstep_runtime::signals;
 use lockstep_testkit::child::{WithDeadline, children_of};
+use lockstep_xdp::VirtualWire;
 use std::fs;
 use std::time::Duration;
 

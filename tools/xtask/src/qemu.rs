@@ -147,7 +147,10 @@ fn add_file(sh: &Shell, file: &Path, root: &Path) -> Result<()> {
 /// Builds the test binaries of the network drivers and of whole processes, and returns their paths.
 fn build_tests(sh: &Shell) -> Result<Vec<PathBuf>> {
     let mut tests = Vec::new();
-    for targets in ["--workspace --test processes", "-p lockstep-net --tests"] {
+    for targets in [
+        "--workspace --test processes",
+        "-p lockstep-net -p lockstep-xdp --tests",
+    ] {
         let targets = targets.split(' ');
         let build = cmd!(
             sh,
@@ -185,7 +188,10 @@ uname -r
 failed=
 for test in{tests}; do
     echo "Running $test"
-    "$test" {filter} --skip {EXCLUDED} --show-output --color never || failed=yes
+    filter="{filter}"
+    # Without a custom filter, all tests of the AF_XDP crate run.
+    case "$test:$filter" in */lockstep_xdp-*:"{FILTER}") filter= ;; esac
+    "$test" $filter --skip {EXCLUDED} --show-output --color never || failed=yes
 done
 [ -z "$failed" ] && echo "{PASSED}"
 reboot -f

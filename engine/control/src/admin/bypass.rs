@@ -9,7 +9,7 @@ use super::views;
 use lockstep_api::admin::protocol::{
     BypassSession, BypassStatus, ENTRIES_MAX, PacketsView, Problem, ProblemCode, SetBypass,
 };
-use lockstep_net::{BypassOrder, BypassView, XdpMode};
+use lockstep_xdp::{BypassCommand, BypassView, XdpMode};
 
 use std::collections::BTreeMap;
 
@@ -26,9 +26,9 @@ impl CommandContext {
         };
         let permitted = set.permitted;
         let order = if permitted {
-            BypassOrder::LetLeave(session)
+            BypassCommand::Enable(session)
         } else {
-            BypassOrder::GiveBack(session)
+            BypassCommand::FallBack(session)
         };
         let mut view = self.bypass_status(order).await?;
         let is_there = |id| view.sessions.iter().any(|it| it.session == id);
@@ -58,7 +58,7 @@ impl CommandContext {
         &mut self,
         after: u32,
     ) -> Result<(BypassStatus, Option<u32>), Problem> {
-        let mut view = self.bypass_status(BypassOrder::Look).await?;
+        let mut view = self.bypass_status(BypassCommand::Query).await?;
         view.sessions.retain(|it| it.session > after);
         let next =
             (view.sessions.len() > ENTRIES_MAX).then(|| view.sessions[ENTRIES_MAX - 1].session);
@@ -70,7 +70,7 @@ impl CommandContext {
     pub(super) async fn capture_packets(&mut self, identity: &str) -> Result<PacketsView, Problem> {
         /// The event log says who reads packets, but not for each request of the same capture.
         const SAME_CAPTURE_NS: u64 = 5_000_000_000;
-        let (_, answer) = self.bypass.ask(BypassOrder::Capture).await?;
+        let (_, answer) = self.bypass.ask(BypassCommand::Capture).await?;
         let now_ns = self.bypass.steps.now_ns();
         let last_ns = std::mem::replace(&mut self.bypass.captured_at_ns, now_ns);
         if last_ns == 0 || now_ns - last_ns > SAME_CAPTURE_NS {
@@ -85,7 +85,7 @@ impl CommandContext {
     /// Carries out `order`, and returns the state after it.
     pub(super) async fn bypass_status(
         &mut self,
-        order: BypassOrder,
+        order: BypassCommand,
     ) -> Result<BypassStatus, Problem> {
         let (report, answer) = self.bypass.ask(order).await?;
         let ids: Vec<u32> = answer
@@ -95,11 +95,11 @@ impl CommandContext {
             .collect();
         let users = views::users(&self.queries, &ids).await?;
         Ok(BypassStatus {
-            interface: report.card.name.clone(),
+            interface: report.nic.name.clone(),
             native: report.mode == XdpMode::Native,
             native_refused: report.native_refused.clone(),
             zero_copy: report.is_zero_copy,
-            bypassed: answer.stats.carried,
+            bypassed: answer.stats.bypassed,
             takeovers: answer.stats.taken,
             fallbacks: answer.stats.returned,
             fallbacks_failed: answer.stats.fallbacks_failed,
@@ -118,11 +118,11 @@ fn by_session(answer: &BypassView, users: &BTreeMap<u32, String>) -> Vec<BypassS
     let mut sessions: Vec<_> = answer
         .sessions
         .iter()
-        .map(|&(session, carriage)| BypassSession {
+        .map(|&(session, path_status)| BypassSession {
             session,
             user: users.get(&session).cloned().unwrap_or_default(),
-            bypass: carriage.is_carried,
-            reason: carriage.why.map(|why| why.text().to_owned()),
+            bypass: path_status.is_bypassed,
+            reason: path_status.reason.map(|reason| reason.text().to_owned()),
         })
         .collect();
     sessions.sort_by_key(|it| (it.session, !it.bypass));

@@ -2,8 +2,8 @@
 
 use super::views;
 use lockstep_api::admin::protocol::{Problem, ProblemCode};
-use lockstep_net::{BypassOrder, BypassReport, BypassRequests, BypassView};
 use lockstep_runtime::task::Steps;
+use lockstep_xdp::{BypassCommand, BypassReport, BypassRequests, BypassView};
 use std::time::Duration;
 
 /// Longer than a gateway without work sleeps.
@@ -24,7 +24,7 @@ impl BypassControl {
     /// Passes a request to the gateway's driver. Returns its answer, and how the bypass is attached.
     pub(super) async fn ask(
         &self,
-        order: BypassOrder,
+        order: BypassCommand,
     ) -> Result<(&BypassReport, BypassView), Problem> {
         let off =
             || views::not_found("kernel bypass is off (`network.bypass` in the configuration)");

@@ -16,7 +16,6 @@ use lockstep_control::admin::submit::Submitter;
 use lockstep_control::admin::{AdminServer, ClusterMonitor, CommandContext};
 use lockstep_control::run::{Commands, OperatorHelper, OperatorParts, Skips};
 use lockstep_journal::storage::Storage;
-use lockstep_net::BypassRequests;
 use lockstep_net::{Limits, Waker};
 use lockstep_order_entry::passwords::Verifier;
 use lockstep_order_entry::{Elsewhere, Gateway, GatewayAgent, GatewayParts, GatewaySetup, Network};
@@ -41,6 +40,7 @@ use lockstep_storage::stream_agent::StreamAgent;
 use lockstep_storage::streams::EarlierStreams;
 use lockstep_storage::streams::{DayReaders, DayStreams};
 use lockstep_wire::soup::Timing;
+use lockstep_xdp::BypassRequests;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 

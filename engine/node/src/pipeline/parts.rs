@@ -116,9 +116,7 @@ impl<S: Storage> HelperParts<S> {
 
 fn reserve_fatal(error: &NetError) -> Fatal {
     match error {
-        NetError::NoCard { .. } | NetError::BypassImpossible { .. } => {
-            Fatal::new(ExitCode::Setup, format!("network.bypass: {error}"))
-        }
+        NetError::Bypass(_) => Fatal::new(ExitCode::Setup, format!("network.bypass: {error}")),
         _ => Fatal::new(ExitCode::Bind, format!("network.listen: {error}")),
     }
 }

@@ -8,14 +8,14 @@ mod selector;
 
 use std::io::{self, Read, Write};
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
 
 use crate::clock::Clock;
 use crate::error::NetError;
 use crate::limits::Limits;
 use crate::polled::PolledDriver;
-use crate::socket::{self, Mode, RawAddress};
+use crate::socket::{self, Mode};
 use crate::transport::{Event, Transport};
 use crate::waker::Waker;
 
@@ -45,7 +45,7 @@ impl EpollDriver {
 
 impl Epoll {
     /// A descriptor that is readable when there are events.
-    pub(crate) fn descriptor(&self) -> RawFd {
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
         self.selector.descriptor()
     }
 }
@@ -62,7 +62,7 @@ impl Transport for Epoll {
         token: u64,
     ) -> io::Result<(OwnedFd, SocketAddr)> {
         let (listener, bound) = socket::listen(address, backlog, Mode::NonBlocking)?;
-        self.selector.add_listener(listener.as_raw_fd(), token)?;
+        self.selector.add_listener(&listener, token)?;
         Ok((listener, bound))
     }
 
@@ -78,7 +78,7 @@ impl Transport for Epoll {
     }
 
     fn connect(&mut self, socket: &TcpStream, address: SocketAddr) -> io::Result<()> {
-        socket::connect(socket, &RawAddress::new(address))
+        socket::connect(socket, address)
     }
 
     fn outcome(&mut self, socket: &TcpStream) -> io::Result<()> {
@@ -86,7 +86,7 @@ impl Transport for Epoll {
     }
 
     fn register(&mut self, socket: &TcpStream, token: u64) -> io::Result<()> {
-        self.selector.add_connection(socket.as_raw_fd(), token)
+        self.selector.add_connection(socket, token)
     }
 
     #[inline]
@@ -119,6 +119,6 @@ impl Transport for Epoll {
     }
 
     fn wait(&mut self, waker: Option<&Waker>, timeout: Duration) {
-        self.selector.wait(waker.map(Waker::descriptor), timeout);
+        self.selector.wait(waker.map(Waker::as_fd), timeout);
     }
 }

@@ -1,21 +1,24 @@
 //! Wraps the epoll descriptor: registers sockets, reads events, waits. It knows no connections.
-#![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::time::Duration;
+
+use rustix::event::epoll::{self, CreateFlags, EventData, EventFlags};
+use rustix::event::{PollFd, PollFlags, Timespec, poll};
+use rustix::io::Errno;
 
 use crate::transport::Event;
 
-const NO_EVENT: libc::epoll_event = libc::epoll_event { events: 0, u64: 0 };
-const ENDED: u32 = (libc::EPOLLRDHUP | libc::EPOLLHUP | libc::EPOLLERR) as u32;
-const READABLE: u32 = libc::EPOLLIN as u32 | ENDED;
-const WRITABLE: u32 = (libc::EPOLLOUT | libc::EPOLLHUP | libc::EPOLLERR) as u32;
+const FAILED: EventFlags = EventFlags::HUP.union(EventFlags::ERR);
+const ENDED: EventFlags = EventFlags::RDHUP.union(FAILED);
+const READABLE: EventFlags = EventFlags::IN.union(ENDED);
+const WRITABLE: EventFlags = EventFlags::OUT.union(FAILED);
 
 /// An epoll descriptor, and room for the events of one call.
 pub(crate) struct Selector {
     epoll: OwnedFd,
-    events: Box<[libc::epoll_event]>,
+    events: Box<[epoll::Event]>,
     count: usize,
     next: usize,
 }
@@ -30,14 +33,12 @@ impl std::fmt::Debug for Selector {
 
 impl Selector {
     pub(crate) fn new(events_max: usize) -> io::Result<Self> {
-        // SAFETY: no memory is passed.
-        let fd = unsafe { libc::epoll_create1(libc::EPOLL_CLOEXEC) };
-        if fd < 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: a new descriptor that nobody else owns.
-        let epoll = unsafe { OwnedFd::from_raw_fd(fd) };
-        let events = vec![NO_EVENT; events_max].into_boxed_slice();
+        let epoll = epoll::create(CreateFlags::CLOEXEC)?;
+        let none = epoll::Event {
+            flags: EventFlags::empty(),
+            data: EventData::new_u64(0),
+        };
+        let events = vec![none; events_max].into_boxed_slice();
         Ok(Self {
             epoll,
             events,
@@ -47,77 +48,63 @@ impl Selector {
     }
 
     /// A descriptor that is readable when there are events.
-    pub(crate) fn descriptor(&self) -> RawFd {
-        self.epoll.as_raw_fd()
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        self.epoll.as_fd()
     }
 
     /// Registers a connection for its whole life, edge-triggered in both directions. Closing the socket removes it.
-    pub(crate) fn add_connection(&self, socket: RawFd, token: u64) -> io::Result<()> {
-        let edges = libc::EPOLLIN | libc::EPOLLOUT | libc::EPOLLRDHUP | libc::EPOLLET;
-        self.add(socket, edges as u32, token)
+    pub(crate) fn add_connection(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+        let edges = EventFlags::IN | EventFlags::OUT | EventFlags::RDHUP | EventFlags::ET;
+        self.add(socket, edges, token)
     }
 
     /// Registers a listener. Each new connection is reported once.
-    pub(crate) fn add_listener(&self, socket: RawFd, token: u64) -> io::Result<()> {
-        self.add(socket, (libc::EPOLLIN | libc::EPOLLET) as u32, token)
+    pub(crate) fn add_listener(&self, socket: impl AsFd, token: u64) -> io::Result<()> {
+        self.add(socket, EventFlags::IN | EventFlags::ET, token)
     }
 
-    fn add(&self, socket: RawFd, events: u32, token: u64) -> io::Result<()> {
-        let mut event = libc::epoll_event { events, u64: token };
-        let epoll = self.epoll.as_raw_fd();
-        // SAFETY: the event lives through the call.
-        let result = unsafe { libc::epoll_ctl(epoll, libc::EPOLL_CTL_ADD, socket, &mut event) };
-        if result < 0 {
-            Err(io::Error::last_os_error())
-        } else {
-            Ok(())
-        }
+    fn add(&self, socket: impl AsFd, flags: EventFlags, token: u64) -> io::Result<()> {
+        Ok(epoll::add(
+            &self.epoll,
+            socket,
+            EventData::new_u64(token),
+            flags,
+        )?)
     }
 
     /// Fetches the present events without waiting. Read them with `next`.
     pub(crate) fn fetch(&mut self) {
-        let (events, room) = (self.events.as_mut_ptr(), self.events.len() as libc::c_int);
-        // SAFETY: `room` events fit behind the pointer.
-        let count = unsafe { libc::epoll_wait(self.epoll.as_raw_fd(), events, room, 0) };
-        if count < 0 {
-            let error = io::Error::last_os_error();
-            assert!(
-                error.kind() == io::ErrorKind::Interrupted,
-                "epoll_wait failed: {error}"
-            );
-        }
-        self.count = usize::try_from(count).unwrap_or(0);
+        self.count = match epoll::wait(&self.epoll, &mut *self.events, Some(&Timespec::default())) {
+            Ok(count) => count,
+            Err(Errno::INTR) => 0,
+            Err(errno) => panic!("epoll_wait failed: {errno}"),
+        };
         self.next = 0;
     }
 
     pub(crate) fn next(&mut self) -> Option<Event> {
         let event = *self.events[..self.count].get(self.next)?;
         self.next += 1;
-        let bits = event.events;
+        let (flags, data) = (event.flags, event.data);
         Some(Event {
-            token: event.u64,
-            readable: bits & READABLE != 0,
-            writable: bits & WRITABLE != 0,
-            ended: bits & ENDED != 0,
+            token: data.u64(),
+            readable: flags.intersects(READABLE),
+            writable: flags.intersects(WRITABLE),
+            ended: flags.intersects(ENDED),
         })
     }
 
     /// Blocks until there are events, `bell` is readable, or `timeout` has passed. The timeout is in nanoseconds, which
     /// `epoll_wait` does not support.
-    pub(crate) fn wait(&self, bell: Option<RawFd>, timeout: Duration) {
-        let poll = |fd| libc::pollfd {
-            fd,
-            events: libc::POLLIN,
-            revents: 0,
-        };
-        // The kernel ignores a negative descriptor.
-        let mut polled = [poll(self.epoll.as_raw_fd()), poll(bell.unwrap_or(-1))];
-        let timespec = libc::timespec {
-            tv_sec: timeout.as_secs().min(i32::MAX as u64) as libc::time_t,
-            tv_nsec: timeout.subsec_nanos().into(),
-        };
-        // SAFETY: two pollfd and a timespec that live through the call; no signal mask. Whatever it
-        // returns, the next `fetch` looks.
-        unsafe { libc::ppoll(polled.as_mut_ptr(), 2, &timespec, std::ptr::null()) };
+    pub(crate) fn wait(&self, bell: Option<BorrowedFd<'_>>, timeout: Duration) {
+        let epoll = self.epoll.as_fd();
+        let mut polled =
+            [epoll, bell.unwrap_or(epoll)].map(|fd| PollFd::from_borrowed_fd(fd, PollFlags::IN));
+        let count = 1 + usize::from(bell.is_some());
+        // The next `fetch` finds the events, whatever ended the wait.
+        let _ = poll(
+            &mut polled[..count],
+            Timespec::try_from(timeout).ok().as_ref(),
+        );
     }
 }

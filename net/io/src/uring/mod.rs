@@ -5,7 +5,7 @@
 //!
 //! Therefore the work of one poll is limited, whatever a peer does: each connection has one turn in each direction, and
 //! each listener accepts one connection. A paused connection has no receive in progress. Connections with much data let
-//! others go first (`turns`).
+//! others go first (`budgets`).
 //!
 //! **Invariant:** the memory of a connection is not freed or reused while an operation may use it. So a connection's slot
 //! becomes free only when all its operations have completed.
@@ -18,21 +18,23 @@ use std::io;
 use std::marker::PhantomData;
 use std::mem::ManuallyDrop;
 use std::net::{SocketAddr, TcpStream};
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::time::Duration;
 
-use crate::bypass::Lender;
+use rustix::net::SocketAddrAny;
+
+use crate::budget::{Budget, Budgets};
 use crate::clock::Clock;
 use crate::connections::{Connections, Settled};
 use crate::delivery::Delivery;
+use crate::driver::{ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::error::NetError;
 use crate::inbox::Inboxes;
+use crate::lending::Lender;
 use crate::limits::Limits;
 use crate::probe;
-use crate::seam::{ConnectionId, Driver, DriverStats, Handler, ListenerId};
 use crate::slot::Phase;
-use crate::socket::{self, Mode, RawAddress};
-use crate::turns::{Turn, Turns};
+use crate::socket::{self, Mode};
 use crate::waker::Waker;
 
 use operation::{Kind, Outstanding, operations_max};
@@ -56,7 +58,7 @@ const DROP_WAIT: Duration = Duration::from_millis(10);
 struct Memory {
     connections: Connections,
     inboxes: Inboxes,
-    addresses: Box<[RawAddress]>,
+    addresses: Box<[SocketAddrAny]>,
 }
 
 /// The io_uring driver: `SINGLE_ISSUER | DEFER_TASKRUN | TASKRUN_FLAG`, Linux 6.1 or later.
@@ -75,7 +77,7 @@ pub struct UringDriver {
     /// By slot.
     sockets: Box<[Option<TcpStream>]>,
     outstanding: Box<[Outstanding]>,
-    turns: Turns,
+    budgets: Budgets,
     listeners: Vec<Listener>,
     attention: Vec<u32>,
     due: Vec<u32>,
@@ -104,14 +106,14 @@ impl UringDriver {
         let memory = Memory {
             connections: Connections::new(limits, Clock::system())?,
             inboxes: Inboxes::map(limits)?,
-            addresses: vec![RawAddress::unset(); count].into_boxed_slice(),
+            addresses: vec![SocketAddr::from(([0; 4], 0)).into(); count].into_boxed_slice(),
         };
         Ok(Self {
             ring,
             memory: ManuallyDrop::new(memory),
             sockets: (0..count).map(|_| None).collect(),
             outstanding: vec![Outstanding::default(); count].into_boxed_slice(),
-            turns: Turns::new(limits.connections_max),
+            budgets: Budgets::new(limits.connections_max),
             listeners: Vec::with_capacity(limits.listeners_max as usize),
             attention: Vec::with_capacity(count),
             due: Vec::with_capacity(count),
@@ -162,7 +164,7 @@ impl UringDriver {
         let socket = self.socket_of(index);
         self.outstanding[index as usize].connecting = true;
         let address = &self.memory.addresses[index as usize];
-        let (pointer, length) = (address.pointer(), address.length());
+        let (pointer, length) = (address.as_ptr().cast(), address.addr_len());
         // SAFETY: the table of addresses never moves, and this entry is written only when the slot is
         // taken, which cannot be before `connecting` is cleared by the completion.
         unsafe {
@@ -193,15 +195,15 @@ impl UringDriver {
         if outstanding.receiving || !self.memory.connections.slot(index).wants_bytes() {
             return;
         }
-        let turn = self.turns.ask(index);
-        if turn == Turn::Later {
+        let budget = self.budgets.ask(index);
+        if budget == Budget::Later {
             return;
         }
         let Some(mut range) = self.memory.inboxes.arm(index) else {
             return;
         };
-        if turn == Turn::Short {
-            let short = self.memory.connections.limits().short_turn_bytes as usize;
+        if budget == Budget::Short {
+            let short = self.memory.connections.limits().short_budget_bytes as usize;
             range.end = range.end.min(range.start + short);
         }
         let (pointer, length) = (self.memory.inboxes.pointer(index, &range), range.len());
@@ -290,7 +292,7 @@ impl UringDriver {
                 outstanding.drained = !Ring::socket_has_more(flags);
                 if result > 0 {
                     let emptied = outstanding.drained;
-                    self.turns.received(index, result as usize, emptied);
+                    self.budgets.received(index, result as usize, emptied);
                 }
                 complete_receive(&mut delivery, index, result);
             }
@@ -326,8 +328,8 @@ impl UringDriver {
     }
 
     fn drive_attention(&mut self) {
-        self.turns.begin_cycle();
-        while let Some(index) = self.turns.next() {
+        self.budgets.begin_cycle();
+        while let Some(index) = self.budgets.next() {
             self.drive(index);
         }
         if !self.memory.connections.needs_flush() {
@@ -368,7 +370,7 @@ fn complete_accept<H: Handler>(
     listener.accepting = false;
     if result >= 0 {
         // SAFETY: the kernel just installed this descriptor for our accept.
-        let socket = unsafe { socket::adopt(result) };
+        let socket = unsafe { TcpStream::from_raw_fd(result) };
         delivery.connections.count_accept();
         let Ok(peer) = socket.peer_addr() else {
             // It was reset in the meantime, so there is nobody to serve.
@@ -432,7 +434,7 @@ impl Driver for UringDriver {
         let admitted = memory.connections.admit(Phase::Connecting);
         let index = admitted.ok_or(NetError::ConnectionsFull { max })?;
         self.sockets[index as usize] = Some(stream);
-        memory.addresses[index as usize] = RawAddress::new(address);
+        memory.addresses[index as usize] = address.into();
         Ok(memory.connections.id(index))
     }
 
@@ -483,7 +485,7 @@ impl Driver for UringDriver {
         {
             self.bell_armed = true;
             self.ring
-                .push_poll(waker.descriptor(), Kind::Wake.tag(u32::MAX));
+                .push_poll(waker.as_raw_fd(), Kind::Wake.tag(u32::MAX));
         }
         if !self.ring.has_completions() && !self.memory.connections.has_due() {
             self.ring.enter_and_wait(timeout);
@@ -540,17 +542,20 @@ impl Lender for UringDriver {
     }
 
     fn received_elsewhere(&mut self, index: u32, count: usize) {
-        self.turns.received(index, count, true);
+        self.budgets.received(index, count, true);
     }
 
-    fn prepare_wait(&mut self) -> Option<RawFd> {
+    fn prepare_wait(&mut self) -> bool {
         self.drive_attention();
         self.polls_to_housekeeping = 1;
         if self.ring.should_enter() {
             self.ring.enter();
         }
-        let has_work = self.ring.has_completions() || self.memory.connections.has_due();
-        (!has_work).then(|| self.ring.descriptor())
+        !self.ring.has_completions() && !self.memory.connections.has_due()
+    }
+
+    fn descriptor(&self) -> BorrowedFd<'_> {
+        self.ring.descriptor()
     }
 }
 
@@ -569,7 +574,7 @@ impl UringDriver {
             while let Some((user_data, result, _)) = self.ring.next_completion() {
                 if Kind::of(user_data) == Kind::Accept && result >= 0 {
                     // SAFETY: the kernel just installed this descriptor for our accept.
-                    drop(unsafe { socket::adopt(result) });
+                    drop(unsafe { TcpStream::from_raw_fd(result) });
                 }
                 if let Some(outstanding) = self.outstanding.get_mut(user_data as u32 as usize) {
                     outstanding.ended(Kind::of(user_data));

@@ -5,7 +5,7 @@
 #![allow(unsafe_code)]
 
 use std::io;
-use std::os::fd::{AsRawFd, RawFd};
+use std::os::fd::{AsRawFd, BorrowedFd, RawFd};
 use std::time::Duration;
 
 use io_uring::types::{CancelBuilder, Fd, Napi, SubmitArgs, Timespec};
@@ -114,8 +114,9 @@ impl Ring {
     }
 
     /// A descriptor that is readable when there are completions, or kernel work that leads to some.
-    pub(crate) fn descriptor(&self) -> RawFd {
-        self.io.as_raw_fd()
+    pub(crate) fn descriptor(&self) -> BorrowedFd<'_> {
+        // SAFETY: `self.io` owns the descriptor, and outlives the borrow.
+        unsafe { BorrowedFd::borrow_raw(self.io.as_raw_fd()) }
     }
 
     pub(crate) fn is_urgent(&self) -> bool {

@@ -2,7 +2,6 @@
 
 #![allow(dead_code, reason = "each test binary uses its part")]
 
-pub mod bad_network;
 pub mod place;
 pub mod watchdog;
 pub mod wire;
@@ -164,10 +163,10 @@ pub fn small_limits() -> Limits {
         connections_max: 64,
         listeners_max: 2,
         send_buffer_bytes: 32 * 1024,
-        send_turn_bytes: 4 * 1024,
+        send_budget_bytes: 4 * 1024,
         receive_tail_max: 16 * 1024,
-        receive_turn_bytes: 2 * 1024,
-        short_turn_bytes: 512,
+        receive_budget_bytes: 2 * 1024,
+        short_budget_bytes: 512,
         events_per_poll_max: 16,
         accept_burst: 1,
         accept_interval: Duration::ZERO,
@@ -176,7 +175,7 @@ pub fn small_limits() -> Limits {
 }
 
 /// No test takes longer than this, unless it hangs.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 impl World {
     pub fn new(kind: Kind, limits: Limits) -> Self {
@@ -199,7 +198,7 @@ impl World {
         }
     }
 
-    pub fn turn(&mut self) -> usize {
+    pub fn poll_once(&mut self) -> usize {
         self.recorder.offers.clear();
         self.place.step();
         let work = self.driver.poll(&mut self.recorder);
@@ -210,11 +209,11 @@ impl World {
     pub fn until(&mut self, what: &str, mut holds: impl FnMut(&mut Self) -> bool) {
         let start = Instant::now();
         while !holds(self) {
-            if self.turn() == 0 {
+            if self.poll_once() == 0 {
                 self.place.rest();
             }
             assert!(
-                start.elapsed() < PATIENCE,
+                start.elapsed() < TIMEOUT,
                 "{what}: not in time; told {:?}; {:?}; {:?}",
                 self.recorder.told,
                 self.driver.stats(),
@@ -227,7 +226,7 @@ impl World {
     pub fn settle(&mut self) {
         let start = self.place.now();
         while self.place.now() - start < Duration::from_millis(30) {
-            self.turn();
+            self.poll_once();
             self.place.rest();
         }
     }

@@ -5,10 +5,10 @@ use std::net::{IpAddr, Ipv4Addr, Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
 use lockstep_net::{
-    AnyDriver, BypassRequests, BypassSetup, ConnectionId, Connections, Driver, DriverKind,
-    DriverStats, Handler, Limits, ListenerId, MemoryDriver, MemoryNetwork, MemoryStream, NetError,
-    Waker, probe,
+    ConnectionId, Connections, Driver, DriverKind, DriverStats, Handler, Limits, ListenerId,
+    MemoryDriver, MemoryNetwork, MemoryStream, NetError, Waker, probe,
 };
+use lockstep_xdp::{BypassRequests, BypassSetup, HostDriver};
 
 use super::wire::{self, Wire};
 
@@ -18,7 +18,7 @@ pub enum Kind {
     IoUring,
     Epoll,
     Memory,
-    /// With kernel bypass, over a pair of virtual network cards.
+    /// With kernel bypass, over a pair of virtual NICs.
     IoUringBypass,
     EpollBypass,
 }
@@ -94,7 +94,7 @@ macro_rules! on_drivers {
 /// The driver under test.
 #[derive(Debug)]
 pub enum TestDriver {
-    Kernel(AnyDriver),
+    Kernel(HostDriver),
     Memory(Box<MemoryDriver>),
 }
 
@@ -149,7 +149,7 @@ impl Driver for TestDriver {
     }
 }
 
-/// A driver with kernel bypass on the venue's virtual network card.
+/// A driver with kernel bypass on the venue's virtual NIC.
 pub fn bypass_driver(
     kind: DriverKind,
     limits: &Limits,
@@ -159,17 +159,17 @@ pub fn bypass_driver(
         requests: requests.clone(),
         ..bypass_setup()
     };
-    let driver = AnyDriver::with_bypass(kind, limits, &setup)?;
+    let driver = HostDriver::with_bypass(kind, limits, &setup)?;
     Ok(TestDriver::Kernel(driver))
 }
 
-/// Every connection may have kernel bypass on the venue's virtual network card.
+/// Every connection may have kernel bypass on the venue's virtual NIC.
 pub fn bypass_setup() -> BypassSetup {
     BypassSetup {
-        card: wire::CARD.into(),
+        nic: wire::NIC.into(),
         listen: None,
-        carries_everyone: true,
-        carried_max: u32::MAX,
+        bypasses_all: true,
+        bypassed_max: u32::MAX,
         requests: BypassRequests::default(),
     }
 }
@@ -184,7 +184,7 @@ const STEP: Duration = Duration::from_micros(10);
 pub enum Place {
     Kernel(DriverKind, Instant),
     Memory(MemoryNetwork),
-    /// Like `Kernel`, with kernel bypass, and with the peers on another virtual network card.
+    /// Like `Kernel`, with kernel bypass, and with the peers on another virtual NIC.
     Wire(DriverKind, Instant, Wire),
 }
 
@@ -203,7 +203,7 @@ impl Place {
 
     pub fn driver_at(&self, host: IpAddr, limits: &Limits) -> Result<TestDriver, NetError> {
         Ok(match self {
-            Self::Kernel(kind, _) => TestDriver::Kernel(AnyDriver::new(*kind, limits)?),
+            Self::Kernel(kind, _) => TestDriver::Kernel(HostDriver::new(*kind, limits)?),
             Self::Memory(network) => TestDriver::Memory(Box::new(network.driver(host, limits)?)),
             Self::Wire(kind, ..) => bypass_driver(*kind, limits, &BypassRequests::default())?,
         })
@@ -245,7 +245,7 @@ impl Place {
         }
     }
 
-    /// If nothing happens for this time, nothing will happen. With virtual network cards, the kernel asks a peer
+    /// If nothing happens for this time, nothing will happen. With virtual NICs, the kernel asks a peer
     /// without room again after a while, and may be able to send a little.
     pub fn calm(&self) -> Duration {
         Duration::from_millis(if let Self::Wire(..) = self {
@@ -263,7 +263,7 @@ impl Place {
         }
     }
 
-    /// Waits until written bytes have arrived. On virtual network cards this is a moment after the write returns, on a
+    /// Waits until written bytes have arrived. On virtual NICs this is a moment after the write returns, on a
     /// busy host several milliseconds. A test that counts duty cycles must not count those before.
     pub fn await_arrival(&self) {
         if let Self::Wire(..) = self {

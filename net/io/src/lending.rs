@@ -1,0 +1,42 @@
+//! The interface through which a kernel driver lends connections to a user-space data path (`lockstep-xdp`).
+//!
+//! A lent connection keeps its slot, inbox and send buffer, so the [`crate::Handler`] does not notice the change. The
+//! driver does not use its socket until it takes the connection back. Connections are addressed by slot index here; the
+//! methods of [`Connections`] that take one are hidden from its documentation.
+
+use std::net::TcpStream;
+use std::os::fd::BorrowedFd;
+
+use crate::connections::Connections;
+pub use crate::delivery::{Delivery, store};
+use crate::driver::Driver;
+pub use crate::inbox::Inboxes;
+pub use crate::slot::Phase;
+use crate::socket::Mode;
+
+/// What the bypass needs from the driver that serves all other connections.
+pub trait Lender: Driver {
+    /// How the driver's sockets wait.
+    const MODE: Mode;
+
+    /// The state of the connections, and their receive buffers.
+    fn parts(&mut self) -> (&mut Connections, &mut Inboxes);
+
+    /// The connection's socket. After replacing it, call [`Lender::take_back`].
+    fn socket(&mut self, index: u32) -> &mut Option<TcpStream>;
+
+    /// Returns whether no kernel operation uses the connection any more. If some do, starts to end them.
+    fn lets_go(&mut self, index: u32) -> bool;
+
+    /// Returns the connection to the driver. `is_new`: it has a new socket.
+    fn take_back(&mut self, index: u32, is_new: bool);
+
+    /// Reports that user space has received `count` bytes of the connection, and that there are no more.
+    fn received_elsewhere(&mut self, index: u32, count: usize);
+
+    /// Prepares to block on [`Lender::descriptor`]. Returns false if there is work already.
+    fn prepare_wait(&mut self) -> bool;
+
+    /// A descriptor that becomes readable when the driver has work.
+    fn descriptor(&self) -> BorrowedFd<'_>;
+}

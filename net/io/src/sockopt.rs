@@ -1,0 +1,48 @@
+//! Socket options that `rustix` does not offer: `TCP_RTO_MIN_US`, `TCP_REPAIR`, `TCP_INFO`, busy polling.
+#![allow(unsafe_code)]
+
+use std::ffi::c_int;
+use std::io;
+use std::os::fd::{AsFd, AsRawFd};
+
+/// Sets an option whose value consists of 32-bit words.
+///
+/// # Errors
+/// The error of `setsockopt`.
+pub fn set(socket: impl AsFd, level: c_int, name: c_int, value: &[u32]) -> io::Result<()> {
+    let (fd, length) = (
+        socket.as_fd().as_raw_fd(),
+        size_of_val(value) as libc::socklen_t,
+    );
+    // SAFETY: pointer and length describe `value`, which the kernel only reads.
+    check(unsafe { libc::setsockopt(fd, level, name, value.as_ptr().cast(), length) })
+}
+
+/// Reads an option of up to `WORDS` 32-bit words. Words that the kernel does not write are 0.
+///
+/// # Errors
+/// The error of `getsockopt`.
+pub fn get<const WORDS: usize>(
+    socket: impl AsFd,
+    level: c_int,
+    name: c_int,
+) -> io::Result<[u32; WORDS]> {
+    let mut value = [0; WORDS];
+    let (fd, mut length) = (
+        socket.as_fd().as_raw_fd(),
+        size_of_val(&value) as libc::socklen_t,
+    );
+    // SAFETY: pointer and length describe `value`, for which any bytes are valid.
+    check(unsafe {
+        libc::getsockopt(fd, level, name, value.as_mut_ptr().cast(), &raw mut length)
+    })?;
+    Ok(value)
+}
+
+fn check(result: c_int) -> io::Result<()> {
+    if result < 0 {
+        Err(io::Error::last_os_error())
+    } else {
+        Ok(())
+    }
+}

@@ -1,0 +1,312 @@
+//! Handles the frames that arrive from the NIC: accepts those of connections in user space, and passes all others
+//! to the kernel.
+//!
+//! It must never lose a frame that it has read, except damaged and forged ones, and must keep those of one connection in
+//! order. So a frame that has to wait makes the later ones of its connection wait, too, but nobody else's.
+
+use crate::data_path::{DataPath, Entry, State};
+use crate::frame::{self, FallbackReason, Tuple, Unusual};
+use crate::queue::Received;
+use lockstep_net::Handler;
+use lockstep_net::lending::{self, Delivery, Lender};
+
+/// Highest number of frames taken from one queue in a duty cycle.
+const FRAMES_PER_POLL_MAX: usize = 64;
+/// How long the driver may take to release a connection.
+const LETTING_GO_US: u64 = 2_000;
+/// A connection with more waiting frames is too busy for user space.
+const WAITING_MAX: u32 = 32;
+/// A connection that brings this much at once is not taken. Requests of a quick session are much shorter, and the
+/// packets of a busy one would delay those of others in the ring.
+pub(crate) const LIGHT_BYTES_MAX: usize = 1_024;
+
+/// A frame of a listed connection.
+#[derive(Debug)]
+pub(crate) struct Held {
+    pub(crate) index: u32,
+    pub(crate) queue: usize,
+    pub(crate) received: Received,
+}
+
+/// How the peer ended its connection.
+#[derive(Copy, Clone, Debug)]
+pub(crate) enum PeerEnd {
+    Fin,
+    Reset,
+}
+
+/// What to do with a frame that user space does not accept.
+enum Refused {
+    /// It is for a later duty cycle.
+    Later,
+    /// It was damaged, or did not come from the peer.
+    Forged,
+    ForKernel(FallbackReason),
+}
+
+impl DataPath {
+    /// Handles frames of one receive queue. Returns their number.
+    pub(crate) fn poll_queue<D: Lender>(&mut self, driver: &mut D, queue: usize) -> usize {
+        for count in 0..FRAMES_PER_POLL_MAX {
+            let Some(received) = self.receive(queue) else {
+                return count;
+            };
+            let tuple = Tuple::read(self.queues[queue].bytes(&received));
+            let index = tuple.and_then(|tuple| self.by_tuple.get(&tuple).copied());
+            match index {
+                None => self.inject(queue, received),
+                Some(index) => {
+                    let length = self.queues[queue].bytes(&received).len();
+                    if let Some(flow) = &mut self.entries[index as usize].flow {
+                        flow.count_frame(length, self.now);
+                        // Even a frame that changes nothing else can make it too many.
+                        driver.parts().0.attend(index);
+                    }
+                    let held = Held {
+                        index,
+                        queue,
+                        received,
+                    };
+                    self.handle(driver, held);
+                }
+            }
+        }
+        FRAMES_PER_POLL_MAX
+    }
+
+    /// Handles the frames that waited for this duty cycle.
+    pub(crate) fn handle_held<D: Lender>(&mut self, driver: &mut D) {
+        std::mem::swap(&mut self.held, &mut self.spare_held);
+        let mut waited = std::mem::take(&mut self.spare_held);
+        for held in &waited {
+            self.entries[held.index as usize].waiting = 0;
+        }
+        for held in waited.drain(..) {
+            self.handle(driver, held);
+        }
+        self.spare_held = waited;
+    }
+
+    /// Handles the next frame of a connection. The frames of one connection stay in order.
+    fn handle<D: Lender>(&mut self, driver: &mut D, held: Held) {
+        let (index, queue) = (held.index, held.queue);
+        if self.entries[index as usize].waiting > 0 {
+            return self.hold(driver, held);
+        }
+        match self.entries[index as usize].state {
+            State::Kernel => self.inject(queue, held.received),
+            State::Listed => match self.payload_bytes(&held) {
+                0 => {
+                    self.inject(queue, held.received);
+                    self.passed(index);
+                }
+                LIGHT_BYTES_MAX.. => {
+                    self.inject(queue, held.received);
+                    self.fall_back_one(driver, index, FallbackReason::Heavy);
+                }
+                _ => {
+                    self.start_leaving(driver, index);
+                    self.leave(driver, held);
+                }
+            },
+            State::Leaving => self.leave(driver, held),
+            State::Bypassed => self.take_frame(driver, held),
+        }
+    }
+
+    /// Keeps a frame for the next duty cycle.
+    fn hold<D: Lender>(&mut self, driver: &mut D, held: Held) {
+        // Then it counts as lost, and the peer sends it again. The NIC needs the memory for others.
+        if self.held.len() >= self.held_max {
+            return self.queues[held.queue].recycle(held.received);
+        }
+        let entry = &mut self.entries[held.index as usize];
+        entry.waiting += 1;
+        if entry.waiting > WAITING_MAX
+            && let Some(flow) = &mut entry.flow
+        {
+            flow.is_too_much();
+            driver.parts().0.attend(held.index);
+        }
+        self.held.push(held);
+    }
+
+    fn start_leaving<D: Lender>(&mut self, driver: &mut D, index: u32) {
+        if self.is_gone(driver, index) {
+            return self.unlist(index);
+        }
+        let entry = &mut self.entries[index as usize];
+        entry.state = State::Leaving;
+        entry.let_go_by = self.now + LETTING_GO_US;
+        driver.parts().0.lend(index, true);
+    }
+
+    /// Takes the connection of this frame as soon as the driver has released it.
+    fn leave<D: Lender>(&mut self, driver: &mut D, held: Held) {
+        let index = held.index;
+        let entry = &self.entries[index as usize];
+        if entry.state != State::Leaving {
+            return self.inject(held.queue, held.received);
+        }
+        let is_patient = self.now <= entry.let_go_by;
+        if self.changes_left == 0 || !driver.lets_go(index) && is_patient {
+            return self.hold(driver, held);
+        }
+        self.changes_left -= 1;
+        match self.take(driver, &held) {
+            Ok(()) => self.take_frame(driver, held),
+            Err(reason) => {
+                self.stay(driver, index, reason);
+                self.inject(held.queue, held.received);
+            }
+        }
+    }
+
+    fn receive(&mut self, queue: usize) -> Option<Received> {
+        let queue = &mut self.queues[queue];
+        let received = queue.next()?;
+        self.capture.add(queue.bytes(&received), self.now);
+        Some(received)
+    }
+
+    /// Number of bytes that a plain frame brings. If there are some, it is a good moment to take its connection.
+    fn payload_bytes(&self, held: &Held) -> usize {
+        let bytes = self.queues[held.queue].bytes(&held.received);
+        frame::read(bytes, self.is_unfinished_allowed).map_or(0, |segment| segment.payload.len())
+    }
+
+    pub(crate) fn inject(&mut self, queue: usize, received: Received) {
+        self.stats.frames_returned += 1;
+        let queue = &mut self.queues[queue];
+        let bytes = queue.bytes_mut(&received);
+        if self.is_unfinished_allowed {
+            frame::finish_checksum(bytes);
+        }
+        // If the kernel does not accept the frame, it counts as lost, and the peer sends it again.
+        let _ = self.returned.inject(bytes);
+        queue.recycle(received);
+    }
+
+    /// Handles a frame of a connection in user space.
+    fn take_frame<D: Lender>(&mut self, driver: &mut D, held: Held) {
+        let index = held.index;
+        match self.accept(driver, &held) {
+            Ok(()) => {
+                self.stats.frames_received += 1;
+                self.watch_time(index);
+                driver.parts().0.attend(index);
+            }
+            Err(Refused::Forged) => {}
+            Err(Refused::Later) => return self.hold(driver, held),
+            // A later duty cycle has time for the change.
+            Err(Refused::ForKernel(_)) if self.changes_left == 0 => return self.hold(driver, held),
+            Err(Refused::ForKernel(reason)) => {
+                if self.fall_back(driver, index, reason) {
+                    return self.inject(held.queue, held.received);
+                }
+                // The end of a connection cannot wait for the kernel, because cancel-on-disconnect depends on it. Any
+                // other frame counts as lost, and the peer retransmits it.
+                match reason {
+                    FallbackReason::Finish => self.accept_fin(driver, &held),
+                    FallbackReason::Reset => self.mark_fresh(index).peer_end = Some(PeerEnd::Reset),
+                    _ => {}
+                }
+            }
+        }
+        self.queues[held.queue].recycle(held.received);
+    }
+
+    /// Stores the bytes of a frame for the venue, and frees what the peer has acknowledged.
+    fn accept<D: Lender>(&mut self, driver: &mut D, held: &Held) -> Result<(), Refused> {
+        let index = held.index;
+        let entry = &mut self.entries[index as usize];
+        let flow = entry.flow.as_mut().expect("a carried connection has one");
+        let bytes = self.queues[held.queue].bytes(&held.received);
+        let segment = frame::read(bytes, self.is_unfinished_allowed).map_err(|error| {
+            let is_near = || frame::sequence(bytes).is_some_and(|it| flow.is_near(it));
+            match error {
+                Unusual::ForKernel(reason) if is_near() => Refused::ForKernel(reason),
+                _ => Refused::Forged,
+            }
+        })?;
+        entry.queue = held.queue;
+        let (connections, inboxes) = driver.parts();
+        let length = segment.payload.len();
+        let budget = connections.limits().receive_budget_bytes as usize;
+        if entry.stored > 0 && entry.stored + length > budget {
+            return Err(Refused::Later);
+        }
+        let room = inboxes.arm(index).unwrap_or(0..0);
+        let arrival = flow
+            .handle_segment(&segment, room.len(), self.now)
+            .map_err(Refused::ForKernel)?;
+        if arrival.acknowledged > 0 {
+            self.is_heard = true;
+            connections.sent(index, arrival.acknowledged as usize);
+        }
+        if arrival.has_payload {
+            inboxes
+                .armed(index, room.start..room.start + length)
+                .copy_from_slice(segment.payload);
+            lending::store(connections, inboxes, index, length);
+            self.mark_fresh(index).stored += length;
+        }
+        Ok(())
+    }
+
+    /// Handles a FIN in user space, after the fallback has failed.
+    #[cold]
+    fn accept_fin<D: Lender>(&mut self, driver: &mut D, held: &Held) {
+        let index = held.index;
+        let bytes = self.queues[held.queue].bytes(&held.received);
+        let segment = frame::read(bytes, self.is_unfinished_allowed);
+        let (Ok(segment), Some(flow)) = (segment, &mut self.entries[index as usize].flow) else {
+            return;
+        };
+        let (connections, inboxes) = driver.parts();
+        let room = inboxes.arm(index).unwrap_or(0..0);
+        let Some(new) = flow.handle_fin(&segment, room.len(), self.now) else {
+            return;
+        };
+        let length = new.len();
+        if length > 0 {
+            let inbox = inboxes.armed(index, room.start..room.start + length);
+            inbox.copy_from_slice(new);
+            lending::store(connections, inboxes, index, length);
+        }
+        let entry = self.mark_fresh(index);
+        entry.stored += length;
+        entry.peer_end.get_or_insert(PeerEnd::Fin);
+    }
+
+    /// Adds the connection to `fresh` if it is not there. The caller must then set `stored` or `peer_end`.
+    fn mark_fresh(&mut self, index: u32) -> &mut Entry {
+        let entry = &mut self.entries[index as usize];
+        if entry.stored == 0 && entry.peer_end.is_none() {
+            self.fresh.push(index);
+        }
+        entry
+    }
+
+    /// Passes the bytes of this duty cycle to the venue, and then the peer's FIN or RST.
+    pub(crate) fn offer_fresh<D: Lender, H: Handler>(&mut self, driver: &mut D, handler: &mut H) {
+        for index in self.fresh.drain(..) {
+            let entry = &mut self.entries[index as usize];
+            let stored = std::mem::take(&mut entry.stored);
+            let (connections, inboxes) = driver.parts();
+            let mut delivery = Delivery {
+                connections,
+                inboxes,
+                handler,
+            };
+            if stored > 0 {
+                delivery.offer_new(index);
+            }
+            match entry.peer_end.take() {
+                None => driver.received_elsewhere(index, stored),
+                Some(PeerEnd::Fin) => delivery.peer_finished(index),
+                Some(PeerEnd::Reset) => delivery.failed(index, libc::ECONNRESET),
+            }
+        }
+    }
+}

@@ -1,0 +1,556 @@
+//! Knows whether the kernel or user space carries each connection, and handles the frames of those in user space.
+//!
+//! ```text
+//! kernel ──list──▶ listed ──a plain frame comes──▶ leaving ──the driver holds nothing──▶ carried
+//!    ▲               │ any other frame                │ not quiet                           │ any `FallbackReason`
+//!    └───────────────┴────────────────────────────────┴─────────────────────────────────────┘
+//! ```
+//! While a connection is listed, the kernel still serves it. User space takes it only when one of its frames has
+//! arrived in our ring, because this proves that NIC, queue and next hop are right. If its frames arrive another way,
+//! the connection simply stays with the kernel. Every frame that user space does not handle is passed to the kernel.
+//!
+//! This module must never leave a connection without a carrier.
+
+use std::fmt;
+use std::net::SocketAddr;
+use std::os::fd::{BorrowedFd, OwnedFd};
+use std::time::{Duration, Instant};
+
+use crate::arrivals::{Held, PeerEnd};
+use crate::backoff::{Backoff, HandoverLimiter};
+use crate::bpf::{Map, MapKind, Program, ProgramKind, XdpMode};
+use crate::capture::Capture;
+use crate::error::BypassError;
+use crate::flow::{Flow, QUEUED_BYTES_MAX};
+use crate::frame::{self, FallbackReason, Tuple};
+use crate::host_driver::BypassSetup;
+use crate::injector::Injector;
+use crate::netlink::Routes;
+use crate::nic::{Nic, NicSettings};
+use crate::preflight;
+use crate::program;
+use crate::queue::{self, Queue, Sizes};
+use crate::repair::FallbackError;
+use crate::requests::BypassRequests;
+use crate::table::SlotByTuple;
+use crate::watcher::{ResetWatcher, Sequences};
+use lockstep_net::lending::{Lender, Phase};
+use lockstep_net::{CloseReason, Handler};
+
+/// Where a connection is on its way between kernel and user space.
+#[derive(Copy, Clone, Eq, PartialEq, Debug, Default)]
+pub(crate) enum State {
+    #[default]
+    Kernel,
+    Listed,
+    /// User space will take it. Its frames wait in `held`.
+    Leaving,
+    Bypassed,
+}
+
+/// The data of a slot's connection.
+#[derive(Debug)]
+pub(crate) struct Entry {
+    pub(crate) state: State,
+    pub(crate) generation: u32,
+    /// True if it is in `logged_in`.
+    pub(crate) is_logged_in: bool,
+    /// Our address and the peer's.
+    pub(crate) addresses: Option<(SocketAddr, SocketAddr)>,
+    pub(crate) tuple: Tuple,
+    pub(crate) backoff: Backoff,
+    /// The last reason why the kernel has it.
+    pub(crate) reason: Option<FallbackReason>,
+    pub(crate) flow: Option<Flow>,
+    /// The queue through which its frames arrive. Our frames leave through the same queue.
+    pub(crate) queue: usize,
+    /// Number of bytes that arrived in this duty cycle.
+    pub(crate) stored: usize,
+    /// A valid FIN or RST of this duty cycle that the kernel could not take. It is delivered after the stored bytes.
+    pub(crate) peer_end: Option<PeerEnd>,
+    /// Number of its frames in `held`.
+    pub(crate) waiting: u32,
+    /// Why it should return to the kernel, which has not been possible yet, and when to try next.
+    pub(crate) returning: Option<FallbackReason>,
+    pub(crate) return_at: u64,
+    /// How long the driver may take to release it.
+    pub(crate) let_go_by: u64,
+    /// True if it is in `timed`.
+    is_timed: bool,
+    /// Number of frames without bytes since it was listed.
+    pub(crate) passed: u32,
+    /// The venue's name for it.
+    pub(crate) label: u32,
+    /// Number of segments that the kernel had received out of order at the last check.
+    pub(crate) out_of_order: u32,
+    /// Number of segments with bytes that the kernel had received when the connection was listed or taken.
+    pub(crate) data_segments: u32,
+    /// When the kernel was last asked whether requests arrive there.
+    pub(crate) checked_at: u64,
+    /// Where the kernel sends its frames.
+    pub(crate) next_hop: [u8; 6],
+    /// Shortest round trip that any of its sockets measured; `u32::MAX` if none did.
+    pub(crate) round_trip_us: u32,
+}
+
+impl Entry {
+    pub(crate) fn new() -> Self {
+        Self {
+            state: State::Kernel,
+            generation: 0,
+            is_logged_in: false,
+            addresses: None,
+            tuple: Tuple([0; 12]),
+            backoff: Backoff::default(),
+            reason: None,
+            flow: None,
+            queue: 0,
+            stored: 0,
+            peer_end: None,
+            waiting: 0,
+            returning: None,
+            return_at: 0,
+            let_go_by: 0,
+            is_timed: false,
+            passed: 0,
+            label: u32::MAX,
+            out_of_order: 0,
+            data_segments: 0,
+            checked_at: 0,
+            next_hop: [0; 6],
+            round_trip_us: u32::MAX,
+        }
+    }
+
+    /// When something must be done for the connection although no frame arrives.
+    fn deadline(&self) -> u64 {
+        let Some(flow) = &self.flow else {
+            return u64::MAX;
+        };
+        let return_at = self.returning.map_or(u64::MAX, |_| self.return_at);
+        flow.next_deadline().min(return_at)
+    }
+}
+
+/// Which side carries a connection.
+#[derive(Copy, Clone, Eq, PartialEq, Debug)]
+pub struct PathStatus {
+    /// True: user space. False: the kernel.
+    pub is_bypassed: bool,
+    /// The last reason why it returned to the kernel, or why user space could not take it.
+    pub reason: Option<FallbackReason>,
+}
+
+/// How the bypass is attached.
+#[derive(Clone, Eq, PartialEq, Debug)]
+pub struct BypassReport {
+    /// The NIC.
+    pub nic: Nic,
+    /// Where the XDP program runs.
+    pub mode: XdpMode,
+    /// Why the NIC's driver did not accept the program, if the mode is generic.
+    pub native_refused: Option<String>,
+    /// True if the NIC itself reads and writes our frames (zero copy).
+    pub is_zero_copy: bool,
+    /// Number of received frames that were lost because the venue was slow or had no room.
+    pub lost: u64,
+}
+
+impl fmt::Display for BypassReport {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Nic {
+            name,
+            queues,
+            driver,
+            ..
+        } = &self.nic;
+        let mode = match self.mode {
+            XdpMode::Native => "native",
+            XdpMode::Generic => "generic",
+        };
+        let copy = if self.is_zero_copy {
+            "without copies"
+        } else {
+            "with a copy of each frame"
+        };
+        write!(
+            f,
+            "{name} (driver {driver}, receive queues: {queues}), {mode} XDP, {copy}"
+        )
+    }
+}
+
+/// Counters since the start.
+#[derive(Copy, Clone, Default, Eq, PartialEq, Debug)]
+#[non_exhaustive]
+pub struct BypassStats {
+    /// Number of connections that user space carries now.
+    pub bypassed: u64,
+    /// How often user space took a connection.
+    pub taken: u64,
+    /// Number of successful fallbacks to the kernel.
+    pub returned: u64,
+    /// Number of failed attempts to fall back. A connection tries again every 100 ms until it ends.
+    pub fallbacks_failed: u64,
+    /// The label of the connection whose fallback failed last, and the cause.
+    pub last_failure: Option<(u32, FallbackError)>,
+    /// Number of frames received in user space.
+    pub frames_received: u64,
+    /// Number of frames sent from user space.
+    pub frames_sent: u64,
+    /// Number of frames that were passed to the kernel.
+    pub frames_returned: u64,
+}
+
+/// Highest number of segments that one connection sends in a duty cycle.
+const SEGMENTS_PER_FLUSH_MAX: usize = 12;
+/// The clock takes longer than a look into the rings, so it is read again only after this number of the processor's ticks:
+/// 10 to 25 µs.
+const CLOCK_TICKS: u64 = 50_000;
+/// Time between two checks of the lists. Each check looks only at a part of them.
+const REVIEW_US: u64 = 1_000;
+pub(crate) const REVIEWED: usize = 16;
+/// Highest number of connections that leave the kernel or return to it in one duty cycle. Each takes about 50 microseconds, in which
+/// nobody is served.
+const CHANGES_PER_POLL_MAX: u32 = 4;
+/// With a longer round trip, the bypass is not worth the effort.
+pub(crate) const ROUND_TRIP_US_MAX: u32 = 2_000;
+
+/// The bypass of one driver on one NIC.
+#[derive(Debug)]
+pub(crate) struct DataPath {
+    pub(crate) queues: Vec<Queue>,
+    pub(crate) bypassed: Map,
+    _sockets: Map,
+    _attached: OwnedFd,
+    pub(crate) returned: Injector,
+    pub(crate) routes: Routes,
+    pub(crate) is_unfinished_allowed: bool,
+    mode: XdpMode,
+    native_refused: Option<String>,
+    pub(crate) nic: Nic,
+    pub(crate) bypasses_all: bool,
+    pub(crate) bypassed_max: u64,
+    /// True if an operator has returned all connections. Then new ones stay with the kernel, too.
+    pub(crate) is_off: bool,
+    requests: BypassRequests,
+    pub(crate) watcher: ResetWatcher,
+    pub(crate) capture: Capture,
+    pub(crate) entries: Box<[Entry]>,
+    pub(crate) by_tuple: SlotByTuple,
+    /// Frames that wait for a later duty cycle, in order of arrival. While it is full, no others are read.
+    pub(crate) held: Vec<Held>,
+    pub(crate) held_max: usize,
+    /// Empty between calls. Exchanged with `held` while that is handled.
+    pub(crate) spare_held: Vec<Held>,
+    /// Connections with bytes or a `peer_end` that arrived in this duty cycle, each once.
+    pub(crate) fresh: Vec<u32>,
+    /// Connections that are logged in, each once. They are checked in turn.
+    pub(crate) logged_in: Vec<u32>,
+    /// Connections that wait for a point in time.
+    timed: Vec<u32>,
+    next_deadline: u64,
+    attention: Vec<u32>,
+    reviewed_at: u64,
+    pub(crate) review_next: usize,
+    pub(crate) changes: HandoverLimiter,
+    started: Instant,
+    /// Time of the last look at the clock, some 20 µs ago at most.
+    pub(crate) now: u64,
+    /// The processor's counter at that time.
+    now_ticks: u64,
+    /// Number of connections that may still change their carrier in this duty cycle, or for which the kernel may be asked
+    /// for the way.
+    pub(crate) changes_left: u32,
+    /// True if any peer has acknowledged bytes that user space sent, so that the NIC sends our frames.
+    pub(crate) is_heard: bool,
+    /// True if the driver ends, so that nothing can be tried again later.
+    pub(crate) is_ending: bool,
+    pub(crate) stats: BypassStats,
+}
+
+impl DataPath {
+    /// Attaches to a NIC, for at most `connections_max` connections.
+    pub(crate) fn new(setup: &BypassSetup, connections_max: u32) -> Result<Self, BypassError> {
+        let failed = |what: &'static str| {
+            let name = setup.nic.clone();
+            move |source| BypassError::Attach {
+                what,
+                nic: name,
+                source,
+            }
+        };
+        let nic = Nic::named(&setup.nic).map_err(failed("find the network card"))?;
+        let returned = Injector::new().map_err(failed("open a raw socket"))?;
+        let routes = Routes::new().map_err(failed("ask for routes"))?;
+        let settings = NicSettings::of(&setup.nic).unwrap_or_default();
+        let bypassed = Map::new(MapKind::Hash, program::KEY_BYTES, connections_max)
+            .map_err(failed("make a BPF map"))?;
+        let sockets =
+            Map::new(MapKind::Sockets, 4, nic.queues).map_err(failed("make a BPF map"))?;
+        let chooser = program::choose_by_connection(bypassed.raw(), sockets.raw());
+        let program =
+            Program::load(ProgramKind::Xdp, &chooser).map_err(failed("load the XDP program"))?;
+        let native = program.attach(nic.index, XdpMode::Native);
+        let (attached, mode, native_refused) = match native {
+            Ok(attached) => (attached, XdpMode::Native, None),
+            Err(error) => {
+                preflight::require_whole_packets(&nic, &settings, &error)?;
+                let generic = program.attach(nic.index, XdpMode::Generic);
+                let attached = generic.map_err(failed("attach the XDP program"))?;
+                (attached, XdpMode::Generic, Some(error.to_string()))
+            }
+        };
+        let nic_ring = settings.receive_ring.map(|(present, _)| present);
+        let sizes = Sizes::new(nic.queues, nic_ring);
+        let mut queues = Vec::with_capacity(nic.queues as usize);
+        for index in 0..nic.queues {
+            let queue = Queue::open(nic.index, index, sizes, nic.node)
+                .map_err(|error| {
+                    failed(match error.raw_os_error() {
+                        Some(libc::ENOBUFS) => "lock the frames of an AF_XDP socket (raise `ulimit -l`: all processes of a user share it)",
+                        _ => "open an AF_XDP socket",
+                    })(error)
+                })?;
+            sockets
+                .insert(&index.to_ne_bytes(), queue.raw() as u32)
+                .map_err(failed("register an AF_XDP socket"))?;
+            queues.push(queue);
+        }
+        let held_max = sizes.ring as usize;
+        let count = connections_max as usize;
+        Ok(Self {
+            queues,
+            bypassed,
+            _sockets: sockets,
+            _attached: attached,
+            returned,
+            routes,
+            is_unfinished_allowed: nic.driver == "veth",
+            mode,
+            native_refused,
+            nic,
+            bypasses_all: setup.bypasses_all,
+            bypassed_max: setup.bypassed_max.into(),
+            is_off: false,
+            requests: setup.requests.clone(),
+            watcher: setup.requests.reset_watcher(),
+            capture: Capture::new(),
+            entries: (0..count).map(|_| Entry::new()).collect(),
+            by_tuple: SlotByTuple::with_capacity_and_hasher(2 * count, Default::default()),
+            held: Vec::with_capacity(held_max),
+            held_max,
+            spare_held: Vec::with_capacity(held_max),
+            fresh: Vec::with_capacity(count),
+            logged_in: Vec::with_capacity(count),
+            timed: Vec::with_capacity(count),
+            next_deadline: u64::MAX,
+            attention: Vec::with_capacity(count),
+            reviewed_at: 0,
+            review_next: 0,
+            changes: HandoverLimiter::new(),
+            started: Instant::now(),
+            now: 0,
+            now_ticks: 0,
+            changes_left: 0,
+            is_heard: false,
+            is_ending: false,
+            stats: BypassStats::default(),
+        })
+    }
+
+    pub(crate) fn report(&self) -> BypassReport {
+        BypassReport {
+            nic: self.nic.clone(),
+            mode: self.mode,
+            native_refused: self.native_refused.clone(),
+            is_zero_copy: self.queues.iter().all(Queue::is_zero_copy),
+            lost: self.queues.iter().map(Queue::lost).sum(),
+        }
+    }
+
+    /// Runs one duty cycle, with at most one `received` for each connection.
+    pub(crate) fn poll<D: Lender, H: Handler>(&mut self, driver: &mut D, handler: &mut H) -> usize {
+        self.changes_left = CHANGES_PER_POLL_MAX;
+        let ticks = queue::ticks();
+        let has_time = ticks.wrapping_sub(self.now_ticks) >= CLOCK_TICKS;
+        if has_time {
+            self.now = self.started.elapsed().as_micros() as u64;
+            self.now_ticks = ticks;
+        }
+        let mut work = 0;
+        if !self.held.is_empty() {
+            let before = self.held.len();
+            self.handle_held(driver);
+            work += before.saturating_sub(self.held.len());
+        }
+        for queue in 0..self.queues.len() {
+            work += self.poll_queue(driver, queue);
+        }
+        self.offer_fresh(driver, handler);
+        // Nothing of the following changes before the next look at the clock, or it can wait for this.
+        if !has_time {
+            return work;
+        }
+        if self.now >= self.next_deadline {
+            self.handle_time(driver);
+        }
+        if self.requests.is_asked() {
+            let requests = self.requests.clone();
+            requests.serve(|command, view| self.execute(driver, command, view));
+        }
+        if self.now >= self.reviewed_at + REVIEW_US {
+            self.reviewed_at = self.now;
+            self.review(driver);
+        }
+        work
+    }
+
+    /// Adds the connection to those that wait for a point in time.
+    pub(crate) fn watch_time(&mut self, index: u32) {
+        let entry = &mut self.entries[index as usize];
+        let deadline = entry.deadline();
+        self.next_deadline = self.next_deadline.min(deadline);
+        if deadline != u64::MAX && !entry.is_timed {
+            entry.is_timed = true;
+            self.timed.push(index);
+        }
+    }
+
+    fn handle_time<D: Lender>(&mut self, driver: &mut D) {
+        self.next_deadline = u64::MAX;
+        let mut at = 0;
+        while let Some(&index) = self.timed.get(at) {
+            let entry = &mut self.entries[index as usize];
+            let deadline = entry.deadline();
+            if deadline == u64::MAX {
+                entry.is_timed = false;
+                self.timed.swap_remove(at);
+                continue;
+            }
+            at += 1;
+            if deadline <= self.now {
+                self.act_in_time(driver, index);
+            }
+            let next = self.entries[index as usize].deadline();
+            self.next_deadline = self.next_deadline.min(next);
+        }
+    }
+
+    fn act_in_time<D: Lender>(&mut self, driver: &mut D, index: u32) {
+        let entry = &mut self.entries[index as usize];
+        let flow = entry.flow.as_mut().expect("it has a deadline");
+        let silent = flow.handle_time(self.now).err();
+        let (is_in_doubt, is_due) = (flow.is_in_doubt(), entry.return_at <= self.now);
+        // The flush sends what is due, and sets the next time.
+        driver.parts().0.attend(index);
+        if let Some(reason) = silent.or(entry.returning.filter(|_| is_due)) {
+            self.fall_back_soon(driver, index, reason);
+        } else if is_in_doubt && self.changes_left > 0 {
+            self.changes_left -= 1;
+            self.refresh_route(driver, index);
+        }
+    }
+
+    /// Sends the waiting bytes of connections in user space.
+    pub(crate) fn flush<D: Lender>(&mut self, driver: &mut D) {
+        let mut attention = std::mem::take(&mut self.attention);
+        driver.parts().0.take_lent_attention(&mut attention);
+        for index in attention.drain(..) {
+            match self.entries[index as usize].state {
+                State::Bypassed => self.send(driver, index),
+                // It waits until the driver has released the connection, unless the connection ends.
+                State::Leaving if driver.parts().0.phase(index) == Phase::Open => {}
+                State::Leaving => self.stay(driver, index, FallbackReason::Closing),
+                State::Kernel | State::Listed => driver.parts().0.attend(index),
+            }
+        }
+        self.attention = attention;
+        for queue in &mut self.queues {
+            queue.kick();
+        }
+    }
+
+    /// Returns whether a NIC cannot send for now. Waiting bytes are then no reason to stay awake.
+    pub(crate) fn is_stuck(&self) -> bool {
+        self.queues.iter().any(Queue::is_stuck)
+    }
+
+    /// Blocks until a frame arrives, `ready` or `bell` is readable, or a connection's time or `timeout` has passed.
+    pub(crate) fn wait(
+        &mut self,
+        ready: BorrowedFd<'_>,
+        bell: Option<BorrowedFd<'_>>,
+        timeout: Duration,
+    ) {
+        if !self.held.is_empty() || self.queues.iter().any(Queue::is_sending) {
+            return;
+        }
+        let now = self.started.elapsed().as_micros() as u64;
+        let timer = Duration::from_micros(self.next_deadline.saturating_sub(now));
+        let sockets = self.queues.iter().map(Queue::descriptor);
+        queue::wait_for_any(ready, bell.into_iter().chain(sockets), timeout.min(timer));
+        // Answers may be sent before the next `poll`. Their deadlines must not start before this wait.
+        self.now = self.started.elapsed().as_micros() as u64;
+    }
+
+    fn send<D: Lender>(&mut self, driver: &mut D, index: u32) {
+        let connections = driver.parts().0;
+        let queued = connections.out_length(index);
+        let flow = self.entries[index as usize].flow.as_ref();
+        let flow = flow.expect("a carried connection has one");
+        let reason = if connections.phase(index) != Phase::Open {
+            Some(FallbackReason::Closing)
+        } else if queued > QUEUED_BYTES_MAX {
+            Some(FallbackReason::Heavy)
+        } else {
+            flow.wants_to_leave(self.now)
+        };
+        if let Some(reason) = reason
+            && self.fall_back_soon(driver, index, reason)
+        {
+            return;
+        }
+        let connections = driver.parts().0;
+        let entry = &mut self.entries[index as usize];
+        match connections.phase(index) {
+            // This duty cycle's budget of changes is spent.
+            Phase::Aborting => return connections.attend(index),
+            // The kernel cannot close it in order. The peer has acknowledged every byte, so an RST loses nothing.
+            Phase::Draining if queued == 0 && entry.return_at > self.now => {
+                return connections.abort(index, CloseReason::Local);
+            }
+            _ => {}
+        }
+        let flow = entry.flow.as_mut().expect("it was not returned");
+        let queue = &mut self.queues[entry.queue];
+        let flushed = flow.sequences().next;
+        for _ in 0..SEGMENTS_PER_FLUSH_MAX {
+            if !queue.can_send() {
+                connections.attend(index);
+                break;
+            }
+            let Some(segment) = flow.poll_segment(queued, self.now) else {
+                return self.watch_time(index);
+            };
+            let sequences = Sequences {
+                flushed,
+                ..flow.sequences()
+            };
+            self.watcher
+                .record(index, self.nic.index, &flow.route, sequences);
+            let payload = connections.out_bytes(index, segment.offset, segment.length);
+            queue.send(|out| {
+                let length = frame::write(out, &flow.route, &segment.header, payload);
+                self.capture.add(&out[..length], self.now);
+                length
+            });
+            self.stats.frames_sent += 1;
+            if flow.has_sent(queued) {
+                return self.watch_time(index);
+            }
+        }
+        connections.attend(index);
+        self.watch_time(index);
+    }
+}

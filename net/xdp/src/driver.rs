@@ -1,0 +1,137 @@
+//! A driver that puts the bypass in front of one of the kernel's drivers.
+
+use std::net::SocketAddr;
+use std::os::fd::AsFd;
+use std::time::Duration;
+
+use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
+use crate::frame::FallbackReason;
+use lockstep_net::lending::Lender;
+use lockstep_net::{
+    ConnectionId, Connections, Driver, DriverStats, Handler, ListenerId, NetError, Waker,
+};
+
+/// Serves connections with `D`, and the quick ones in user space.
+#[derive(Debug)]
+pub struct BypassDriver<D: Lender> {
+    driver: D,
+    data_path: DataPath,
+    waker: Option<Waker>,
+}
+
+impl<D: Lender> BypassDriver<D> {
+    pub(crate) fn new(mut driver: D, data_path: DataPath) -> Self {
+        driver.parts().0.start_lending(data_path.bypasses_all);
+        Self {
+            driver,
+            data_path,
+            waker: None,
+        }
+    }
+
+    /// Returns one connection, or all of them, to the kernel. They stay there until [`BypassDriver::enable_bypass`].
+    pub fn fall_back(&mut self, connection: Option<ConnectionId>) {
+        match connection {
+            None => self
+                .data_path
+                .fall_back_all(&mut self.driver, FallbackReason::Asked),
+            Some(id) if self.is_live(id) => {
+                let index = id.slot();
+                self.data_path
+                    .fall_back_one(&mut self.driver, index, FallbackReason::Asked);
+            }
+            Some(_) => {}
+        }
+    }
+
+    /// Allows user space to carry one connection, or all of them, again.
+    pub fn enable_bypass(&mut self, connection: Option<ConnectionId>) {
+        self.data_path
+            .enable_bypass(connection.map(ConnectionId::slot));
+    }
+
+    /// Who carries a connection, and why the kernel does. `None` if the bypass does not know it.
+    pub fn path_status(&mut self, connection: ConnectionId) -> Option<PathStatus> {
+        let is_live = self.is_live(connection);
+        is_live.then(|| self.data_path.path_status(connection.slot()))
+    }
+
+    fn is_live(&mut self, connection: ConnectionId) -> bool {
+        let connections = self.driver.parts().0;
+        connections.id(connection.slot()) == connection
+    }
+
+    pub(crate) fn report(&self) -> BypassReport {
+        self.data_path.report()
+    }
+
+    pub(crate) fn bypass_stats(&self) -> &BypassStats {
+        &self.data_path.stats
+    }
+}
+
+impl<D: Lender> Drop for BypassDriver<D> {
+    /// The kernel then ends these connections like all others.
+    fn drop(&mut self) {
+        self.data_path
+            .fall_back_all(&mut self.driver, FallbackReason::Closing);
+    }
+}
+
+impl<D: Lender> Driver for BypassDriver<D> {
+    fn listen(
+        &mut self,
+        address: SocketAddr,
+        backlog: u32,
+    ) -> Result<(ListenerId, SocketAddr), NetError> {
+        self.driver.listen(address, backlog)
+    }
+
+    fn connect(&mut self, address: SocketAddr) -> Result<ConnectionId, NetError> {
+        self.driver.connect(address)
+    }
+
+    fn poll<H: Handler>(&mut self, handler: &mut H) -> usize {
+        let quick = self.data_path.poll(&mut self.driver, handler);
+        quick + self.driver.poll(handler)
+    }
+
+    fn set_waker(&mut self, waker: &Waker) {
+        self.waker = Some(waker.clone());
+        self.driver.set_waker(waker);
+    }
+
+    fn wait(&mut self, timeout: Duration) {
+        self.data_path.flush(&mut self.driver);
+        if !self.driver.prepare_wait() {
+            return;
+        }
+        // Bytes wait for free frames, or for a change of carrier.
+        if self.driver.connections().needs_lent_flush() && !self.data_path.is_stuck() {
+            return;
+        }
+        let bell = self.waker.as_ref().map(Waker::as_fd);
+        self.data_path.wait(self.driver.descriptor(), bell, timeout);
+    }
+
+    fn flush(&mut self) {
+        self.data_path.flush(&mut self.driver);
+        self.driver.flush();
+        // A connection changed between kernel and user space after something was requested for it.
+        if self.driver.connections().needs_lent_flush() {
+            self.data_path.flush(&mut self.driver);
+        }
+    }
+
+    fn name(&self) -> &'static str {
+        self.driver.name()
+    }
+
+    fn connections(&mut self) -> &mut Connections {
+        self.driver.connections()
+    }
+
+    fn stats(&self) -> &DriverStats {
+        self.driver.stats()
+    }
+}

@@ -1,0 +1,681 @@
+//! Tests the state machine of a connection in user space against a simulated peer, with seeds. The network loses,
+//! repeats and reorders segments. The connection moves between kernel and user space when the state machine asks for
+//! it, and by chance.
+
+use super::flow::{ANSWER_WAIT_US, Arrival, Flow};
+use super::frame::{ACKNOWLEDGE, FINISH, FallbackReason, Header, RESET, Segment};
+use super::repair::{Agreed, Saved, Scale};
+
+/// A simple TCP end: it accepts segments only in order, and sends everything again when its peer is silent. It stands
+/// for the client, and for the kernel on our side.
+#[derive(Debug)]
+struct Plain {
+    receive_next: u32,
+    send_first: u32,
+    send_next: u32,
+    answer_by: u64,
+    owes: bool,
+}
+
+#[derive(Clone, Debug)]
+struct Sent {
+    header: Header,
+    payload: Vec<u8>,
+}
+
+fn header(sequence: u32, acknowledgement: u32, now: u64) -> Header {
+    Header {
+        sequence,
+        acknowledgement,
+        flags: ACKNOWLEDGE,
+        window: 500,
+        timestamps: Some(((now / 1_000) as u32, 0)),
+    }
+}
+
+impl Plain {
+    fn of(saved: &Saved, in_flight: usize) -> Self {
+        Self {
+            receive_next: saved.receive_next,
+            send_first: saved.send_next.wrapping_sub(in_flight as u32),
+            send_next: saved.send_next,
+            answer_by: 0,
+            owes: true,
+        }
+    }
+
+    /// Returns how many bytes of `out` the peer has acknowledged.
+    fn receive(&mut self, segment: &Sent, input: &mut Vec<u8>) -> usize {
+        if segment.header.sequence == self.receive_next {
+            input.extend(&segment.payload);
+            self.receive_next = self.receive_next.wrapping_add(segment.payload.len() as u32);
+        }
+        self.owes |= !segment.payload.is_empty();
+        let count = segment.header.acknowledgement.wrapping_sub(self.send_first);
+        if count > self.send_next.wrapping_sub(self.send_first) {
+            return 0;
+        }
+        self.send_first = segment.header.acknowledgement;
+        count as usize
+    }
+
+    fn send(&mut self, out: &[u8], now: u64) -> Vec<Sent> {
+        if now >= self.answer_by {
+            self.answer_by = now + 20_000;
+            self.send_next = self.send_first;
+        }
+        let from = self.send_next.wrapping_sub(self.send_first) as usize;
+        let mut sent = Vec::new();
+        for part in out[from..].chunks(1_000) {
+            sent.push(Sent {
+                header: header(self.send_next, self.receive_next, now),
+                payload: part.to_vec(),
+            });
+            self.send_next = self.send_next.wrapping_add(part.len() as u32);
+        }
+        if std::mem::take(&mut self.owes) && sent.is_empty() {
+            sent.push(Sent {
+                header: header(self.send_next, self.receive_next, now),
+                payload: Vec::new(),
+            });
+        }
+        sent
+    }
+}
+
+fn random(state: &mut u64, below: u64) -> u64 {
+    *state ^= *state << 13;
+    *state ^= *state >> 7;
+    *state ^= *state << 17;
+    (*state >> 20) % below
+}
+
+const MACS: [[u8; 6]; 2] = [[1; 6], [2; 6]];
+
+fn segment(sent: &Sent) -> Segment<'_> {
+    Segment {
+        source_mac: MACS[1],
+        own_mac: MACS[0],
+        sequence: sent.header.sequence,
+        acknowledgement: sent.header.acknowledgement,
+        flags: sent.header.flags,
+        window: sent.header.window,
+        timestamps: sent.header.timestamps,
+        selective: None,
+        payload: &sent.payload,
+    }
+}
+
+fn saved(send_next: u32, receive_next: u32) -> Saved {
+    Saved {
+        send_next,
+        receive_next,
+        peer_window: 50_000,
+        own_window: 64_000,
+        clock: 77,
+        payload_bytes_max: 1_448,
+        agreed: Agreed {
+            has_timestamps: true,
+            has_sack: false,
+            window_scale: Some(Scale { peer: 7, own: 7 }),
+            mss: 1_460,
+        },
+    }
+}
+
+fn route() -> super::frame::Route {
+    super::frame::Route {
+        own_mac: MACS[0],
+        peer_mac: MACS[1],
+        ..super::frame::tests::route()
+    }
+}
+
+enum Ours {
+    Kernel(Plain),
+    User(Box<Flow>),
+}
+
+/// The network between the two ends: segments with their time of arrival.
+#[derive(Default)]
+struct Network(Vec<(u64, Sent)>);
+
+impl Network {
+    /// Carries segments. One in fifty is lost, repeated or late.
+    fn carry(&mut self, segments: Vec<Sent>, now: u64, chance: &mut u64) {
+        for segment in segments {
+            match random(chance, 150) {
+                0 => {}
+                1 => self
+                    .0
+                    .extend([(now, segment.clone()), (now + 300, segment)]),
+                2 => self.0.push((now + 700, segment)),
+                _ => self.0.push((now, segment)),
+            }
+        }
+    }
+
+    fn arrived(&mut self, now: u64) -> Vec<Sent> {
+        let (here, later) = std::mem::take(&mut self.0)
+            .into_iter()
+            .partition(|(at, _)| *at <= now);
+        self.0 = later;
+        here.into_iter().map(|(_, segment)| segment).collect()
+    }
+}
+
+/// Whatever happens, each side receives exactly the bytes of the other, in order.
+#[test]
+fn no_byte_is_lost_doubled_or_reordered() {
+    let (mut taken, mut returned) = (0, 0);
+    for seed in 1..=20u64 {
+        let mut chance = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        // Near the end of the sequence numbers, so that they wrap around.
+        let (ours_at, theirs_at) = (0xffff_ff00, 0xffff_f000);
+        let mut client = Plain::of(&saved(theirs_at, ours_at), 0);
+        let mut ours = Ours::Kernel(Plain::of(&saved(ours_at, theirs_at), 0));
+        let (mut to_client, mut to_venue) = (Network::default(), Network::default());
+        // For each end: the bytes that wait, those that arrived, and those that were written.
+        let (mut out, mut client_out) = (Vec::new(), Vec::new());
+        let (mut input, mut client_input) = (Vec::new(), Vec::new());
+        let (mut written, mut client_written) = (Vec::new(), Vec::new());
+        for step in 0..6_000u64 {
+            let now = step * 100;
+            if step < 4_000 {
+                for (out, written) in [
+                    (&mut out, &mut written),
+                    (&mut client_out, &mut client_written),
+                ] {
+                    let length = random(&mut chance, 40) * 30 * (random(&mut chance, 9) / 8);
+                    let bytes = (0..length).map(|_| random(&mut chance, 256) as u8);
+                    let bytes: Vec<u8> = bytes.collect();
+                    out.extend(&bytes);
+                    written.extend(bytes);
+                }
+            }
+            for sent in to_client.arrived(now) {
+                let count = client.receive(&sent, &mut client_input);
+                client_out.drain(..count);
+            }
+            to_venue.carry(client.send(&client_out, now), now + 20, &mut chance);
+            for sent in to_venue.arrived(now) {
+                let segment = segment(&sent);
+                if let Ours::Kernel(kernel) = &mut ours {
+                    let state = saved(kernel.send_next, kernel.receive_next);
+                    if let Ok(flow) = Flow::take(&state, route(), &segment, now) {
+                        // What was on its way has arrived now.
+                        out.drain(..kernel.send_next.wrapping_sub(kernel.send_first) as usize);
+                        ours = Ours::User(Box::new(flow));
+                        taken += 1;
+                    }
+                }
+                if let Ours::User(flow) = &mut ours {
+                    match flow.handle_segment(&segment, 2_000, now) {
+                        Ok(arrival) => {
+                            out.drain(..arrival.acknowledged as usize);
+                            if arrival.has_payload {
+                                input.extend(&sent.payload);
+                            }
+                            continue;
+                        }
+                        Err(_) => {
+                            ours = Ours::Kernel(Plain::of(&flow.save(now), flow.in_flight()));
+                            returned += 1;
+                        }
+                    }
+                }
+                if let Ours::Kernel(kernel) = &mut ours {
+                    out.drain(..kernel.receive(&sent, &mut input));
+                }
+            }
+            let segments = match &mut ours {
+                Ours::Kernel(kernel) => kernel.send(&out, now),
+                Ours::User(flow) => {
+                    let is_late = flow.next_deadline() <= now && flow.handle_time(now).is_err();
+                    if is_late
+                        || flow.wants_to_leave(now).is_some()
+                        || random(&mut chance, 500) == 0
+                    {
+                        ours = Ours::Kernel(Plain::of(&flow.save(now), flow.in_flight()));
+                        returned += 1;
+                        continue;
+                    }
+                    let next = || flow.poll_segment(out.len(), now);
+                    std::iter::from_fn(next)
+                        .map(|outgoing| Sent {
+                            header: outgoing.header,
+                            payload: out[outgoing.offset..][..outgoing.length].to_vec(),
+                        })
+                        .collect()
+                }
+            };
+            to_client.carry(segments, now + 20, &mut chance);
+        }
+        assert!(input == client_written, "seed {seed}: the venue's bytes");
+        assert!(client_input == written, "seed {seed}: the client's bytes");
+    }
+    assert!(taken > 100 && returned > 100, "{taken} {returned}");
+}
+
+/// A connection in user space whose client has selective acknowledgements.
+fn bypassed() -> Flow {
+    let first = Sent {
+        header: header(5_000, 1_000, 0),
+        payload: Vec::new(),
+    };
+    let mut saved = saved(1_000, 5_000);
+    saved.agreed.has_sack = true;
+    Flow::take(&saved, route(), &segment(&first), 0).unwrap()
+}
+
+/// The same, after the client has acknowledged a byte of user space.
+fn heard() -> Flow {
+    let first = Sent {
+        header: header(5_000, 999, 0),
+        payload: Vec::new(),
+    };
+    let mut saved = saved(999, 5_000);
+    saved.agreed.has_sack = true;
+    let mut flow = Flow::take(&saved, route(), &segment(&first), 0).unwrap();
+    assert!(flow.poll_segment(1, 0).is_some());
+    let answer = Sent {
+        header: header(5_000, 1_000, 0),
+        payload: Vec::new(),
+    };
+    flow.handle_segment(&segment(&answer), 100, 0).unwrap();
+    flow
+}
+
+type Change = fn(&mut Segment<'_>);
+
+#[test]
+fn every_reason_to_fall_back_leaves_the_state_as_it_was() {
+    let plain = Sent {
+        header: header(5_000, 1_000, 0),
+        payload: vec![1; 50],
+    };
+    let cases: [(FallbackReason, Change); 6] = [
+        (FallbackReason::Finish, |it| it.flags |= FINISH),
+        (FallbackReason::Reset, |it| it.flags |= RESET),
+        (FallbackReason::OddFlags, |it| it.flags |= 0x20),
+        (FallbackReason::NextHop, |it| it.source_mac = [9; 6]),
+        (FallbackReason::Gap, |it| it.sequence += 1),
+        (FallbackReason::UnknownOption, |it| it.timestamps = None),
+    ];
+    for (reason, spoil) in cases {
+        let mut flow = bypassed();
+        let before = format!("{flow:?}");
+        let mut segment = segment(&plain);
+        spoil(&mut segment);
+        assert_eq!(flow.handle_segment(&segment, 2_000, 1), Err(reason));
+        assert_eq!(format!("{flow:?}"), before, "{reason:?}");
+    }
+    let mut flow = bypassed();
+    let full = flow.handle_segment(&segment(&plain), 49, 1);
+    assert_eq!(full, Err(FallbackReason::Paused), "no room");
+}
+
+/// Story: somebody who could send packets with a client's address returned its session to the kernel with each one, for
+/// up to a minute. The kernel ignores such packets, because their sequence numbers are wrong (RFC 5961).
+#[test]
+fn a_stranger_who_does_not_know_the_sequence_numbers_changes_nothing() {
+    let mut chance = 7;
+    let mut flow = bypassed();
+    for _ in 0..10_000 {
+        let forged = Sent {
+            header: Header {
+                sequence: 75_000u32.wrapping_add(random(&mut chance, (1 << 32) - 140_000) as u32),
+                flags: random(&mut chance, 256) as u8,
+                ..header(0, random(&mut chance, u32::MAX.into()) as u32, 0)
+            },
+            payload: vec![1; random(&mut chance, 20) as usize],
+        };
+        let mut segment = segment(&forged);
+        segment.source_mac = [9; 6];
+        let arrival = flow.handle_segment(&segment, 2_000, 1);
+        assert_eq!(arrival, Ok(Arrival::default()), "{forged:?}");
+    }
+    // A client that has lost its state connects again. This acknowledgement makes it end the old connection.
+    let answer = flow.poll_segment(0, 1).unwrap();
+    assert_eq!((answer.length, answer.header.acknowledgement), (0, 5_000));
+    // A stranger must not get one for each of his packets.
+    let mut forged = Sent {
+        header: header(900_000, 0, 0),
+        payload: Vec::new(),
+    };
+    forged.header.timestamps = None;
+    for (now, is_answered) in [(2, false), (499_000, false), (600_000, true)] {
+        flow.handle_segment(&segment(&forged), 2_000, now).unwrap();
+        assert_eq!(flow.poll_segment(0, now).is_some(), is_answered);
+    }
+    assert_eq!(flow.wants_to_leave(0), None);
+}
+
+/// Story: a switch was away for 160 ms. Every session with an answer on its way returned to the kernel, which repeated the
+/// answer only one to three seconds later, because it had not measured the round trip.
+#[test]
+fn after_an_outage_an_answer_arrives_soon() {
+    for outage_ms in [1, 20, 160, 300, 1_000, 1_900] {
+        let mut flow = heard();
+        let mut sent_at = 0;
+        assert!(flow.poll_segment(100, 0).is_some());
+        while sent_at < outage_ms * 1_000 {
+            sent_at = flow.next_deadline();
+            flow.handle_time(sent_at).unwrap();
+            let again = flow.poll_segment(100, sent_at).unwrap();
+            assert_eq!((again.offset, again.length), (0, 100));
+        }
+        let late_ms = sent_at / 1_000 - outage_ms;
+        assert!(late_ms <= outage_ms.clamp(5, 80), "{outage_ms} {late_ms}");
+    }
+}
+
+/// A client that was never heard gets less patience, because perhaps no frame of ours reaches it.
+#[test]
+fn an_unanswered_segment_is_given_up() {
+    let times = |mut flow: Flow| {
+        assert!(flow.poll_segment(100, 0).is_some());
+        loop {
+            let now = flow.next_deadline();
+            if let Err(reason) = flow.handle_time(now) {
+                return (reason, now / 1_000);
+            }
+            assert!(flow.poll_segment(100, now).is_some());
+        }
+    };
+    assert_eq!(times(bypassed()), (FallbackReason::Unreached, 155));
+    assert_eq!(times(heard()), (FallbackReason::Silence, 1_995));
+}
+
+/// The kernel repeats the last answer of a returned connection only after a second, so user space does it at once.
+#[test]
+fn the_end_of_what_is_in_flight_is_sent_once_more_before_the_kernel_takes_over() {
+    let mut flow = bypassed();
+    while flow.poll_segment(3_000, 0).is_some() {}
+    let last = flow.poll_farewell(1).unwrap();
+    assert_eq!((last.offset, last.length), (3_000 - 524, 524));
+    assert_eq!(last.header.sequence, 1_000 + 3_000 - 524);
+    assert_eq!(flow.save(1).send_next, 4_000);
+}
+
+/// Story: a client was behind a tunnel, and accepted longer segments than the tunnel. Each long answer was lost.
+#[test]
+fn segments_fit_the_path_and_not_only_both_ends() {
+    let mut narrow = saved(1_000, 5_000);
+    narrow.payload_bytes_max = 1_348;
+    let first = Sent {
+        header: header(5_000, 1_000, 0),
+        payload: Vec::new(),
+    };
+    let mut flow = Flow::take(&narrow, route(), &segment(&first), 0).unwrap();
+    assert_eq!(flow.poll_segment(5_000, 0).unwrap().length, 1_348);
+    assert_eq!(
+        flow.save(0).agreed.mss,
+        1_460,
+        "the kernel finds the path's length again"
+    );
+}
+
+/// Story: a session lost a segment and then had data in flight all the time. It waited for a quiet moment to return to
+/// the kernel, and sent up to 64 KiB again after each further loss.
+#[test]
+fn a_busy_connection_does_not_wait_for_a_quiet_moment() {
+    let mut flow = heard();
+    assert!(flow.poll_segment(200, 0).is_some());
+    flow.handle_time(ANSWER_WAIT_US).unwrap();
+    flow.handle_time(3 * ANSWER_WAIT_US).unwrap();
+    let again = flow.poll_segment(200, 20_000).unwrap();
+    let mut late = Sent {
+        header: header(5_000, 1_200, 20_000),
+        payload: Vec::new(),
+    };
+    late.header.timestamps = again.header.timestamps.map(|(ours, _)| (20, ours));
+    flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
+    assert_eq!(flow.wants_to_leave(0), Some(FallbackReason::Loss));
+    // From now on, something is always in flight.
+    let mut queued = 1_000;
+    assert!(flow.poll_segment(queued, 20_000).is_some());
+    assert_eq!(flow.wants_to_leave(120_000), Some(FallbackReason::Loss));
+    while flow.wants_to_leave(0) != Some(FallbackReason::Heavy) {
+        queued += 1_000;
+        assert!(queued < 49_000, "it stays in user space");
+        assert!(flow.poll_segment(queued, 20_000).is_some());
+        assert_ne!(flow.wants_to_leave(0), Some(FallbackReason::Loss));
+    }
+}
+
+/// Stories: a client sent a hundred orders as a hundred packets, again and again. They were few bytes, so it did not count
+/// as busy, but its packets filled the NIC's ring. Another one did the same with packets without any bytes.
+#[test]
+fn many_short_frames_are_too_much_for_a_quick_session() {
+    for frame_bytes in [54, 67] {
+        let (mut flow, mut count) = (bypassed(), 0);
+        while flow.wants_to_leave(0).is_none() {
+            flow.count_frame(frame_bytes, 0);
+            count += 1;
+            assert!(count < 1_000, "the ring has room for so many");
+        }
+        assert_eq!(flow.wants_to_leave(0), Some(FallbackReason::Heavy));
+    }
+}
+
+/// Story: a client sent one order after each answer. The quicker kernel bypass answered, the more orders it sent, until it
+/// counted as busy and returned to the kernel.
+#[test]
+fn one_order_after_each_answer_is_never_too_much() {
+    /// No virtual network is quicker.
+    const ROUND_US: u64 = 3;
+    const ORDER: usize = 60;
+    let mut flow = bypassed();
+    for round in 0..100_000 {
+        let now = round * ROUND_US;
+        flow.count_frame(ORDER + 66, now);
+        let sent = (round as u32 + 1) * ORDER as u32;
+        assert!(flow.poll_segment(ORDER, now).is_some());
+        let mut next = Sent {
+            header: header(5_000, 1_000 + sent, now),
+            payload: Vec::new(),
+        };
+        next.header.timestamps = Some(((now / 1_000) as u32, (now / 1_000) as u32));
+        flow.handle_segment(&segment(&next), 100, now).unwrap();
+        assert_eq!(flow.wants_to_leave(now), None, "after {round} orders");
+    }
+}
+
+/// Story: on a busy host, an acknowledgement came after 20 ms, when the segment had already been sent again. The
+/// connection returned to the kernel as if the network had lost the segment.
+#[test]
+fn a_late_acknowledgement_is_no_loss_and_one_for_the_second_copy_is() {
+    for (is_for_the_first, reason) in [(true, None), (false, Some(FallbackReason::Loss))] {
+        let mut flow = bypassed();
+        let sent = flow.poll_segment(100, 0).unwrap();
+        flow.handle_time(ANSWER_WAIT_US).unwrap();
+        let again = flow.poll_segment(100, ANSWER_WAIT_US).unwrap();
+        let answered = if is_for_the_first { sent } else { again };
+        let (clock, _) = answered.header.timestamps.unwrap();
+        let mut late = Sent {
+            header: header(5_000, 1_100, 20_000),
+            payload: Vec::new(),
+        };
+        late.header.timestamps = Some((20, clock));
+        flow.handle_segment(&segment(&late), 100, 20_000).unwrap();
+        assert_eq!(flow.wants_to_leave(0), reason);
+    }
+}
+
+/// Story: in other systems, a window of 0 stalled a connection for ever, and a window that was nearly full got single
+/// bytes.
+#[test]
+fn the_peers_window_is_kept_and_not_filled_with_crumbs() {
+    let mut flow = bypassed();
+    let mut sent = 0;
+    while let Some(outgoing) = flow.poll_segment(60_000, 0) {
+        assert!(outgoing.length >= 1_448, "{}", outgoing.length);
+        sent += outgoing.length;
+    }
+    assert!((48_000..=50_000).contains(&sent), "{sent}");
+}
+
+/// Story: the first answer after a quiet moment was sent twice, and the acknowledgement of the first copy counted as a
+/// loss. Windows uses no timestamps, so its sessions returned to the kernel.
+#[test]
+fn without_timestamps_one_repetition_proves_no_loss() {
+    for (repetitions, reason) in [(1, None), (2, Some(FallbackReason::Loss))] {
+        let mut saved = saved(1_000, 5_000);
+        saved.agreed.has_sack = true;
+        saved.agreed.has_timestamps = false;
+        let mut answer = Sent {
+            header: header(5_000, 1_000, 0),
+            payload: Vec::new(),
+        };
+        answer.header.timestamps = None;
+        let mut flow = Flow::take(&saved, route(), &segment(&answer), 0).unwrap();
+        assert!(flow.poll_segment(100, 0).is_some());
+        for _ in 0..repetitions {
+            let now = flow.next_deadline();
+            flow.handle_time(now).unwrap();
+            assert!(flow.poll_segment(100, now).is_some());
+        }
+        answer.header.acknowledgement = 1_100;
+        flow.handle_segment(&segment(&answer), 100, 50_000).unwrap();
+        assert_eq!(flow.wants_to_leave(0), reason);
+    }
+}
+
+/// Story: a forged order whose acknowledgement number was 2^30 too low got into the book. The kernel drops such a
+/// segment (RFC 5961, section 5).
+#[test]
+fn segments_that_rfc_5961_rejects_get_a_challenge_ack_and_change_nothing() {
+    /// `SND.UNA - MAX.SND.WND` of [`bypassed`].
+    const OLDEST: u32 = 1_000u32.wrapping_sub(50_000);
+    let order = Sent {
+        header: header(5_000, 1_000, 0),
+        payload: vec![1; 50],
+    };
+    let cases: [Change; 6] = [
+        |it| it.acknowledgement = OLDEST - 1,
+        |it| it.acknowledgement = OLDEST - (1 << 30),
+        |it| it.acknowledgement += 1,
+        |it| (it.flags, it.acknowledgement) = (it.flags | FINISH, OLDEST - 1),
+        |it| (it.flags, it.sequence) = (RESET, it.sequence + 1),
+        |it| it.flags = super::frame::SYNCHRONISE,
+    ];
+    for (case, forge) in cases.into_iter().enumerate() {
+        let (mut flow, mut forged) = (bypassed(), segment(&order));
+        forge(&mut forged);
+        let arrival = flow.handle_segment(&forged, 2_000, 1);
+        assert_eq!(arrival, Ok(Arrival::default()), "case {case}");
+        let challenge = flow.poll_segment(0, 1).unwrap();
+        assert_eq!(challenge.header.acknowledgement, 5_000, "case {case}");
+    }
+    let mut late = segment(&order);
+    late.acknowledgement = OLDEST;
+    assert!(
+        bypassed()
+            .handle_segment(&late, 2_000, 1)
+            .unwrap()
+            .has_payload
+    );
+}
+
+#[test]
+fn a_fin_is_consumed_only_in_order_and_with_its_new_bytes() {
+    // Sequence number, room, and the number of new bytes if the FIN is valid.
+    for (sequence, room, new) in [
+        (5_000, 50, Some(50)),
+        (4_980, 30, Some(30)),
+        (4_950, 0, Some(0)),
+        (5_001, 50, None),
+        (5_000, 49, None),
+    ] {
+        let mut sent = Sent {
+            header: header(sequence, 1_000, 0),
+            payload: (0..50).collect(),
+        };
+        sent.header.flags |= FINISH;
+        let (mut flow, fin) = (bypassed(), segment(&sent));
+        assert_eq!(
+            flow.handle_segment(&fin, room, 1),
+            Err(FallbackReason::Finish)
+        );
+        let expected = new.map(|new| &sent.payload[50 - new..]);
+        assert_eq!(flow.handle_fin(&fin, room, 1), expected, "{sequence}");
+        let consumed = new.map_or(0, |new| new as u32 + 1);
+        assert_eq!(flow.save(1).receive_next, 5_000 + consumed, "{sequence}");
+        let order = Sent {
+            header: header(5_000 + consumed, 1_000, 0),
+            payload: vec![1],
+        };
+        let arrival = flow.handle_segment(&segment(&order), 1, 1).unwrap();
+        assert_eq!(arrival.has_payload, new.is_none(), "no data follows a FIN");
+    }
+}
+
+/// Story: a client stopped reading while the fallback failed. Its segments advertised a zero window and were dropped, so
+/// its FIN never came in order, and cancel-on-disconnect waited for the heartbeat timeout.
+#[test]
+fn a_segment_with_a_zero_window_is_processed_before_the_fallback() {
+    let mut flow = bypassed();
+    assert!(flow.poll_segment(100, 0).is_some());
+    let mut order = Sent {
+        header: header(5_000, 1_060, 0),
+        payload: vec![1; 50],
+    };
+    order.header.window = 0;
+    let arrival = flow.handle_segment(&segment(&order), 50, 1).unwrap();
+    assert_eq!((arrival.acknowledged, arrival.has_payload), (60, true));
+    assert_eq!(flow.wants_to_leave(1), Some(FallbackReason::ZeroWindow));
+    assert_eq!(flow.save(1).peer_window, 0);
+    let ack = flow.poll_segment(500, 2_000).unwrap();
+    assert_eq!((ack.length, ack.header.acknowledgement), (0, 5_050));
+    (order.header.sequence, order.header.window) = (5_050, 500);
+    flow.handle_segment(&segment(&order), 50, 2_000).unwrap();
+    assert_eq!(flow.poll_segment(500, 2_000).unwrap().length, 460);
+}
+
+/// Asserts that [`bypassed`] responds with an ACK, and otherwise ignores the segment.
+fn assert_only_acknowledged(sent: &Sent) {
+    let mut flow = bypassed();
+    let arrival = flow.handle_segment(&segment(sent), 2_000, 1);
+    assert_eq!(arrival, Ok(Arrival::default()), "{sent:?}");
+    let ack = flow.poll_segment(0, 1).unwrap().header;
+    assert_eq!(
+        (ack.acknowledgement, ack.timestamps),
+        (5_000, Some((79, 0)))
+    );
+    assert_eq!(flow.wants_to_leave(1), None);
+}
+
+/// Story: a segment with an old timestamp caused a fallback. The restored socket knew no timestamp yet, and accepted it.
+#[test]
+fn a_segment_that_paws_rejects_changes_nothing() {
+    let stale = |flags| Sent {
+        header: Header {
+            flags,
+            timestamps: Some((u32::MAX, 0)),
+            ..header(5_000, 1_000, 0)
+        },
+        payload: vec![1; 50],
+    };
+    assert_only_acknowledged(&stale(ACKNOWLEDGE));
+    assert_only_acknowledged(&stale(ACKNOWLEDGE | FINISH));
+    let reset = bypassed().handle_segment(&segment(&stale(RESET)), 0, 1);
+    assert_eq!(
+        reset,
+        Err(FallbackReason::Reset),
+        "PAWS does not apply to an RST"
+    );
+}
+
+/// Story: a FIN below the next sequence number caused a fallback, with the reason that the client ends the connection.
+#[test]
+fn an_old_fin_changes_nothing() {
+    for (sequence, length) in [(4_999, 0), (4_800, 0), (4_949, 50)] {
+        let mut fin = Sent {
+            header: header(sequence, 1_000, 0),
+            payload: vec![1; length],
+        };
+        fin.header.flags |= FINISH;
+        assert_only_acknowledged(&fin);
+    }
+}

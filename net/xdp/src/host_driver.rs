@@ -1,0 +1,190 @@
+//! Chooses at start-up between a kernel driver alone and one with kernel bypass.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use lockstep_net::{
+    AnyDriver, ConnectionId, Connections, Driver, DriverKind, DriverStats, EpollDriver, Handler,
+    Limits, ListenerId, NetError, UringDriver, Waker,
+};
+
+use crate::data_path::{BypassReport, BypassStats, DataPath, PathStatus};
+use crate::driver::BypassDriver;
+use crate::preflight::require_bypass;
+use crate::requests::BypassRequests;
+
+/// Which connections the bypass may carry, and on which NIC.
+#[derive(Clone, Debug)]
+pub struct BypassSetup {
+    /// The NIC, as `ip link` shows it.
+    pub nic: String,
+    /// Where clients will connect, if it is known. The preflight check tests this address and port.
+    pub listen: Option<SocketAddr>,
+    /// True for every connection. Otherwise only those that [`Connections::let_bypass`] names.
+    pub bypasses_all: bool,
+    /// Highest number of connections that user space carries at the same time.
+    pub bypassed_max: u32,
+    /// Lets other threads ask about the bypass.
+    pub requests: BypassRequests,
+}
+
+/// A driver for this host's network, with or without kernel bypass.
+#[derive(Debug)]
+pub enum HostDriver {
+    /// Without kernel bypass.
+    Kernel(AnyDriver),
+    /// io_uring with kernel bypass.
+    IoUringBypass(Box<BypassDriver<UringDriver>>),
+    /// epoll with kernel bypass.
+    EpollBypass(Box<BypassDriver<EpollDriver>>),
+}
+
+impl HostDriver {
+    /// Creates a driver without kernel bypass, on the thread that will poll it.
+    ///
+    /// # Errors
+    /// As [`AnyDriver::new`].
+    pub fn new(kind: DriverKind, limits: &Limits) -> Result<Self, NetError> {
+        AnyDriver::new(kind, limits).map(Self::Kernel)
+    }
+
+    /// Like [`HostDriver::new`], with kernel bypass.
+    ///
+    /// # Errors
+    /// Also [`NetError::Bypass`], if the host does not allow it.
+    pub fn with_bypass(
+        kind: DriverKind,
+        limits: &Limits,
+        setup: &BypassSetup,
+    ) -> Result<Self, NetError> {
+        // Attaching resets the link of some NICs, so invalid limits must fail first.
+        limits.check()?;
+        require_bypass(&setup.nic, setup.listen)?;
+        let data_path = DataPath::new(setup, limits.connections_max)?;
+        let report = data_path.report();
+        let driver = match AnyDriver::new(kind, limits)? {
+            AnyDriver::IoUring(driver) => {
+                Self::IoUringBypass(Box::new(BypassDriver::new(*driver, data_path)))
+            }
+            AnyDriver::Epoll(driver) => {
+                Self::EpollBypass(Box::new(BypassDriver::new(*driver, data_path)))
+            }
+        };
+        setup.requests.set_report(report);
+        Ok(driver)
+    }
+
+    /// See [`AnyDriver::busy_poll`].
+    ///
+    /// # Errors
+    /// Also if kernel bypass is on.
+    pub fn busy_poll(&mut self, time: Duration) -> io::Result<()> {
+        match self {
+            Self::Kernel(driver) => driver.busy_poll(time),
+            _ => Err(io::Error::new(
+                io::ErrorKind::Unsupported,
+                "busy polling cannot be combined with kernel bypass",
+            )),
+        }
+    }
+
+    /// Returns one connection or all of them to the kernel; see [`BypassDriver::fall_back`].
+    pub fn fall_back(&mut self, connection: Option<ConnectionId>) {
+        match self {
+            Self::IoUringBypass(driver) => driver.fall_back(connection),
+            Self::EpollBypass(driver) => driver.fall_back(connection),
+            Self::Kernel(_) => {}
+        }
+    }
+
+    /// Allows the bypass to carry one connection, or all of them, again.
+    pub fn enable_bypass(&mut self, connection: Option<ConnectionId>) {
+        match self {
+            Self::IoUringBypass(driver) => driver.enable_bypass(connection),
+            Self::EpollBypass(driver) => driver.enable_bypass(connection),
+            Self::Kernel(_) => {}
+        }
+    }
+
+    /// Whether the kernel or the bypass carries the connection. `None` if the bypass is off.
+    pub fn path_status(&mut self, connection: ConnectionId) -> Option<PathStatus> {
+        match self {
+            Self::IoUringBypass(driver) => driver.path_status(connection),
+            Self::EpollBypass(driver) => driver.path_status(connection),
+            Self::Kernel(_) => None,
+        }
+    }
+
+    /// How the bypass is attached. `None` if it is off.
+    #[must_use]
+    pub fn bypass_report(&self) -> Option<BypassReport> {
+        match self {
+            Self::IoUringBypass(driver) => Some(driver.report()),
+            Self::EpollBypass(driver) => Some(driver.report()),
+            Self::Kernel(_) => None,
+        }
+    }
+
+    /// Counters of the bypass. `None` if it is off.
+    #[must_use]
+    pub fn bypass_stats(&self) -> Option<&BypassStats> {
+        match self {
+            Self::IoUringBypass(driver) => Some(driver.bypass_stats()),
+            Self::EpollBypass(driver) => Some(driver.bypass_stats()),
+            Self::Kernel(_) => None,
+        }
+    }
+}
+
+macro_rules! either {
+    ($self:expr, $driver:ident => $call:expr) => {
+        match $self {
+            HostDriver::Kernel($driver) => $call,
+            HostDriver::IoUringBypass($driver) => $call,
+            HostDriver::EpollBypass($driver) => $call,
+        }
+    };
+}
+
+impl Driver for HostDriver {
+    fn listen(
+        &mut self,
+        address: SocketAddr,
+        backlog: u32,
+    ) -> Result<(ListenerId, SocketAddr), NetError> {
+        either!(self, driver => driver.listen(address, backlog))
+    }
+
+    fn connect(&mut self, address: SocketAddr) -> Result<ConnectionId, NetError> {
+        either!(self, driver => driver.connect(address))
+    }
+
+    fn poll<H: Handler>(&mut self, handler: &mut H) -> usize {
+        either!(self, driver => driver.poll(handler))
+    }
+
+    fn set_waker(&mut self, waker: &Waker) {
+        either!(self, driver => driver.set_waker(waker));
+    }
+
+    fn wait(&mut self, timeout: Duration) {
+        either!(self, driver => driver.wait(timeout));
+    }
+
+    fn flush(&mut self) {
+        either!(self, driver => driver.flush());
+    }
+
+    fn name(&self) -> &'static str {
+        either!(self, driver => driver.name())
+    }
+
+    fn connections(&mut self) -> &mut Connections {
+        either!(self, driver => driver.connections())
+    }
+
+    fn stats(&self) -> &DriverStats {
+        either!(self, driver => driver.stats())
+    }
+}

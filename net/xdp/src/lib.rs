@@ -1,0 +1,67 @@
+//! Kernel bypass with AF_XDP: the frames of latency-sensitive TCP connections go directly between the NIC and this
+//! process. The kernel opens and closes every connection, and a connection can fall back to the kernel at any moment.
+//!
+//! The entry point is [`HostDriver`], a [`lockstep_net::Driver`]. Read the modules in this order:
+//! - `data_path`: which connections are bypassed, and the duty cycle
+//! - `arrivals`: dispatches received frames
+//! - `handover`: takes connections from the kernel, and falls back
+//! - `flow`: TCP for the common case, as a pure state machine
+//! - `frame`: the bytes on the wire
+//! - `backoff`: when a connection may be bypassed again
+//! - `watcher`: resets the bypassed connections of a killed venue
+//!
+//! `table` finds a connection by the addresses in a frame. These modules each wrap one kernel interface: `queue`
+//! (AF_XDP), `bpf` and `program` (the XDP program), `repair` (`TCP_REPAIR`), `injector` (passes frames to the kernel),
+//! `nic` and `netlink` (properties of a NIC), `capabilities`. `preflight` checks the host before start-up, partly by
+//! running the data path once (`self_test`). `capture` copies frames for tcpdump. `bare`, `loss` and `wire` are for
+//! benchmarks and tests.
+//!
+//! # Unsafe
+//! Unsafe code is allowed only in `bpf`, `nic`, `queue`, `watcher` and `wire`.
+
+mod arrivals;
+mod backoff;
+mod bare;
+mod bpf;
+mod capabilities;
+mod capture;
+mod data_path;
+mod driver;
+mod error;
+mod flow;
+#[cfg(test)]
+mod flow_tests;
+mod frame;
+#[doc(hidden)]
+pub mod fuzz;
+mod handover;
+mod host_driver;
+mod injector;
+mod loss;
+mod netlink;
+mod nic;
+mod preflight;
+mod program;
+mod queue;
+mod repair;
+mod requests;
+mod self_test;
+mod table;
+mod watcher;
+mod wire;
+
+pub use bare::BareNic;
+pub use bpf::XdpMode;
+pub use capabilities::{Retain, drop_bypass_capabilities};
+pub use capture::pcap_header;
+pub use data_path::{BypassReport, BypassStats, PathStatus};
+pub use driver::BypassDriver;
+pub use error::BypassError;
+pub use frame::FallbackReason;
+pub use host_driver::{BypassSetup, HostDriver};
+pub use loss::PacketLoss;
+pub use nic::{Nic, NicSettings, nic_of};
+pub use preflight::{PreflightFinding, PreflightStatus, require_bypass, run_preflight};
+pub use repair::FallbackError;
+pub use requests::{BypassCommand, BypassRequests, BypassView};
+pub use wire::VirtualWire;

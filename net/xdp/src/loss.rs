@@ -1,0 +1,38 @@
+//! Loses some of the packets of a NIC, to show and test that connections survive it.
+
+use std::io;
+use std::os::fd::OwnedFd;
+
+use crate::bpf::{Program, ProgramKind};
+use crate::nic::Nic;
+use crate::program;
+
+/// While this value exists, a NIC loses packets at random, received and sent ones.
+#[derive(Debug)]
+pub struct PacketLoss {
+    attached: Vec<OwnedFd>,
+}
+
+impl PacketLoss {
+    /// Loses `lost` of 1,000,000 packets of `NIC`. Needs Linux 6.6 and the same rights as the bypass.
+    ///
+    /// # Errors
+    /// The error of the system, for example if there is no such NIC.
+    pub fn new(nic: &str, lost: u32) -> io::Result<Self> {
+        let nic = Nic::named(nic)?;
+        let program = Program::load(ProgramKind::Scheduler, &program::lose_some(lost))?;
+        Ok(Self {
+            attached: program.attach_both_ways(nic.index)?.into(),
+        })
+    }
+
+    /// Like [`PacketLoss::new`], for received packets only.
+    ///
+    /// # Errors
+    /// As [`PacketLoss::new`].
+    pub fn of_received(nic: &str, lost: u32) -> io::Result<Self> {
+        let mut both = Self::new(nic, lost)?;
+        both.attached.truncate(1);
+        Ok(both)
+    }
+}

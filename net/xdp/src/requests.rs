@@ -1,0 +1,206 @@
+//! Passes questions and requests from other threads to the bypass of a running driver.
+//!
+//! Only one is handled at a time. The driver checks one flag in each duty cycle, and writes its answer into memory of
+//! the asking thread.
+
+use std::io;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
+use std::time::{Duration, Instant};
+
+use crate::capture::CAPTURE_BYTES;
+use crate::data_path::{BypassReport, BypassStats, PathStatus};
+use crate::watcher::ResetWatcher;
+
+/// The possible requests. A session is the number given to [`lockstep_net::Connections::let_bypass`]; `None` means all,
+/// including those that log in later.
+#[derive(Copy, Clone, Eq, PartialEq, Debug)]
+pub enum BypassCommand {
+    /// Only asks for the present state.
+    Query,
+    /// The kernel carries it from now on.
+    FallBack(Option<u32>),
+    /// User space may carry it again.
+    Enable(Option<u32>),
+    /// Returns copies of the packets since the last such request, and copies further ones. This ends by itself if
+    /// nobody asks for five seconds.
+    Capture,
+}
+
+/// The state after the request.
+#[derive(Clone, Eq, PartialEq, Debug, Default)]
+pub struct BypassView {
+    /// Counters since the start.
+    pub stats: BypassStats,
+    /// Number of received frames that were lost because the venue was slow or had no room.
+    pub frames_lost: u64,
+    /// The logged-in sessions, and who carries them.
+    pub sessions: Vec<(u32, PathStatus)>,
+    /// For [`BypassCommand::Capture`]: records of a pcap file, which begins with [`crate::pcap_header`].
+    pub packets: Vec<u8>,
+    /// Number of packets since the last request for which there was no room.
+    pub packets_missed: u64,
+}
+
+#[derive(Debug)]
+struct Asked {
+    command: BypassCommand,
+    view: BypassView,
+    is_done: bool,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    is_asked: AtomicBool,
+    asked: Mutex<Option<Asked>>,
+    report: OnceLock<BypassReport>,
+    watcher: OnceLock<ResetWatcher>,
+}
+
+/// Asks the bypass. Cheap to clone. Create it first, then create the driver with it.
+#[derive(Clone, Debug, Default)]
+pub struct BypassRequests {
+    shared: Arc<Shared>,
+}
+
+/// Highest number of sessions in an answer.
+const SESSIONS_MAX: usize = 10_000;
+const PAUSE: Duration = Duration::from_micros(50);
+
+impl BypassRequests {
+    /// Places a request for the driver. Only one thread may ask at a time: a request replaces the last one.
+    pub fn put(&self, command: BypassCommand) {
+        let mut view = BypassView {
+            sessions: Vec::with_capacity(SESSIONS_MAX),
+            ..BypassView::default()
+        };
+        if command == BypassCommand::Capture {
+            // This touches the memory here, so that the driver's thread has no page faults.
+            view.packets.resize(CAPTURE_BYTES, u8::MAX);
+            view.packets.clear();
+        }
+        let asked = Asked {
+            command,
+            view,
+            is_done: false,
+        };
+        *self.place() = Some(asked);
+        self.shared.is_asked.store(true, Ordering::Release);
+    }
+
+    /// The answer, if the driver has handled the request.
+    #[must_use]
+    pub fn take(&self) -> Option<BypassView> {
+        let done = self.place().take_if(|asked| asked.is_done);
+        done.map(|asked| asked.view)
+    }
+
+    /// Withdraws the request. If the driver has not handled it yet, it never will.
+    pub fn withdraw(&self) {
+        self.shared.is_asked.store(false, Ordering::Release);
+        *self.place() = None;
+    }
+
+    /// Like [`BypassRequests::put`], and waits for the answer. `None` if it does not come within `timeout`.
+    #[must_use]
+    pub fn ask(&self, command: BypassCommand, timeout: Duration) -> Option<BypassView> {
+        self.put(command);
+        let start = Instant::now();
+        loop {
+            std::thread::sleep(PAUSE);
+            let answer = self.take();
+            if answer.is_some() {
+                return answer;
+            }
+            if start.elapsed() > timeout {
+                self.withdraw();
+                return None;
+            }
+        }
+    }
+
+    /// Forks a process that resets the bypassed connections when this one dies, for a driver with up to `connections_max`
+    /// connections. Without it, their clients notice a kill only at their next request or heartbeat.
+    ///
+    /// Call it once, on the main thread, before the driver is created and while the process is still small: the fork makes all
+    /// memory copy-on-write, so each existing page causes a page fault when it is next written.
+    ///
+    /// # Errors
+    /// If the system refuses it, for example without `CAP_NET_RAW`.
+    pub fn start_reset_watcher(&self, connections_max: u32) -> io::Result<()> {
+        let watcher = ResetWatcher::start(connections_max)?;
+        let _ = self.shared.watcher.set(watcher);
+        Ok(())
+    }
+
+    pub(crate) fn reset_watcher(&self) -> ResetWatcher {
+        self.shared.watcher.get().copied().unwrap_or_default()
+    }
+
+    /// How the bypass is attached. `None` until the driver exists, and if the host does not allow the bypass.
+    #[must_use]
+    pub fn report(&self) -> Option<&BypassReport> {
+        self.shared.report.get()
+    }
+
+    pub(crate) fn set_report(&self, report: BypassReport) {
+        let _ = self.shared.report.set(report);
+    }
+
+    fn place(&self) -> std::sync::MutexGuard<'_, Option<Asked>> {
+        let place = self.shared.asked.lock();
+        place.unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Called by the driver: returns whether a request waits.
+    #[inline]
+    pub(crate) fn is_asked(&self) -> bool {
+        self.shared.is_asked.load(Ordering::Relaxed)
+    }
+
+    /// Called by the driver: handles a waiting request. `execute` returns false if it needs another duty cycle.
+    #[cold]
+    pub(crate) fn serve(&self, execute: impl FnOnce(BypassCommand, &mut BypassView) -> bool) {
+        // The asking thread holds the lock only for a moment. The next duty cycle tries again.
+        let Ok(mut place) = self.shared.asked.try_lock() else {
+            return;
+        };
+        let asked = place.as_mut().filter(|asked| !asked.is_done);
+        let is_done = asked.is_none_or(|asked| {
+            asked.is_done = execute(asked.command, &mut asked.view);
+            asked.is_done
+        });
+        // The asking thread needs the lock for a new request, so none is missed here.
+        self.shared.is_asked.store(!is_done, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_command_is_executed_until_it_is_done_and_withdrawn_if_no_driver_takes_it() {
+        const CYCLES: u32 = 3;
+        let requests = BypassRequests::default();
+        let timeout = Duration::from_millis(5);
+        assert_eq!(requests.ask(BypassCommand::Query, timeout), None);
+        requests.serve(|_, _| panic!("it was withdrawn"));
+        let driver = requests.clone();
+        let asking = std::thread::spawn(move || {
+            requests.ask(BypassCommand::FallBack(Some(3)), Duration::from_secs(20))
+        });
+        let mut served = 0;
+        while !asking.is_finished() {
+            driver.serve(|command, view| {
+                assert_eq!(command, BypassCommand::FallBack(Some(3)));
+                view.stats.returned = 7;
+                served += 1;
+                served == CYCLES
+            });
+            std::thread::yield_now();
+        }
+        assert_eq!(asking.join().unwrap().unwrap().stats.returned, 7);
+        assert_eq!(served, CYCLES);
+    }
+}

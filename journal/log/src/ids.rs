@@ -1,7 +1,6 @@
 //! Random identities of 16 bytes: of a cluster, a lineage of the log, a journal, a log buffer and a boot.
 
-use std::fs::File;
-use std::io::{self, Read};
+use std::io;
 
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident;)*) => {$(
@@ -43,7 +42,7 @@ ids! {
 /// Returns 16 random bytes of the operating system. Never use them where the result must be deterministic.
 pub fn random_id() -> io::Result<[u8; 16]> {
     let mut id = [0; 16];
-    File::open("/dev/urandom")?.read_exact(&mut id)?;
+    getrandom::fill(&mut id)?;
     Ok(id)
 }
 

@@ -14,9 +14,10 @@ use super::layout::{
 use crate::batch::BATCH_HEADER_LENGTH;
 use crate::position::BLOCK_LENGTH;
 use crate::{LogPosition, LogTail};
+use rustix::mm::{self, MapFlags, ProtFlags};
+use std::ffi::c_void;
 use std::fs::File;
 use std::io;
-use std::os::fd::AsRawFd;
 use std::ptr::{self, NonNull};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -57,12 +58,12 @@ impl Mapping {
             }
         };
         // SAFETY: the range is the one mapped above; mlock changes residency only.
-        let locked = unsafe { libc::mlock(ring.as_ptr().cast(), 2 * ring_bytes) };
+        let locked = unsafe { mm::mlock(ring.as_ptr().cast(), 2 * ring_bytes) };
         Ok(Self {
             header,
             ring,
             ring_length,
-            memory_locked: locked == 0,
+            memory_locked: locked.is_ok(),
             keeps_uncommitted: AtomicBool::new(false),
             uncommitted_max: AtomicU64::new(u64::MAX),
         })
@@ -182,12 +183,15 @@ impl Drop for Mapping {
 }
 
 fn map_shared(at: *mut u8, file: &File, offset: usize, length: usize) -> io::Result<NonNull<u8>> {
-    let fixed = if at.is_null() { 0 } else { libc::MAP_FIXED };
-    let flags = libc::MAP_SHARED | libc::MAP_POPULATE | fixed;
-    let protection = libc::PROT_READ | libc::PROT_WRITE;
-    let (fd, offset) = (file.as_raw_fd(), offset as libc::off_t);
+    let fixed = if at.is_null() {
+        MapFlags::empty()
+    } else {
+        MapFlags::FIXED
+    };
+    let flags = MapFlags::SHARED | MapFlags::POPULATE | fixed;
+    let protection = ProtFlags::READ | ProtFlags::WRITE;
     // SAFETY: either a fresh mapping (`at` null), or one over a range that `map_twice` reserved and owns.
-    let address = unsafe { libc::mmap(at.cast(), length, protection, flags, fd, offset) };
+    let address = unsafe { mm::mmap(at.cast(), length, protection, flags, file, offset as u64) }?;
     checked(address)
 }
 
@@ -209,11 +213,11 @@ fn map_twice(file: &File, offset: usize, length: usize) -> io::Result<NonNull<u8
 fn reserve_aligned(length: usize) -> io::Result<NonNull<u8>> {
     let (huge, flags) = (
         HUGE_PAGE_LENGTH as usize,
-        libc::MAP_PRIVATE | libc::MAP_ANONYMOUS | libc::MAP_NORESERVE,
+        MapFlags::PRIVATE | MapFlags::NORESERVE,
     );
-    let (whole, none) = (length + huge, libc::PROT_NONE);
+    let (whole, none) = (length + huge, ProtFlags::empty());
     // SAFETY: a fresh anonymous mapping without access; touches no existing memory.
-    let address = unsafe { libc::mmap(ptr::null_mut(), whole, none, flags, -1, 0) };
+    let address = unsafe { mm::mmap_anonymous(ptr::null_mut(), whole, none, flags) }?;
     let reserved = checked(address)?;
     let skip = reserved.as_ptr().align_offset(huge);
     // SAFETY: at most a huge page into the reservation.
@@ -228,17 +232,14 @@ fn reserve_aligned(length: usize) -> io::Result<NonNull<u8>> {
     Ok(begin)
 }
 
-fn checked(address: *mut libc::c_void) -> io::Result<NonNull<u8>> {
-    if address == libc::MAP_FAILED {
-        return Err(io::Error::last_os_error());
-    }
+fn checked(address: *mut c_void) -> io::Result<NonNull<u8>> {
     NonNull::new(address.cast()).ok_or_else(|| io::ErrorKind::OutOfMemory.into())
 }
 
 fn unmap(address: NonNull<u8>, length: usize) {
     // SAFETY: called once for a range this module mapped and that nothing refers to any more.
-    let result = unsafe { libc::munmap(address.as_ptr().cast(), length) };
-    debug_assert_eq!(result, 0, "munmap of our own mapping");
+    let result = unsafe { mm::munmap(address.as_ptr().cast(), length) };
+    debug_assert_eq!(result, Ok(()), "munmap of our own mapping");
 }
 
 /// Writes to a ring. Assertions refuse every byte that somebody may still read.

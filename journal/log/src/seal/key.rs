@@ -2,16 +2,16 @@
 
 use super::{Hash, SealError};
 use crate::bytes::get_u64;
+use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
 
-const BLOCK: usize = 64;
 const KEY_LENGTH_MIN: usize = 16;
 
-/// A secret key. It is never printed.
-#[derive(Clone, PartialEq, Eq)]
+/// A secret key. It is never printed, and its memory is wiped when it is dropped.
+#[derive(Clone)]
 pub struct SealKey {
-    /// The key, padded as HMAC demands.
-    block: [u8; BLOCK],
+    hmac: Hmac<Sha256>,
     id: u64,
 }
 
@@ -30,7 +30,7 @@ impl SealKey {
         }
         let hash: Hash = Sha256::digest(bytes).into();
         Ok(Self {
-            block: padded(bytes),
+            hmac: keyed(bytes),
             // 0 means "no key".
             id: get_u64(&hash, 0).max(1),
         })
@@ -41,26 +41,24 @@ impl SealKey {
         self.id
     }
 
-    /// HMAC-SHA-256.
+    /// HMAC-SHA-256. Never compare the result with `==`; use [`SealKey::verify`].
     pub fn mac(&self, message: &[u8]) -> Hash {
-        hmac(&self.block, message)
+        self.hmac
+            .clone()
+            .chain_update(message)
+            .finalize()
+            .into_bytes()
+            .into()
+    }
+
+    /// Returns whether `mac` is the MAC of `message`, in constant time.
+    pub fn verify(&self, message: &[u8], mac: &[u8]) -> bool {
+        self.mac(message).ct_eq(mac).into()
     }
 }
 
-fn padded(key: &[u8]) -> [u8; BLOCK] {
-    let mut block = [0; BLOCK];
-    if key.len() > BLOCK {
-        block[..32].copy_from_slice(&Sha256::digest(key));
-    } else {
-        block[..key.len()].copy_from_slice(key);
-    }
-    block
-}
-
-fn hmac(block: &[u8; BLOCK], message: &[u8]) -> Hash {
-    let keyed = |pad: u8| Sha256::new().chain_update(block.map(|byte| byte ^ pad));
-    let inner = keyed(0x36).chain_update(message).finalize();
-    keyed(0x5c).chain_update(inner).finalize().into()
+fn keyed(key: &[u8]) -> Hmac<Sha256> {
+    Hmac::new_from_slice(key).expect("HMAC takes a key of any length")
 }
 
 #[cfg(test)]
@@ -70,7 +68,14 @@ mod tests {
     #[test]
     fn is_hmac_sha_256() {
         // RFC 4231, cases 1, 2 and 6.
-        let mac = |key: &[u8], message: &[u8]| hex::encode(hmac(&padded(key), message));
+        let mac = |key: &[u8], message: &[u8]| {
+            // The key of case 2 is shorter than `new` allows.
+            let key = SealKey {
+                hmac: keyed(key),
+                id: 1,
+            };
+            hex::encode(key.mac(message))
+        };
         assert_eq!(
             mac(&[0x0b; 20], b"Hi There"),
             "b0344c61d8db38535ca8afceaf0bf12b881dc200c9833da726e9376c2e32cff7"
@@ -84,6 +89,20 @@ mod tests {
             mac(&[0xaa; 131], long),
             "60e431591ee0b67f0d8a26aacbf5b77f8e0bc6213728c5140546040f0ee37f54"
         );
+    }
+
+    #[test]
+    fn only_the_whole_mac_of_the_message_verifies() {
+        let key = SealKey::new(b"0123456789abcdef").unwrap();
+        let mac = key.mac(b"message");
+        assert!(key.verify(b"message", &mac));
+        assert!(!key.verify(b"massage", &mac));
+        for at in 0..mac.len() {
+            let mut forged = mac;
+            forged[at] ^= 1;
+            assert!(!key.verify(b"message", &forged), "{at}");
+            assert!(!key.verify(b"message", &mac[..at]), "{at}");
+        }
     }
 
     #[test]

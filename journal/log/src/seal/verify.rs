@@ -146,7 +146,7 @@ fn entry_faults(
     match key {
         Some(_) if key_id == 0 => faults.push(SealFault::NotKeyed),
         Some(key) if key.id() != key_id => faults.push(SealFault::OtherKey { key_id }),
-        Some(key) if key.mac(&seal.chain) != seal.mac => faults.push(SealFault::Forged),
+        Some(key) if !key.verify(&seal.chain, &seal.mac) => faults.push(SealFault::Forged),
         _ => {}
     }
     faults

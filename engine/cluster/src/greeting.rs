@@ -492,9 +492,7 @@ impl Identity {
 
 /// Always takes the same time, so that nobody can guess a proof byte by byte.
 pub fn are_equal(expected: &[u8; PROOF_LENGTH], proof: &[u8]) -> bool {
-    let pairs = expected.iter().zip(proof);
-    let differs = pairs.fold(0, |all, (a, b)| all | (a ^ b));
-    differs == 0 && proof.len() == PROOF_LENGTH
+    subtle::ConstantTimeEq::ct_eq(&expected[..], proof).into()
 }
 
 /// How many times operators have forced a node to go on alone before this lineage, and with it. Its 10 bits come first in the number.

@@ -550,13 +550,15 @@ pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
         return Ok(None);
     };
     let hint = "make it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
-    let bytes = std::fs::read(path).map_err(|e| {
-        let error = StorageError::from_io("read", path, &e);
-        Fatal::new(
-            storage_code(&error),
-            format!("cluster.key_file: {error}; {hint}"),
-        )
-    })?;
+    let bytes = std::fs::read(path)
+        .map(zeroize::Zeroizing::new)
+        .map_err(|e| {
+            let error = StorageError::from_io("read", path, &e);
+            Fatal::new(
+                storage_code(&error),
+                format!("cluster.key_file: {error}; {hint}"),
+            )
+        })?;
     // Who connects, or answers in the place of a node, can try keys against a proof on machines of his own. No one can try all of 32
     // random bytes.
     if bytes.len() < GROUP_KEY_LENGTH_MIN {

@@ -48,6 +48,7 @@ use proxy::Prelude;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use told::Telling;
+use zeroize::Zeroizing;
 
 /// What the gateway can do with a connection. The driver implements it.
 pub trait Out {
@@ -124,12 +125,12 @@ enum Closing {
     Now,
 }
 
-#[derive(Clone, Copy, Debug)]
+#[derive(Debug)]
 struct PendingLogin {
     /// The record that is written if the password is correct.
     body: Login,
     user: User,
-    password: Password,
+    password: Zeroizing<Password>,
     /// True if there were too many failures before this login.
     is_limited: bool,
     /// Generation of the credentials before the password was verified.

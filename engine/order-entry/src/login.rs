@@ -37,7 +37,7 @@ impl<S: StreamSource> Gateway<S> {
         connection.login = Some(PendingLogin {
             body: request.to_command(id.0, peer),
             user,
-            password: request.password(),
+            password: request.password().into(),
             is_limited: allowance == Allowance::ProofOnly,
             generation: 0,
         });
@@ -77,7 +77,7 @@ impl<S: StreamSource> Gateway<S> {
             connection: id.0,
             address: connection.peer.ip(),
             user: login.user,
-            password: login.password,
+            password: login.password.clone(),
             is_limited: login.is_limited,
         };
         self.verifier.request(request)
@@ -159,9 +159,12 @@ impl<S: StreamSource> Gateway<S> {
     /// Rejects a login whose credential was removed or changed after its verification, and returns whether it did. Such a login
     /// can reach the log after the record that disconnects its session, or wait for a reader meanwhile.
     pub(super) fn reject_if_revoked(&mut self, id: ConnectionId, out: &mut impl Out) -> bool {
-        let login = self.connection(id).and_then(|c| c.login);
+        let login = self
+            .connection(id)
+            .and_then(|c| c.login.as_ref().map(|l| (l.user, l.generation)));
         let passwords = self.verifier.passwords();
-        let is_revoked = login.is_some_and(|l| passwords.is_revoked(&l.user, l.generation));
+        let is_revoked =
+            login.is_some_and(|(user, generation)| passwords.is_revoked(&user, generation));
         if is_revoked {
             self.tell_refusal(id, LoginRefusal::WrongPassword);
             self.reject_login(id, LoginRejectReason::NotAuthorized, out);

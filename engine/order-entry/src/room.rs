@@ -132,7 +132,7 @@ impl<S: StreamSource> Gateway<S> {
     fn standing(&self, connection: &Connection) -> Standing {
         // If the venue itself stood still, it has not read yet what the client sent meanwhile.
         let age_ns = self.read_ns.saturating_sub(connection.accepted_ns);
-        match (connection.closing, connection.login) {
+        match (connection.closing, &connection.login) {
             (Closing::AfterFlush | Closing::Now, _) => Standing::Closing,
             (Closing::No, Some(_)) if self.verifier.is_unproven(connection.id) => {
                 Standing::Unproven

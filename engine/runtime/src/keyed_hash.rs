@@ -1,16 +1,13 @@
 //! A hash with a secret key, so that an attacker cannot choose addresses that share a place in a table.
 
-use std::hash::{DefaultHasher, Hasher};
+use siphasher::sip::SipHasher13;
 
-/// A hash with a random key, which is new at each start.
+/// SipHash-1-3 with a random key, which is new at each start.
 #[derive(Clone, Copy, Debug)]
 pub struct KeyedHash(pub [u8; 16]);
 
 impl KeyedHash {
     pub fn of(&self, value: u64) -> u64 {
-        let mut hasher = DefaultHasher::new();
-        hasher.write(&self.0);
-        hasher.write_u64(value);
-        hasher.finish()
+        SipHasher13::new_with_key(&self.0).hash(&value.to_le_bytes())
     }
 }

@@ -203,7 +203,9 @@ pub fn read_key(path: &Path) -> Result<SealKey, Fatal> {
         let what = format!("seal key {}: {what}", path.display());
         Fatal::new(ExitCode::Configuration, what)
     };
-    let bytes = std::fs::read(path).map_err(|e| wrong(e.to_string()))?;
+    let bytes = std::fs::read(path)
+        .map(zeroize::Zeroizing::new)
+        .map_err(|e| wrong(e.to_string()))?;
     SealKey::new(&bytes).map_err(|e| wrong(e.to_string()))
 }
 

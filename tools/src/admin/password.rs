@@ -8,10 +8,11 @@ use std::io::{BufRead, IsTerminal};
 const PROMPT: &str = "password (up to 10 characters, case does not matter): ";
 
 pub fn print_hash() -> Result<(), Fatal> {
-    let mut line = String::new();
+    // With spare capacity, because a reallocation would leave a copy.
+    let mut line = zeroize::Zeroizing::new(String::with_capacity(256));
     let read = match std::io::stdin().is_terminal() {
         // Not shown while it is typed.
-        true => rpassword::prompt_password(PROMPT).map(|typed| line = typed),
+        true => rpassword::prompt_password(PROMPT).map(|typed| line = typed.into()),
         false => std::io::stdin().lock().read_line(&mut line).map(|_| ()),
     };
     read.map_err(|e| Fatal::new(ExitCode::Io, format!("password: {e}")))?;

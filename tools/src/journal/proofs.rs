@@ -139,7 +139,9 @@ fn read_key(path: &Path) -> Result<SealKey, Failure> {
             format!("{}: {what}", path.display()),
         )
     };
-    let bytes = fs::read(path).map_err(|error| wrong(error.to_string()))?;
+    let bytes = fs::read(path)
+        .map(zeroize::Zeroizing::new)
+        .map_err(|error| wrong(error.to_string()))?;
     SealKey::new(&bytes).map_err(|error| wrong(error.to_string()))
 }
 

@@ -4,7 +4,7 @@ use crate::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess
 use lockstep_runtime::counters::{CounterId, read_counter};
 use std::fs;
 use std::hash::{BuildHasher, RandomState};
-use std::io::{self, Read};
+use std::io;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -65,7 +65,7 @@ impl Cluster {
         cluster: &str,
     ) -> Result<Self, VenueError> {
         let mut bytes = [0; KEY_BYTES];
-        fs::File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+        getrandom::fill(&mut bytes).map_err(io::Error::from)?;
         fs::write(path.join("cluster.key"), bytes)?;
         let addresses = free_addresses(2 * nodes)?;
         let (links, clients) = addresses.split_at(nodes);

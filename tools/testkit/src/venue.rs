@@ -7,7 +7,7 @@ use lockstep_api::config::{HashCost, hash_password};
 use lockstep_runtime::signals;
 use lockstep_wire::soup::{CredentialError, Login, Password};
 use std::fmt::Write as _;
-use std::fs::{self, File, OpenOptions};
+use std::fs::{self, OpenOptions};
 use std::io::{self, BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -118,7 +118,7 @@ pub struct VenueDir {
 impl VenueDir {
     /// Chooses a password and writes the configuration into the existing folder `path`.
     pub fn create(path: &Path, plan: VenueOptions) -> Result<Self, VenueError> {
-        let password = random_password().map_err(file_error("/dev/urandom".as_ref(), "read"))?;
+        let password = random_password()?;
         let checked = Password::new(&password).map_err(|e| VenueError::Password(e.to_string()))?;
         let password_hash =
             hash_password(&checked, plan.hash_cost).map_err(VenueError::Password)?;
@@ -265,7 +265,7 @@ fn file_error(path: &Path, what: &'static str) -> impl Fn(io::Error) -> VenueErr
 fn random_password() -> io::Result<String> {
     const LETTERS: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
     let mut bytes = [0; PASSWORD_LENGTH];
-    File::open("/dev/urandom")?.read_exact(&mut bytes)?;
+    getrandom::fill(&mut bytes).map_err(io::Error::from)?;
     Ok(bytes
         .iter()
         .map(|byte| char::from(LETTERS[usize::from(byte % 32)]))

@@ -19,6 +19,7 @@ use lockstep_wire::soup::{Password, User};
 use std::net::IpAddr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
+use zeroize::Zeroizing;
 
 /// A user's session and password hash.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -110,12 +111,12 @@ fn entry<'a>(sorted: &'a [(Credential, u64)], user: &User) -> Option<&'a (Creden
 }
 
 /// A login whose password has to be verified.
-#[derive(Clone, Copy, Debug)]
+#[derive(Clone, Debug)]
 pub struct Request {
     pub connection: u64,
     pub address: IpAddr,
     pub user: User,
-    pub password: Password,
+    pub password: Zeroizing<Password>,
     /// True if there were too many failures before. Then no hash is calculated, and only a proof from the user's usual
     /// network is accepted.
     pub is_limited: bool,

@@ -30,6 +30,8 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard};
+use subtle::ConstantTimeEq;
+use zeroize::Zeroizing;
 
 const MAGIC: &[u8; 8] = b"LKSPROOF";
 const HEADER: usize = 4_096;
@@ -86,7 +88,7 @@ impl Proofs {
     /// Creates proofs that end with the process.
     pub fn of_process(sessions_max: u32, platform: SharedPlatform) -> io::Result<Self> {
         Ok(Self::new(
-            &new_key(&platform)?,
+            &*new_key(&platform)?,
             sessions_max,
             None,
             platform,
@@ -116,7 +118,7 @@ impl Proofs {
         platform: SharedPlatform,
     ) -> io::Result<Self> {
         let file = open_private(path)?;
-        let mut bytes = vec![0; HEADER + (sessions_max as usize + 1) * ENTRY];
+        let mut bytes = Zeroizing::new(vec![0; HEADER + (sessions_max as usize + 1) * ENTRY]);
         let length = read_up_to(&file, &mut bytes)?;
         if length >= HEADER && bytes.starts_with(MAGIC) && bytes[8..KEY_AT] == [0; 8] {
             let key = &bytes[KEY_AT..KEY_AT + KEY];
@@ -129,7 +131,7 @@ impl Proofs {
         let key = new_key(&platform)?;
         file.set_len(0)?;
         file.write_all_at(&header(&key, folder), 0)?;
-        Ok(Self::new(&key, sessions_max, Some(file), platform))
+        Ok(Self::new(&*key, sessions_max, Some(file), platform))
     }
 
     fn new(key: &[u8], sessions_max: u32, file: Option<File>, platform: SharedPlatform) -> Self {
@@ -243,7 +245,8 @@ impl Proofs {
 fn mac(key: &SealKey, credential: &Credential, password: &Password) -> [u8; 32] {
     let password = password.as_bytes();
     let hash = credential.password_argon2id.as_bytes();
-    let mut message = Vec::with_capacity(7 + password.len() + hash.len());
+    // Sized exactly, because a reallocation would leave a copy of the password.
+    let mut message = Zeroizing::new(Vec::with_capacity(7 + password.len() + hash.len()));
     message.extend_from_slice(credential.user.padded());
     message.push(password.len() as u8);
     message.extend_from_slice(password);
@@ -251,21 +254,20 @@ fn mac(key: &SealKey, credential: &Credential, password: &Password) -> [u8; 32] 
     key.mac(&message)
 }
 
-fn new_key(platform: &SharedPlatform) -> io::Result<[u8; KEY]> {
-    let mut key = [0; KEY];
+fn new_key(platform: &SharedPlatform) -> io::Result<Zeroizing<[u8; KEY]>> {
+    let mut key = Zeroizing::new([0; KEY]);
     key[..16].copy_from_slice(&platform.random_id()?);
     key[16..].copy_from_slice(&platform.random_id()?);
     Ok(key)
 }
 
-/// Compares in the same time wherever the two differ.
+/// Compares two MACs in constant time.
 fn equal(a: &[u8; 32], b: &[u8; 32]) -> bool {
-    let differences = a.iter().zip(b).fold(0, |sum, (a, b)| sum | (a ^ b));
-    std::hint::black_box(differences) == 0
+    a.ct_eq(b).into()
 }
 
-fn header(key: &[u8; KEY], folder: &Path) -> Vec<u8> {
-    let mut header = vec![0; HEADER];
+fn header(key: &[u8; KEY], folder: &Path) -> Zeroizing<Vec<u8>> {
+    let mut header = Zeroizing::new(vec![0; HEADER]);
     header[..8].copy_from_slice(MAGIC);
     header[KEY_AT..KEY_AT + KEY].copy_from_slice(key);
     let folder = folder.as_os_str().as_bytes();

@@ -120,7 +120,7 @@ mod tests {
             connection,
             address: Ipv4Addr::new(10, 0, 0, host).into(),
             user: User::new(user).unwrap(),
-            password: Password::new("x").unwrap(),
+            password: Password::new("x").unwrap().into(),
             is_limited: false,
         }
     }

@@ -385,7 +385,7 @@ mod tests {
             connection: 1 << 32 | slot,
             address: HERE,
             user: User::new(user).unwrap(),
-            password: Password::new(password).unwrap(),
+            password: Password::new(password).unwrap().into(),
             is_limited: false,
         }
     }
@@ -446,7 +446,7 @@ mod tests {
             for client in (0..CLIENTS).filter(|c| !is_in[*c as usize]) {
                 let mut request = request(client, &user(client), "x");
                 request.connection = rounds << 32 | client;
-                while !verifier.request(request) {
+                while !verifier.request(request.clone()) {
                     std::thread::yield_now();
                 }
                 waiting.push(request.connection);

@@ -103,8 +103,16 @@ impl<const N: usize> fmt::Debug for Credential<N> {
 }
 
 /// A password of at most ten characters. It cannot be compared or printed, only hashed.
+/// The server keeps it in a [`zeroize::Zeroizing`].
 #[derive(Clone, Copy)]
 pub struct Password(Credential<10>);
+
+impl zeroize::Zeroize for Password {
+    fn zeroize(&mut self) {
+        self.0.text.zeroize();
+        self.0.length.zeroize();
+    }
+}
 
 impl Password {
     /// Converts a text of 1 to 10 printable ASCII characters.

@@ -122,7 +122,7 @@ impl DemoError {
 pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     let setup = |e| Fatal::new(ExitCode::Setup, format!("demo: {e}"));
     signals::install().map_err(setup)?;
-    signals::stop_on_hangup();
+    signals::stop_on_hangup().map_err(setup)?;
     let binary = std::env::current_exe().map_err(setup)?;
     let path = venue::create_run_dir(arguments.dir.as_deref(), "demo");
     let failed = |e: DemoError| Fatal::new(ExitCode::CheckFailed, format!("demo: {e}"));

@@ -4,13 +4,12 @@
 //! The start raises its limit to what the configuration needs. If the machine does not allow that, the node serves
 //! fewer connections or refuses to start. This matters because the node can close a connection too many, but it must
 //! end if it cannot open a journal or stream file.
-#![allow(unsafe_code)]
 
 use lockstep_api::config::{Config, SPARE_CONNECTIONS};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_storage::streams::OPEN_READERS_MAX;
+use rustix::process::{Resource, getrlimit, setrlimit};
 use std::io;
-use std::mem::MaybeUninit;
 
 /// For segments, snapshots, archive, log buffer, rings, counters, the admin socket with its eight connections, and
 /// standard streams. Half of it is a reserve for tools in the same process.
@@ -103,22 +102,15 @@ pub fn prepare(config: &Config, report: fn(&str)) -> Result<Share, Fatal> {
 
 /// Raises the soft limit of open files to `wanted`, or to the hard limit if that is lower. Returns the limit.
 fn raise(wanted: u64) -> io::Result<u64> {
-    let mut limit = MaybeUninit::<libc::rlimit>::uninit();
-    // SAFETY: `limit` is writable memory of the size that getrlimit fills.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, limit.as_mut_ptr()) } != 0 {
-        return Err(io::Error::last_os_error());
+    let mut limit = getrlimit(Resource::Nofile);
+    let current = limit.current.unwrap_or(u64::MAX);
+    if current >= wanted {
+        return Ok(current);
     }
-    // SAFETY: getrlimit returned success, so it filled the structure.
-    let mut limit = unsafe { limit.assume_init() };
-    if limit.rlim_cur >= wanted {
-        return Ok(limit.rlim_cur);
-    }
-    limit.rlim_cur = wanted.min(limit.rlim_max);
-    // SAFETY: `limit` is initialised and only read.
-    if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    Ok(limit.rlim_cur)
+    let raised = wanted.min(limit.maximum.unwrap_or(u64::MAX));
+    limit.current = Some(raised);
+    setrlimit(Resource::Nofile, limit)?;
+    Ok(raised)
 }
 
 #[cfg(test)]

@@ -34,7 +34,7 @@ use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
 use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
 use lockstep_runtime::sleeper::Sleeper;
-use lockstep_runtime::{affinity, residence, signals};
+use lockstep_runtime::{affinity, mlock, signals};
 use lockstep_storage::keeper::KeeperParts;
 use lockstep_storage::recovery::Finish;
 use lockstep_storage::snapshot::SnapshotRequest;
@@ -205,12 +205,11 @@ impl Node {
         let mut recovered = parts.recover(config, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
         let are_helpers_apart = keep_helpers_off_pinned_cores(config);
-        if let Err(error) = residence::populate_program() {
+        if let Err(error) = mlock::populate_program() {
             tracing::warn!(%error, "the program's code is read as it is first used");
         }
         if config.memory.lock {
-            residence::lock()
-                .map_err(|e| Fatal::new(ExitCode::Setup, format!("memory.lock: {e}")))?;
+            mlock::lock().map_err(|e| Fatal::new(ExitCode::Setup, format!("memory.lock: {e}")))?;
         }
         let counters = Counters::create(&counters_file(config)).map_err(|e| {
             let error = StorageError::from_io("create", &counters_file(config), &e);

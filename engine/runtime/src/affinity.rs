@@ -3,21 +3,15 @@
 //!
 //! A thread inherits the allowed cores from the thread that starts it. So this is called once, before any other thread
 //! starts; agents then pin themselves, and take the nice value from the layout.
-#![allow(unsafe_code)]
 
+use rustix::thread::{CpuSet, sched_getaffinity, sched_setaffinity};
 use std::io;
-use std::mem::size_of;
 
 /// The cores on which the calling thread may run.
 pub fn cores() -> io::Result<Vec<u32>> {
-    let mask = mask()?;
-    // SAFETY: CPU_ISSET reads the set within the bound of `CPU_SETSIZE`.
-    let is_set = |core: usize| unsafe { libc::CPU_ISSET(core, &mask) };
-    let all = 0..libc::CPU_SETSIZE as usize;
-    Ok(all
-        .filter(|core| is_set(*core))
-        .map(|core| core as u32)
-        .collect())
+    let mask = sched_getaffinity(None)?;
+    let cores = (0..CpuSet::MAX_CPU).filter(|core| mask.is_set(*core));
+    Ok(cores.map(|core| core as u32).collect())
 }
 
 /// Removes `taken` from the cores of the calling thread and of threads that it starts later. Returns false, and changes
@@ -30,32 +24,12 @@ pub fn keep_off(taken: &[u32]) -> io::Result<bool> {
     if left.is_empty() {
         return Ok(false);
     }
-    // SAFETY: a `cpu_set_t` is an array of integers, and zeros are a valid value: the empty set.
-    let mut mask: libc::cpu_set_t = unsafe { std::mem::zeroed() };
+    let mut mask = CpuSet::new();
     for core in left {
-        // SAFETY: the core came from a set of the same size.
-        unsafe { libc::CPU_SET(core as usize, &mut mask) };
+        mask.set(core as usize);
     }
-    // SAFETY: thread 0 is the calling one; the kernel reads the set, whose size is given, and keeps nothing.
-    let result =
-        unsafe { libc::sched_setaffinity(0, size_of::<libc::cpu_set_t>(), &raw const mask) };
-    if result == 0 {
-        Ok(true)
-    } else {
-        Err(io::Error::last_os_error())
-    }
-}
-
-fn mask() -> io::Result<libc::cpu_set_t> {
-    // SAFETY: as above, zeros are the empty set.
-    let mut mask: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: thread 0 is the calling one; the kernel writes at most the size given.
-    let result = unsafe { libc::sched_getaffinity(0, size_of::<libc::cpu_set_t>(), &raw mut mask) };
-    if result == 0 {
-        Ok(mask)
-    } else {
-        Err(io::Error::last_os_error())
-    }
+    sched_setaffinity(None, &mask)?;
+    Ok(true)
 }
 
 /// Sets the nice value of the calling thread, if one is wanted. If the host refuses, this is logged.
@@ -69,13 +43,8 @@ pub fn take_nice(wanted: Option<i32>) {
 
 /// Sets the nice value of the calling thread only.
 fn set_nice(nice: i32) -> io::Result<()> {
-    // SAFETY: who 0 of PRIO_PROCESS is the calling thread on Linux; no memory is passed.
-    let result = unsafe { libc::setpriority(libc::PRIO_PROCESS, 0, nice) };
-    if result == 0 {
-        Ok(())
-    } else {
-        Err(io::Error::last_os_error())
-    }
+    // On Linux, the nice value belongs to a thread.
+    Ok(rustix::process::setpriority_process(None, nice)?)
 }
 
 #[cfg(test)]
@@ -85,10 +54,7 @@ mod tests {
     /// A higher nice value needs no privilege. Other threads keep theirs.
     #[test]
     fn a_nice_value_is_the_threads_own() {
-        let nice = || {
-            // SAFETY: as in `set_nice`.
-            unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) }
-        };
+        let nice = || rustix::process::getpriority_process(None).unwrap();
         let before = nice();
         let set = std::thread::spawn(move || {
             set_nice((before + 3).min(19)).expect("one's own may be lowered");

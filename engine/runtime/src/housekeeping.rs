@@ -6,7 +6,7 @@
 use crate::agent::Now;
 use crate::counters::{Counter, CounterId, Counters};
 use crate::helper::{Helper, Turn};
-use crate::{event_log, residence};
+use crate::{event_log, mlock};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
@@ -64,7 +64,7 @@ impl Housekeeping {
         if let Some(pages) = resident_pages(&self.statm) {
             self.resident.set(pages * self.page_bytes);
         }
-        if let Some(faults) = residence::minor_faults() {
+        if let Some(faults) = mlock::minor_faults() {
             self.minor_faults.set(faults);
         }
     }

@@ -19,9 +19,9 @@ mod model_tests;
 
 use cursor::{Cursors, Head, Tail};
 use memmap2::{MmapMut, MmapOptions};
+use rustix::fs::{MemfdFlags, memfd_create};
 use std::fs::File;
 use std::io;
-use std::os::fd::FromRawFd;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -109,13 +109,7 @@ pub struct Frame<'a> {
 pub fn create(capacity: usize, consumers: usize) -> io::Result<(Producer, Vec<Consumer>)> {
     assert!(capacity.is_power_of_two() && capacity >= 4096);
     assert!((1..=CONSUMERS_MAX).contains(&consumers));
-    // SAFETY: the name is a NUL-terminated literal; the result is checked.
-    let fd = unsafe { libc::memfd_create(c"lockstep-ring".as_ptr(), libc::MFD_CLOEXEC) };
-    if fd < 0 {
-        return Err(io::Error::last_os_error());
-    }
-    // SAFETY: `fd` was just returned by memfd_create and is owned by nobody else.
-    let file = unsafe { File::from_raw_fd(fd) };
+    let file = File::from(memfd_create(c"lockstep-ring", MemfdFlags::CLOEXEC)?);
     file.set_len((HEADER + capacity) as u64)?;
     // SAFETY: the file is private to this ring; its length was just set and is never changed.
     let mut map = unsafe { MmapOptions::new().populate().map_mut(&file)? };

@@ -1,39 +1,25 @@
 //! Turns signals into flags: SIGTERM, SIGINT and SIGUSR1 for the main thread, SIGHUP for the operator's thread.
 //!
-//! Both threads sleep until a signal wakes them. SIGPIPE is ignored.
+//! Both threads sleep until a signal wakes them. The Rust runtime already ignores SIGPIPE.
 #![allow(unsafe_code)]
 
 use lockstep_net::Waker;
-use std::io::IsTerminal;
+use rustix::process::Pid;
+pub use rustix::process::Signal;
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM, SIGUSR1};
+use std::io::{self, IsTerminal};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 static STOP: AtomicBool = AtomicBool::new(false);
-
 static RELOAD: AtomicBool = AtomicBool::new(false);
+static REOPEN_LOG: AtomicBool = AtomicBool::new(false);
 
 /// True if SIGHUP may come from a terminal that was closed. Then it is not a request.
 static HANGUP_IS_A_CLOSED_TERMINAL: AtomicBool = AtomicBool::new(false);
 
-/// True in a program that has no configuration to read again and ends with its terminal.
-static HANGUP_STOPS: AtomicBool = AtomicBool::new(false);
-
-static REOPEN_LOG: AtomicBool = AtomicBool::new(false);
-
 /// Wakers of the threads that check the flags.
 static WAKERS: OnceLock<Vec<Waker>> = OnceLock::new();
-
-extern "C" fn on_signal(signal: libc::c_int) {
-    // Only async-signal-safe operations are allowed here: loads and stores of atomics, and the write(2) of a waker.
-    let flag = match signal {
-        libc::SIGHUP if HANGUP_STOPS.load(Ordering::Acquire) => &STOP,
-        libc::SIGHUP => &RELOAD,
-        libc::SIGUSR1 => &REOPEN_LOG,
-        _ => &STOP,
-    };
-    flag.store(true, Ordering::Release);
-    WAKERS.get().into_iter().flatten().for_each(Waker::wake);
-}
 
 /// Registers the threads that every signal wakes, so that they check the flags. Only the first call in a process
 /// counts.
@@ -42,32 +28,40 @@ pub fn wake(wakers: Vec<Waker>) {
 }
 
 /// Installs the handlers. Call it once, before threads start.
-pub fn install() -> std::io::Result<()> {
-    // SAFETY: an all-zero sigaction is a valid value: no flags, empty mask, default handler.
-    let mut action: libc::sigaction = unsafe { std::mem::zeroed() };
-    action.sa_sigaction = on_signal as *const () as usize;
-    action.sa_flags = libc::SA_RESTART;
-    let mut before = action;
-    // SAFETY: only asks for the present action, and writes it to `before`.
-    let asked = unsafe { libc::sigaction(libc::SIGHUP, std::ptr::null(), &mut before) };
-    // `nohup` starts programs with SIGHUP ignored.
-    let is_ignored = asked == 0 && before.sa_sigaction == libc::SIG_IGN;
-    let from_terminal = is_ignored || std::io::stdin().is_terminal();
+pub fn install() -> io::Result<()> {
+    let from_terminal = is_hangup_ignored() || io::stdin().is_terminal();
     HANGUP_IS_A_CLOSED_TERMINAL.store(from_terminal, Ordering::Release);
-    for signal in [libc::SIGTERM, libc::SIGINT, libc::SIGHUP, libc::SIGUSR1] {
-        // SAFETY: `action` is initialised, its handler only stores to an atomic.
-        if unsafe { libc::sigaction(signal, &action, std::ptr::null_mut()) } != 0 {
-            return Err(std::io::Error::last_os_error());
-        }
-    }
-    // SAFETY: SIG_IGN is a valid disposition for SIGPIPE.
-    unsafe { libc::signal(libc::SIGPIPE, libc::SIG_IGN) };
-    Ok(())
+    register(SIGTERM, &STOP)?;
+    register(SIGINT, &STOP)?;
+    register(SIGHUP, &RELOAD)?;
+    register(SIGUSR1, &REOPEN_LOG)
 }
 
-/// From now on SIGHUP is a request to stop, as when the terminal of a demonstration is closed.
-pub fn stop_on_hangup() {
-    HANGUP_STOPS.store(true, Ordering::Release);
+/// From now on SIGHUP is a request to stop, as when the terminal of a demo is closed.
+pub fn stop_on_hangup() -> io::Result<()> {
+    register(SIGHUP, &STOP)
+}
+
+/// The safe interfaces of `signal_hook` cannot write to an eventfd, or need a thread.
+fn register(signal: i32, flag: &'static AtomicBool) -> io::Result<()> {
+    let action = move || {
+        flag.store(true, Ordering::Release);
+        WAKERS.get().into_iter().flatten().for_each(Waker::wake);
+    };
+    // SAFETY: the action is async-signal-safe: it uses only atomics and the write(2) of a waker, and cannot panic.
+    unsafe { signal_hook::low_level::register(signal, action) }.map(drop)
+}
+
+/// `nohup` starts a process with SIGHUP ignored.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "reads /proc about the real process"
+)]
+fn is_hangup_ignored() -> bool {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    let ignored = ignored.and_then(|hex| u64::from_str_radix(hex.trim(), 16).ok());
+    ignored.is_some_and(|set| set & 1 << (SIGHUP - 1) != 0)
 }
 
 /// Returns whether a request to stop has arrived: SIGTERM or SIGINT.
@@ -92,53 +86,44 @@ pub fn take_reopen_request() -> bool {
 
 /// Asks another process to stop cleanly (SIGTERM). Use it only for a child that has not been waited for, because
 /// otherwise its id may belong to another process.
-pub fn terminate(process_id: u32) -> std::io::Result<()> {
-    send(process_id, libc::SIGTERM)
+pub fn terminate(process_id: u32) -> io::Result<()> {
+    send(process_id, Signal::TERM)
 }
 
 /// Kills a descendant of this process (SIGKILL).
-pub fn kill(process_id: u32) -> std::io::Result<()> {
-    send(process_id, libc::SIGKILL)
+pub fn kill(process_id: u32) -> io::Result<()> {
+    send(process_id, Signal::KILL)
 }
 
 /// Stops all threads of a child (SIGSTOP), as if its machine hung.
-pub fn freeze(process_id: u32) -> std::io::Result<()> {
-    send(process_id, libc::SIGSTOP)
+pub fn freeze(process_id: u32) -> io::Result<()> {
+    send(process_id, Signal::STOP)
 }
 
 /// Lets a frozen child go on.
-pub fn thaw(process_id: u32) -> std::io::Result<()> {
-    send(process_id, libc::SIGCONT)
+pub fn thaw(process_id: u32) -> io::Result<()> {
+    send(process_id, Signal::CONT)
 }
 
 /// Sends any signal to a child that has not been waited for.
-pub fn send(process_id: u32, signal: libc::c_int) -> std::io::Result<()> {
-    let invalid = |_| std::io::Error::from(std::io::ErrorKind::InvalidInput);
-    let process_id = libc::pid_t::try_from(process_id).map_err(invalid)?;
-    if process_id <= 1 {
-        // 0 would mean the whole process group.
-        return Err(std::io::ErrorKind::InvalidInput.into());
-    }
-    // SAFETY: kill has no memory preconditions.
-    match unsafe { libc::kill(process_id, signal) } {
-        0 => Ok(()),
-        _ => Err(std::io::Error::last_os_error()),
-    }
+pub fn send(process_id: u32, signal: Signal) -> io::Result<()> {
+    // 0 would mean the whole process group, and 1 is init.
+    let raw = i32::try_from(process_id).ok().filter(|raw| *raw > 1);
+    let pid = raw
+        .and_then(Pid::from_raw)
+        .ok_or(io::ErrorKind::InvalidInput)?;
+    Ok(rustix::process::kill_process(pid, signal)?)
 }
 
 /// Lets the kernel kill this process when the thread that started it ends. For children which must not outlive their
 /// parent, however the parent ends.
-pub fn end_with_parent() -> std::io::Result<()> {
-    // SAFETY: this option of prctl takes a signal number and touches no memory.
-    match unsafe { libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) } {
-        0 => Ok(()),
-        _ => Err(std::io::Error::last_os_error()),
-    }
+pub fn end_with_parent() -> io::Result<()> {
+    Ok(rustix::process::set_parent_process_death_signal(Some(
+        Signal::KILL,
+    ))?)
 }
 
 /// Size of a memory page in bytes.
 pub fn page_bytes() -> u64 {
-    // SAFETY: sysconf has no preconditions.
-    let bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
-    u64::try_from(bytes).unwrap_or(4096)
+    rustix::param::page_size() as u64
 }

@@ -7,7 +7,7 @@
 //!
 //! `connections`, `inbox`, `delivery`, `budget` and `accepts` are the same for all drivers and own no socket. `uring`
 //! and `polled` own sockets, and ask those modules what to do next. `polled` works with any `transport`: `epoll` or
-//! `memory`. [`lending`], [`socket`] and [`sockopt`] are public only for the kernel bypass in `lockstep-xdp`.
+//! `memory`. [`lending`] and [`socket`] are public only for the kernel bypass in `lockstep-xdp`.
 //!
 //! This crate must never show a descriptor or a ring in the [`Driver`] interface, know a protocol, block in [`Driver::poll`],
 //! allocate or take a lock after the start, let one connection exceed its budget for a duty cycle, or keep an

@@ -1,4 +1,4 @@
-//! Socket options that `rustix` does not offer: `TCP_RTO_MIN_US`, `TCP_REPAIR`, `TCP_INFO`, busy polling.
+//! Socket options that `rustix` does not offer: `TCP_RTO_MIN_US`, `TCP_REPAIR`, `TCP_INFO`, `SO_PEERGROUPS`, busy polling.
 #![allow(unsafe_code)]
 
 use std::ffi::c_int;
@@ -28,15 +28,24 @@ pub fn get<const WORDS: usize>(
     name: c_int,
 ) -> io::Result<[u32; WORDS]> {
     let mut value = [0; WORDS];
+    read(socket, level, name, &mut value)?;
+    Ok(value)
+}
+
+/// Reads an option into `value`. Returns the number of words that the kernel wrote.
+///
+/// # Errors
+/// The error of `getsockopt`.
+pub fn read(socket: impl AsFd, level: c_int, name: c_int, value: &mut [u32]) -> io::Result<usize> {
     let (fd, mut length) = (
         socket.as_fd().as_raw_fd(),
-        size_of_val(&value) as libc::socklen_t,
+        size_of_val(value) as libc::socklen_t,
     );
     // SAFETY: pointer and length describe `value`, for which any bytes are valid.
     check(unsafe {
         libc::getsockopt(fd, level, name, value.as_mut_ptr().cast(), &raw mut length)
     })?;
-    Ok(value)
+    Ok(value.len().min(length as usize / size_of::<u32>()))
 }
 
 fn check(result: c_int) -> io::Result<()> {

@@ -343,7 +343,8 @@ fn sighup_is_a_reload() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     std::fs::write(folder.config(), more_definitions(folder)).expect("write");
-    lockstep_runtime::signals::send(venue.id(), libc::SIGHUP).expect("SIGHUP");
+    lockstep_runtime::signals::send(venue.id(), lockstep_runtime::signals::Signal::HUP)
+        .expect("SIGHUP");
     wait_until("the reload", || {
         json(folder, &["show", "instruments"])
             .as_array()

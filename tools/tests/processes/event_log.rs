@@ -5,7 +5,7 @@ use crate::common::{Fixture, PATIENCE, binary, plan, wait_until};
 use crate::raw::{Raw, Said, bid, login_packet, typed};
 use crate::venue::{VenueDir, VenueOptions, listening};
 use lockstep_runtime::counters::CounterId;
-use lockstep_runtime::signals;
+use lockstep_runtime::signals::{self, Signal};
 use serde_json::Value;
 use std::fs::{File, OpenOptions};
 use std::io::{BufRead, BufReader, Write};
@@ -53,7 +53,7 @@ impl Serving {
         panic!("it does not end");
     }
 
-    fn signal(&self, signal: i32) {
+    fn signal(&self, signal: Signal) {
         signals::send(self.0.id(), signal).expect("a signal");
     }
 }
@@ -82,7 +82,7 @@ fn a_log_that_cannot_be_written_costs_its_lines_and_nothing_else() {
     };
     // From now on, nothing reads the standard output.
     drop(out);
-    serving.signal(libc::SIGHUP);
+    serving.signal(Signal::HUP);
     let mut client = Raw::logged_in(address, &fixture.folder, 1, 1);
     wait_until("lines are lost", || {
         fixture.counter(CounterId::LogLinesLost) > 0
@@ -147,7 +147,7 @@ fn a_log_reader_that_stalls_does_not_delay_the_venue() {
     let serving = Serving::start(&fixture.folder, out, errors);
     let mut client = Raw::logged_in(address(&fixture.folder), &fixture.folder, 1, 1);
     for _ in 0..3 {
-        serving.signal(libc::SIGHUP);
+        serving.signal(Signal::HUP);
         good(&fixture.folder, &["halt", "AAPL"]);
         good(&fixture.folder, &["resume", "AAPL"]);
     }
@@ -272,7 +272,7 @@ fn the_log_tells_what_clients_operators_and_the_market_did() {
     // Renames the file, as logrotate does.
     let renamed = folder.path.join("events.log.1");
     std::fs::rename(folder.path.join("events.log"), renamed).expect("rename");
-    serving.signal(libc::SIGUSR1);
+    serving.signal(Signal::USR1);
     wait_until("a new file", || folder.path.join("events.log").exists());
     let before = entries(folder, "events.log.1").len();
     good(folder, &["resume", "AAPL"]);
@@ -306,7 +306,7 @@ fn a_venue_from_a_terminal_takes_no_hangup_for_a_reload() {
     let venue = Serving(child.expect("the binary runs"));
     let text = || std::fs::read_to_string(&path).expect("the log");
     wait_until("it listens", || text().contains("listening on"));
-    venue.signal(libc::SIGHUP);
+    venue.signal(Signal::HUP);
     wait_until("it says so", || text().contains("SIGHUP is ignored"));
     assert!(!text().contains("reloaded"), "{}", text());
     assert_eq!(venue.stop(), Some(0));

@@ -10,6 +10,8 @@
 )]
 #![allow(unsafe_code)]
 
+use rustix::mm::{Advice, MlockAllFlags, madvise, mlockall};
+use rustix::process::{Resource, getrlimit};
 use std::io;
 use thiserror::Error;
 
@@ -36,16 +38,7 @@ pub fn populate_program() -> io::Result<()> {
     let here = populate_program as *const () as usize;
     for (begin, end) in program_ranges(&maps, here) {
         // SAFETY: the range is a mapping of this process that is only read, and stays: it is the program itself.
-        let result = unsafe {
-            libc::madvise(
-                begin as *mut libc::c_void,
-                end - begin,
-                libc::MADV_POPULATE_READ,
-            )
-        };
-        if result != 0 {
-            return Err(io::Error::last_os_error());
-        }
+        unsafe { madvise(begin as *mut _, end - begin, Advice::LinuxPopulateRead) }?;
     }
     Ok(())
 }
@@ -89,25 +82,15 @@ pub fn minor_faults() -> Option<u64> {
 
 /// Locks present and later mappings in memory, each page when it is first used.
 pub fn lock() -> Result<(), LockError> {
-    let source = io::Error::last_os_error;
-    let mut limit = libc::rlimit {
-        rlim_cur: 0,
-        rlim_max: 0,
-    };
-    // SAFETY: the kernel writes one `rlimit`.
-    if unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) } != 0 {
-        return Err(LockError::Refused { source: source() });
-    }
-    if limit.rlim_cur != libc::RLIM_INFINITY && !may_exceed_the_limit() {
-        let limit_bytes = limit.rlim_cur;
+    if let Some(limit_bytes) = getrlimit(Resource::Memlock).current
+        && !may_exceed_the_limit()
+    {
         return Err(LockError::Limited { limit_bytes });
     }
-    let flags = libc::MCL_CURRENT | libc::MCL_FUTURE | libc::MCL_ONFAULT;
-    // SAFETY: takes no memory of ours and changes no byte of it.
-    if unsafe { libc::mlockall(flags) } != 0 {
-        return Err(LockError::Refused { source: source() });
-    }
-    Ok(())
+    let flags = MlockAllFlags::CURRENT | MlockAllFlags::FUTURE | MlockAllFlags::ONFAULT;
+    mlockall(flags).map_err(|errno| LockError::Refused {
+        source: errno.into(),
+    })
 }
 
 fn may_exceed_the_limit() -> bool {
@@ -130,8 +113,7 @@ mod tests {
     #[test]
     fn locking_works_or_says_what_to_do() {
         match lock() {
-            // SAFETY: takes no memory of ours and changes no byte of it.
-            Ok(()) => assert_eq!(unsafe { libc::munlockall() }, 0),
+            Ok(()) => rustix::mm::munlockall().unwrap(),
             Err(error) => assert!(error.to_string().contains("ulimit -l unlimited"), "{error}"),
         }
     }

@@ -90,6 +90,13 @@ pub fn prepare(config: &Config, report: fn(&str)) -> Result<Share, Fatal> {
         );
         Fatal::new(ExitCode::Setup, what)
     })?;
+    tracing::debug!(
+        limit,
+        needed = need.sum(),
+        connections_max = share.connections_max,
+        open_writers_max = share.open_writers_max,
+        "file descriptor limit set"
+    );
     let wanted = config.network.connections_max;
     if share.connections_max < wanted {
         report(&format!(

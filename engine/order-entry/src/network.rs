@@ -200,6 +200,12 @@ impl Network for Sockets {
 
     fn driver(&mut self, limits: &Limits) -> Result<HostDriver, NetError> {
         let mut driver = self.any_driver(limits)?;
+        tracing::debug!(
+            driver = driver.name(),
+            connections_max = limits.connections_max,
+            send_buffer_bytes = limits.send_buffer_bytes,
+            "network driver created"
+        );
         if !self.busy_poll.is_zero()
             && let Err(error) = driver.busy_poll(self.busy_poll)
         {

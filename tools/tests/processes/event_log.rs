@@ -311,3 +311,28 @@ fn a_venue_from_a_terminal_takes_no_hangup_for_a_reload() {
     assert!(!text().contains("reloaded"), "{}", text());
     assert_eq!(venue.stop(), Some(0));
 }
+
+#[test]
+fn rust_log_sets_the_level_by_target() {
+    let fixture = Fixture::formatted(plan());
+    let folder = &fixture.folder;
+    let path = folder.config().with_extension("log");
+    let child = Command::new(binary())
+        .args(["serve", "--end-with-parent", "--config"])
+        .arg(folder.config())
+        .env("RUST_LOG", "lockstep_storage=debug,lockstep_events=warn")
+        .stdin(Stdio::null())
+        .stdout(Stdio::piped())
+        .stderr(File::create(&path).expect("a file"))
+        .spawn();
+    let mut serving = Serving(child.expect("the binary runs"));
+    let out = BufReader::new(serving.0.stdout.take().expect("a pipe"));
+    let mut lines = out.lines().map(|line| line.expect("a line"));
+    let address = lines.find_map(|line| listening(&line).map(|(address, _)| address));
+    drop(Raw::logged_in(address.expect("an address"), folder, 1, 1));
+    assert_eq!(serving.stop(), Some(0));
+    let log = std::fs::read_to_string(&path).expect("the log");
+    assert!(log.contains(" DEBUG recovery: log opened"), "{log}");
+    assert!(!log.contains("file descriptor limit set"), "{log}");
+    assert!(!log.contains("logged in"), "{log}");
+}

@@ -120,8 +120,8 @@ fn text(padded: &[u8]) -> String {
 impl Happening {
     /// The line for an event. `None` if people do not need to read about it.
     pub fn line(&self, time: SystemTime, names: &mut Names) -> Option<Line> {
-        let info = |event| Line::new(time, Level::Info, event);
-        let warning = |event| Line::new(time, Level::Warning, event);
+        let info = |event| Line::new(time, Level::INFO, event);
+        let warning = |event| Line::new(time, Level::WARN, event);
         let (line, unsaid) = match *self {
             Self::LoggedIn {
                 user,
@@ -182,7 +182,7 @@ impl Happening {
 }
 
 fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
-    let info = |event| Line::new(time, Level::Info, event);
+    let info = |event| Line::new(time, Level::INFO, event);
     Some(match *control {
         Control::DayOpened {
             date, session_name, ..
@@ -223,18 +223,18 @@ fn market(control: &Control, time: SystemTime, names: &Names) -> Option<Line> {
                 FeatureChange::Reverted => info("feature reverted"),
                 FeatureChange::Planned => info("feature will change"),
                 FeatureChange::Dropped if refusal.is_some() => {
-                    Line::new(time, Level::Warning, "feature will not change")
+                    Line::new(time, Level::WARN, "feature will not change")
                 }
                 FeatureChange::Dropped => info("feature will not change"),
                 FeatureChange::Finalised => info("feature is final"),
                 FeatureChange::Retired => info("feature's value ended with its instrument"),
                 FeatureChange::Warned => Line::new(
                     time,
-                    Level::Warning,
+                    Level::WARN,
                     "feature's guard exceeded; the value stays",
                 ),
                 FeatureChange::Guarded => {
-                    Line::new(time, Level::Warning, "feature reverted by its guard")
+                    Line::new(time, Level::WARN, "feature reverted by its guard")
                 }
             };
             let line = line.with("feature", feature.name);

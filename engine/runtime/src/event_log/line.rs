@@ -6,23 +6,7 @@ use crate::notation::escaped;
 use jiff::Timestamp;
 use std::fmt::Write;
 use std::time::SystemTime;
-
-#[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Level {
-    Info,
-    Warning,
-    Error,
-}
-
-impl Level {
-    fn name(self) -> &'static str {
-        match self {
-            Self::Info => "INFO",
-            Self::Warning => "WARN",
-            Self::Error => "ERROR",
-        }
-    }
-}
+pub use tracing::Level;
 
 /// The value of a field. Text may contain anything.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,7 +63,7 @@ impl Line {
 
     fn write_text(&self, out: &mut String) {
         write_time(out, self.time);
-        let _ = write!(out, " {:5} ", self.level.name());
+        let _ = write!(out, " {:5} ", self.level.as_str());
         out.push_str(&escaped(&self.event));
         for (name, value) in &self.fields {
             let _ = write!(out, " {name}=");
@@ -100,7 +84,7 @@ impl Line {
     fn write_json(&self, out: &mut String) {
         out.push_str("{\"time\":\"");
         write_time(out, self.time);
-        let level = self.level.name().to_ascii_lowercase();
+        let level = self.level.as_str().to_ascii_lowercase();
         let _ = write!(out, "\",\"level\":\"{level}\",\"event\":");
         push_json(out, &self.event);
         for (name, value) in &self.fields {
@@ -152,7 +136,7 @@ mod tests {
 
     fn line() -> Line {
         let time = UNIX_EPOCH + Duration::from_micros(1_767_346_200_123_456);
-        Line::new(time, Level::Warning, "login refused")
+        Line::new(time, Level::WARN, "login refused")
             .with("user", "U1\n2026-01-01 INFO \u{1b}[2J\u{202e}\"x")
             .with("address", "[::1]:7")
             .with("unsaid", 3u64)

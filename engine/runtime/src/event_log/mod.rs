@@ -9,6 +9,7 @@
 )]
 
 mod bucket;
+mod filter;
 mod happening;
 mod line;
 mod subscriber;
@@ -90,12 +91,15 @@ static QUEUE: OnceLock<Queue> = OnceLock::new();
 
 /// Starts the writer of this process. Call it once, before anything is reported. Without it nothing is written.
 pub fn start(config: &LogConfig) -> Result<(), Fatal> {
+    let levels = std::env::var_os("RUST_LOG").unwrap_or_default();
+    let filter = filter::parse(&levels.to_string_lossy())?;
     let (sender, entries) = sync_channel(QUEUE_LENGTH);
     let shared = Arc::new(Shared::default());
-    let writer = Writer::new(config, Arc::clone(&shared)).map_err(|(path, error)| {
-        let what = format!("log.file {}: {error}", path.display());
-        Fatal::new(ExitCode::Configuration, what)
-    })?;
+    let writer =
+        Writer::new(config, filter.clone(), Arc::clone(&shared)).map_err(|(path, error)| {
+            let what = format!("log.file {}: {error}", path.display());
+            Fatal::new(ExitCode::Configuration, what)
+        })?;
     std::thread::Builder::new()
         .name("log".into())
         .spawn(move || {
@@ -104,7 +108,7 @@ pub fn start(config: &LogConfig) -> Result<(), Fatal> {
         })
         .map_err(|error| Fatal::new(ExitCode::Setup, format!("thread log: {error}")))?;
     if QUEUE.set(Queue { sender, shared }).is_ok() {
-        subscriber::install();
+        subscriber::install(filter);
     }
     Ok(())
 }

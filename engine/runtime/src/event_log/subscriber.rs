@@ -1,22 +1,23 @@
 //! Passes messages from the macros of `tracing` to the event log. Spans are not used.
 
-use super::{Entry, Level, Line, Value, put};
+use super::{Entry, Line, Value, put};
 use std::fmt::{self, Debug};
 use std::time::SystemTime;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
+use tracing_subscriber::filter::Targets;
 
-struct ToLog;
+struct ToLog(Targets);
 
 /// Connects `tracing` with the event log, unless the program has its own subscriber.
-pub(super) fn install() {
-    let _ = tracing::subscriber::set_global_default(ToLog);
+pub(super) fn install(filter: Targets) {
+    let _ = tracing::subscriber::set_global_default(ToLog(filter));
 }
 
 impl Subscriber for ToLog {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
-        metadata.is_event() && *metadata.level() <= tracing::Level::INFO
+        metadata.is_event() && self.0.would_enable(metadata.target(), metadata.level())
     }
 
     fn new_span(&self, _: &Attributes<'_>) -> Id {
@@ -28,11 +29,7 @@ impl Subscriber for ToLog {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
 
     fn event(&self, event: &Event<'_>) {
-        let level = match *event.metadata().level() {
-            tracing::Level::ERROR => Level::Error,
-            tracing::Level::WARN => Level::Warning,
-            _ => Level::Info,
-        };
+        let level = *event.metadata().level();
         let mut line = Line::new(SystemTime::now(), level, "");
         event.record(&mut Fields(&mut line));
         put(Entry::Line(line));

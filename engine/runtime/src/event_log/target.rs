@@ -62,7 +62,7 @@ impl Target {
         }
         if self.lost > 0 {
             let event = "lines of the log are missing here";
-            let line = Line::new(SystemTime::now(), Level::Warning, event);
+            let line = Line::new(SystemTime::now(), Level::WARN, event);
             let line = line.with("count", self.lost).format(self.format);
             self.write_until(line.as_bytes(), until)?;
             self.lost = 0;

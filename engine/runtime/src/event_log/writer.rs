@@ -1,5 +1,6 @@
 //! The one thread that writes the lines of the event log.
 
+use super::filter::EVENTS_TARGET;
 use super::happening::Names;
 use super::line::{Level, Line};
 use super::target::Target;
@@ -14,9 +15,11 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::sync::mpsc::Receiver;
 use std::time::SystemTime;
+use tracing_subscriber::filter::Targets;
 
 pub struct Writer {
     format: LogFormat,
+    filter: Targets,
     out: Target,
     errors: Target,
     /// Gets all lines instead of `errors`, except the last message of the process.
@@ -38,7 +41,11 @@ fn standard(stream: impl AsFd, format: LogFormat) -> io::Result<Target> {
 }
 
 impl Writer {
-    pub fn new(config: &LogConfig, shared: Arc<Shared>) -> Result<Self, (PathBuf, io::Error)> {
+    pub fn new(
+        config: &LogConfig,
+        filter: Targets,
+        shared: Arc<Shared>,
+    ) -> Result<Self, (PathBuf, io::Error)> {
         let failed = |name: &str| {
             let name = PathBuf::from(name);
             move |error: io::Error| (name, error)
@@ -52,6 +59,7 @@ impl Writer {
         };
         Ok(Self {
             format: config.format,
+            filter,
             out: standard(io::stdout(), LogFormat::Text).map_err(failed("standard output"))?,
             errors: standard(io::stderr(), config.format).map_err(failed("standard error"))?,
             file,
@@ -71,7 +79,9 @@ impl Writer {
                 Entry::LastWords(text) => self.say_last(&text),
                 Entry::Line(line) => self.log(&line),
                 Entry::Happening(time, happening) => {
-                    if let Some(line) = happening.line(time, &mut self.names) {
+                    if let Some(line) = happening.line(time, &mut self.names)
+                        && self.filter.would_enable(EVENTS_TARGET, &line.level)
+                    {
                         self.log(&line);
                     }
                 }
@@ -110,14 +120,14 @@ impl Writer {
         self.count(written);
         // The effective configuration is only for the person who starts the node.
         if !text.contains('\n') {
-            self.copy_to_file(Level::Info, text);
+            self.copy_to_file(Level::INFO, text);
         }
     }
 
     fn say_last(&mut self, text: &str) {
         let written = self.errors.write(&format!("{text}\n"));
         self.count(written);
-        self.copy_to_file(Level::Error, text);
+        self.copy_to_file(Level::ERROR, text);
     }
 
     /// Copies a line to the log file. Without a log file nothing is copied, because standard error would show the line
@@ -138,7 +148,7 @@ impl Writer {
             Ok(file) => *target = Target::new(file, self.format),
             Err(error) => {
                 let event = "the log file could not be opened again; the node continues to write to the old one";
-                let line = Line::new(SystemTime::now(), Level::Error, event);
+                let line = Line::new(SystemTime::now(), Level::ERROR, event);
                 let line = line.with("path", &*path.display().to_string());
                 self.log(&line.with("error", &*error.to_string()));
             }

@@ -260,6 +260,13 @@ pub fn recover_in<S: Storage>(
         .in_group(outside.decides == Decides::InGroup)
         .without(left_out.clone());
     let snapshot_ms = begun.elapsed_ms();
+    tracing::debug!(
+        after_index = begin.from.index,
+        term = begin.from.term,
+        reuses_stream_files = streams.is_continuing(),
+        snapshot_ms,
+        "recovery: replaying the log"
+    );
     let options = StartOptions {
         open,
         host: Some(host),
@@ -314,6 +321,12 @@ pub fn recover_in<S: Storage>(
     let reader = streams.readers();
     let mut log = open_log(&mut journal, outside.decides, (terms, members))?;
     log.hold = poison::hold(&storage, &left_out);
+    tracing::debug!(
+        last_index = log.tail.index,
+        commit_index = log.committed.index,
+        term = log.term,
+        "recovery: log opened"
+    );
     report(&described(&log.buffer, config.journal.log_buffer_bytes));
     Ok(Recovered {
         machine,

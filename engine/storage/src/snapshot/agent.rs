@@ -152,6 +152,7 @@ impl<S: Storage> SnapshotAgent<S> {
         let shadow = shadow.in_group(self.is_of_group);
         self.records_at_last = shadow.tail().next_sequence;
         self.index.set(shadow.last_saved());
+        tracing::debug!(index = shadow.tail().index, "snapshot worker started");
         self.shadow = Some(shadow);
         Ok(())
     }
@@ -194,6 +195,14 @@ impl<S: Storage> SnapshotAgent<S> {
         if !(by_records || by_time || again || asked.is_some()) {
             return Ok(applied + usize::from(has_stopped || self.trial.is_some()));
         }
+        tracing::debug!(
+            index,
+            by_records,
+            by_time,
+            retry = again,
+            requested = asked.is_some(),
+            "snapshot due"
+        );
         self.records_at_last = records;
         let period = self.config.every_seconds.saturating_mul(1_000_000_000);
         self.next_time_ns = now.monotonic_ns.saturating_add(period);

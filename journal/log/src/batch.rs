@@ -4,39 +4,50 @@
 //! "Batch"). A length is used only after the checksum that covers it was verified. The journal stores the kind of a
 //! batch and never interprets it.
 
-use crate::bytes::{get_array, get_u16, get_u32, get_u64, put};
 use crate::checksum::CHECKSUM_ALGORITHM;
 use crate::header_block::{FORMAT_VERSION, remedy};
 use crate::position::{BATCH_ALIGNMENT, BATCH_LENGTH_MAX, batch_length};
 use crate::{Checksum, ClusterId, Lineage, LogPosition};
+use std::mem::offset_of;
 use thiserror::Error;
+use zerocopy::little_endian::{U16, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub const BATCH_HEADER_LENGTH: usize = 192;
 pub const BATCH_MAGIC: [u8; 8] = *b"LKSBATCH";
 
-const VERSION: usize = 8;
-const KIND: usize = 10;
-const ALGORITHM: usize = 11;
-const HEADER_LENGTH: usize = 12;
-const CLUSTER_ID: usize = 16;
-const LINEAGE: usize = 32;
-const TERM: usize = 48;
-const INDEX: usize = 56;
-const FIRST_SEQUENCE: usize = 64;
-const RECORD_COUNT: usize = 72;
-const BODY_LENGTH: usize = 76;
-const TIMESTAMP: usize = 80;
-const COMMIT_INDEX: usize = 88;
-const DIGEST_INDEX: usize = 96;
-const DIGEST: usize = 104;
-const FEATURE_SET_VERSION: usize = 120;
-const BODY_CHECKSUM: usize = 128;
-const PREVIOUS_CHECKSUM: usize = 144;
-pub(crate) const HEADER_CHECKSUM: usize = 160;
-const POSITION: usize = 176;
-const RESERVED: usize = 184;
+/// The stored form of [`BatchHeader`].
+#[derive(Clone, Copy, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawHeader {
+    magic: [u8; 8],
+    version: U16,
+    kind: u8,
+    checksum_algorithm: u8,
+    header_length: U32,
+    cluster_id: ClusterId,
+    lineage: Lineage,
+    term: U64,
+    index: U64,
+    first_sequence: U64,
+    record_count: U32,
+    body_length: U32,
+    timestamp: U64,
+    commit_index: U64,
+    digest_index: U64,
+    digest: U64,
+    digest_reserved: [u8; 8],
+    feature_set_version: U64,
+    body_checksum: Checksum,
+    previous_checksum: Checksum,
+    header_checksum: Checksum,
+    position: U64,
+    reserved: [u8; 8],
+}
+const _: () = assert!(size_of::<RawHeader>() == BATCH_HEADER_LENGTH);
+const _: () = assert!(offset_of!(RawHeader, header_checksum) == HEADER_CHECKSUM);
 
-const _: () = assert!(RESERVED + 8 == BATCH_HEADER_LENGTH);
+pub(crate) const HEADER_CHECKSUM: usize = 160;
 
 /// The fields of a batch header, and why each exists. Magic, version and fixed lengths are not repeated here.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -129,103 +140,99 @@ impl BatchHeader {
 
     /// Encodes the header. `header_checksum` is calculated; the value of the field is ignored.
     pub fn encode(&self) -> [u8; BATCH_HEADER_LENGTH] {
-        let mut bytes = [0; BATCH_HEADER_LENGTH];
-        put(&mut bytes, 0, &BATCH_MAGIC);
-        put(&mut bytes, VERSION, &FORMAT_VERSION.to_le_bytes());
-        bytes[KIND] = self.kind;
-        bytes[ALGORITHM] = CHECKSUM_ALGORITHM;
-        put(
-            &mut bytes,
-            HEADER_LENGTH,
-            &(BATCH_HEADER_LENGTH as u32).to_le_bytes(),
-        );
-        put(&mut bytes, CLUSTER_ID, &self.cluster_id.0);
-        put(&mut bytes, LINEAGE, &self.lineage.0);
-        put(&mut bytes, TERM, &self.term.to_le_bytes());
-        put(&mut bytes, INDEX, &self.index.to_le_bytes());
-        put(
-            &mut bytes,
-            FIRST_SEQUENCE,
-            &self.first_sequence.to_le_bytes(),
-        );
-        put(&mut bytes, RECORD_COUNT, &self.record_count.to_le_bytes());
-        put(&mut bytes, BODY_LENGTH, &self.body_length.to_le_bytes());
-        put(&mut bytes, TIMESTAMP, &self.timestamp.to_le_bytes());
-        put(&mut bytes, COMMIT_INDEX, &self.commit_index.to_le_bytes());
-        put(&mut bytes, DIGEST_INDEX, &self.digest_index.to_le_bytes());
-        put(&mut bytes, DIGEST, &self.digest.to_le_bytes());
-        put(
-            &mut bytes,
-            FEATURE_SET_VERSION,
-            &self.feature_set_version.to_le_bytes(),
-        );
-        put(&mut bytes, BODY_CHECKSUM, &self.body_checksum.0);
-        put(&mut bytes, PREVIOUS_CHECKSUM, &self.previous_checksum.0);
-        put(&mut bytes, POSITION, &self.position.0.to_le_bytes());
-        // The checksum field is still zero here, as the format demands.
-        let checksum = Checksum::of(&bytes);
-        put(&mut bytes, HEADER_CHECKSUM, &checksum.0);
-        bytes
+        let mut raw = RawHeader {
+            magic: BATCH_MAGIC,
+            version: FORMAT_VERSION.into(),
+            kind: self.kind,
+            checksum_algorithm: CHECKSUM_ALGORITHM,
+            header_length: (BATCH_HEADER_LENGTH as u32).into(),
+            cluster_id: self.cluster_id,
+            lineage: self.lineage,
+            term: self.term.into(),
+            index: self.index.into(),
+            first_sequence: self.first_sequence.into(),
+            record_count: self.record_count.into(),
+            body_length: self.body_length.into(),
+            timestamp: self.timestamp.into(),
+            commit_index: self.commit_index.into(),
+            digest_index: self.digest_index.into(),
+            digest: self.digest.into(),
+            digest_reserved: [0; 8],
+            feature_set_version: self.feature_set_version.into(),
+            body_checksum: self.body_checksum,
+            previous_checksum: self.previous_checksum,
+            header_checksum: Checksum::ZERO,
+            position: self.position.0.into(),
+            reserved: [0; 8],
+        };
+        raw.header_checksum = Checksum::of(raw.as_bytes());
+        zerocopy::transmute!(raw)
     }
 
     /// Decodes the header at the start of `bytes`, and verifies its checksum and fixed fields, but not the records.
     #[inline(always)]
     pub fn decode(bytes: &[u8]) -> Result<Self, BatchError> {
-        if bytes.len() < BATCH_HEADER_LENGTH {
-            return Err(BatchError::Short {
-                available: bytes.len() as u64,
-            });
-        }
-        if bytes[..8] != BATCH_MAGIC {
+        let Ok((raw, _)) = RawHeader::ref_from_prefix(bytes) else {
+            let available = bytes.len() as u64;
+            return Err(BatchError::Short { available });
+        };
+        if raw.magic != BATCH_MAGIC {
             return Err(BatchError::NotABatch);
         }
-        let mut copy: [u8; BATCH_HEADER_LENGTH] = get_array(bytes, 0);
-        copy[HEADER_CHECKSUM..HEADER_CHECKSUM + 16].fill(0);
-        let (header, computed) = (Self::parse(bytes), Checksum::of(&copy));
+        let mut copy = *raw;
+        copy.header_checksum = Checksum::ZERO;
+        let (header, computed) = (Self::from_raw(raw), Checksum::of(copy.as_bytes()));
         if !header.header_checksum.has_crc_of(&computed) {
             return Err(BatchError::HeaderChecksum);
         }
-        let version = get_u16(bytes, VERSION);
+        let version = raw.version.get();
         if version != FORMAT_VERSION {
             return Err(BatchError::OtherFormat { version });
         }
         if header.header_checksum != computed {
             return Err(BatchError::HeaderChecksum);
         }
-        header.check_fixed_fields(bytes)
+        header.check_fixed_fields(raw)
     }
 
     /// Decodes the header of a batch that this process has published or verified before, without checks.
     #[inline(always)]
     pub(crate) fn parse(bytes: &[u8]) -> Self {
-        let bytes = &bytes[..BATCH_HEADER_LENGTH];
+        let Ok((raw, _)) = RawHeader::ref_from_prefix(bytes) else {
+            panic!("a verified batch is shorter than its header");
+        };
+        Self::from_raw(raw)
+    }
+
+    #[inline(always)]
+    fn from_raw(raw: &RawHeader) -> Self {
         Self {
-            kind: bytes[KIND],
-            cluster_id: ClusterId(get_array(bytes, CLUSTER_ID)),
-            lineage: Lineage(get_array(bytes, LINEAGE)),
-            term: get_u64(bytes, TERM),
-            index: get_u64(bytes, INDEX),
-            first_sequence: get_u64(bytes, FIRST_SEQUENCE),
-            record_count: get_u32(bytes, RECORD_COUNT),
-            body_length: get_u32(bytes, BODY_LENGTH),
-            timestamp: get_u64(bytes, TIMESTAMP),
-            commit_index: get_u64(bytes, COMMIT_INDEX),
-            digest_index: get_u64(bytes, DIGEST_INDEX),
-            digest: get_u64(bytes, DIGEST),
-            feature_set_version: get_u64(bytes, FEATURE_SET_VERSION),
-            body_checksum: Checksum(get_array(bytes, BODY_CHECKSUM)),
-            previous_checksum: Checksum(get_array(bytes, PREVIOUS_CHECKSUM)),
-            header_checksum: Checksum(get_array(bytes, HEADER_CHECKSUM)),
-            position: LogPosition(get_u64(bytes, POSITION)),
+            kind: raw.kind,
+            cluster_id: raw.cluster_id,
+            lineage: raw.lineage,
+            term: raw.term.get(),
+            index: raw.index.get(),
+            first_sequence: raw.first_sequence.get(),
+            record_count: raw.record_count.get(),
+            body_length: raw.body_length.get(),
+            timestamp: raw.timestamp.get(),
+            commit_index: raw.commit_index.get(),
+            digest_index: raw.digest_index.get(),
+            digest: raw.digest.get(),
+            feature_set_version: raw.feature_set_version.get(),
+            body_checksum: raw.body_checksum,
+            previous_checksum: raw.previous_checksum,
+            header_checksum: raw.header_checksum,
+            position: LogPosition(raw.position.get()),
         }
     }
 
     #[inline(always)]
-    fn check_fixed_fields(self, bytes: &[u8]) -> Result<Self, BatchError> {
-        let fixed = bytes[ALGORITHM] == CHECKSUM_ALGORITHM
-            && get_u32(bytes, HEADER_LENGTH) as usize == BATCH_HEADER_LENGTH
-            && bytes[DIGEST + 8..DIGEST + 16] == [0; 8]
-            && bytes[RESERVED..RESERVED + 8] == [0; 8];
+    fn check_fixed_fields(self, raw: &RawHeader) -> Result<Self, BatchError> {
+        let fixed = raw.checksum_algorithm == CHECKSUM_ALGORITHM
+            && raw.header_length.get() as usize == BATCH_HEADER_LENGTH
+            && raw.digest_reserved == [0; 8]
+            && raw.reserved == [0; 8];
         let bounded = self.length() <= BATCH_LENGTH_MAX
             && self.index > 0
             && self.index < u64::MAX

@@ -3,13 +3,17 @@
 //! The crate `crc32c` finds the processor's CRC instruction at run time, also in a static binary.
 
 use std::fmt;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Identifies CRC-32C in the `checksum_algorithm` field of every header.
 pub const CHECKSUM_ALGORITHM: u8 = 1;
 
 /// A checksum field of 16 bytes: CRC-32C, little-endian, in the first four bytes, then zeros. In headers, a later algorithm may use
 /// the other bytes, but never the first four.
-#[derive(Clone, Copy, PartialEq, Eq, Default)]
+#[derive(
+    Clone, Copy, PartialEq, Eq, Default, FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned,
+)]
+#[repr(transparent)]
 pub struct Checksum(pub [u8; 16]);
 
 impl Checksum {
@@ -49,7 +53,11 @@ impl fmt::Debug for Checksum {
 
 impl fmt::Display for Checksum {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "crc32c:{:08x}", crate::bytes::get_u32(&self.0, 0))?;
+        write!(
+            f,
+            "crc32c:{:08x}",
+            u32::from_le_bytes(crate::bytes::get_array(&self.0, 0))
+        )?;
         if self.0[4..] != [0; 12] {
             write!(f, "+{:02x?}", &self.0[4..])?;
         }

@@ -3,13 +3,53 @@
 //! Their offsets never change. The checksum is verified before the version is read, so that damage is never mistaken
 //! for a newer format.
 
-use crate::bytes::{get_array, get_u16, put};
 use crate::checksum::CHECKSUM_ALGORITHM;
 use crate::position::BLOCK_LENGTH;
 use crate::{Checksum, ClusterId, JournalId};
 use thiserror::Error;
+use zerocopy::little_endian::{U16, U32};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
-const CHECKSUM: usize = 112;
+/// Offset of the checksum in every header block. Each layout asserts it.
+pub const CHECKSUM: usize = 112;
+
+/// The first fields of every header block.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub struct Prefix {
+    magic: [u8; 8],
+    version: U16,
+    checksum_algorithm: u8,
+    _reserved: u8,
+    block_length: U32,
+    pub cluster_id: ClusterId,
+    pub journal_id: JournalId,
+}
+const _: () = assert!(size_of::<Prefix>() == 48);
+
+impl Prefix {
+    pub fn new(magic: [u8; 8], cluster_id: ClusterId, journal_id: JournalId) -> Self {
+        Self {
+            magic,
+            version: FORMAT_VERSION.into(),
+            checksum_algorithm: CHECKSUM_ALGORITHM,
+            _reserved: 0,
+            block_length: (BLOCK_LENGTH as u32).into(),
+            cluster_id,
+            journal_id,
+        }
+    }
+}
+
+/// What all header blocks have in common.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct Common {
+    prefix: Prefix,
+    _own_fields: [u8; 64],
+    checksum: Checksum,
+}
+const _: () = assert!(std::mem::offset_of!(Common, checksum) == CHECKSUM);
 
 /// Version of the journal's format, in the header of each file and each batch. No release wrote versions 0 and 1.
 pub const FORMAT_VERSION: u16 = 2;
@@ -40,52 +80,52 @@ pub enum HeaderBlockError {
     OtherJournal,
 }
 
-/// Writes the common fields; the caller adds its own and calls [`finish`].
-pub fn start(bytes: &mut [u8], magic: [u8; 8], cluster_id: ClusterId, journal_id: JournalId) {
-    put(bytes, 0, &magic);
-    put(bytes, 8, &FORMAT_VERSION.to_le_bytes());
-    bytes[10] = CHECKSUM_ALGORITHM;
-    put(bytes, 12, &(BLOCK_LENGTH as u32).to_le_bytes());
-    put(bytes, 16, &cluster_id.0);
-    put(bytes, 32, &journal_id.0);
+/// Returns a block of `LENGTH` bytes that begins with `header`, with its checksum set.
+pub fn encode<T: IntoBytes + Immutable, const LENGTH: usize>(header: &T) -> [u8; LENGTH] {
+    const { assert!(size_of::<T>() <= LENGTH) };
+    let mut bytes = [0; LENGTH];
+    bytes[..size_of::<T>()].copy_from_slice(header.as_bytes());
+    finish(&mut bytes);
+    bytes
 }
 
 /// Writes the checksum over all of `bytes`.
 pub fn finish(bytes: &mut [u8]) {
     let checksum = Checksum::of_without_field(bytes, CHECKSUM);
-    put(bytes, CHECKSUM, &checksum.0);
+    bytes[CHECKSUM..][..size_of::<Checksum>()].copy_from_slice(&checksum.0);
 }
 
-/// Verifies `bytes`, the whole checksummed range, and returns the common ids.
-pub fn check(bytes: &[u8], magic: [u8; 8]) -> Result<(ClusterId, JournalId), HeaderBlockError> {
+/// Verifies `bytes`, the whole checksummed range, and returns the header at their start.
+pub fn decode<T: FromBytes + KnownLayout + Immutable + Unaligned>(
+    bytes: &[u8],
+    magic: [u8; 8],
+) -> Result<&T, HeaderBlockError> {
     if crate::bytes::all_zero(bytes) {
         return Err(HeaderBlockError::Empty);
     }
-    if bytes.len() < CHECKSUM + 16 || bytes[..8] != magic {
+    let (common, _) = Common::ref_from_prefix(bytes).map_err(|_| HeaderBlockError::Magic)?;
+    let prefix = &common.prefix;
+    if prefix.magic != magic {
         return Err(HeaderBlockError::Magic);
     }
-    let (computed, stored) = (
-        Checksum::of_without_field(bytes, CHECKSUM),
-        Checksum(get_array(bytes, CHECKSUM)),
-    );
-    if !stored.has_crc_of(&computed) {
+    let computed = Checksum::of_without_field(bytes, CHECKSUM);
+    if !common.checksum.has_crc_of(&computed) {
         return Err(HeaderBlockError::Checksum);
     }
-    let version = get_u16(bytes, 8);
+    let version = prefix.version.get();
     if version != FORMAT_VERSION {
         return Err(HeaderBlockError::OtherFormat { version });
     }
-    if stored != computed {
+    if common.checksum != computed {
         return Err(HeaderBlockError::Checksum);
     }
-    let length = crate::bytes::get_u32(bytes, 12);
-    if bytes[10] != CHECKSUM_ALGORITHM || u64::from(length) != BLOCK_LENGTH {
+    if prefix.checksum_algorithm != CHECKSUM_ALGORITHM
+        || u64::from(prefix.block_length.get()) != BLOCK_LENGTH
+    {
         return Err(HeaderBlockError::Malformed);
     }
-    Ok((
-        ClusterId(get_array(bytes, 16)),
-        JournalId(get_array(bytes, 32)),
-    ))
+    let (header, _) = T::ref_from_prefix(bytes).map_err(|_| HeaderBlockError::Malformed)?;
+    Ok(header)
 }
 
 #[cfg(test)]
@@ -93,16 +133,13 @@ mod tests {
     use super::*;
 
     fn block(version: u16) -> [u8; 256] {
-        let mut bytes = [0; 256];
-        start(
-            &mut bytes,
-            *b"LKSTEST.",
-            ClusterId([1; 16]),
-            JournalId([2; 16]),
-        );
-        put(&mut bytes, 8, &version.to_le_bytes());
-        finish(&mut bytes);
-        bytes
+        let mut prefix = Prefix::new(*b"LKSTEST.", ClusterId([1; 16]), JournalId([2; 16]));
+        prefix.version = version.into();
+        encode(&prefix)
+    }
+
+    fn check(bytes: &[u8], magic: [u8; 8]) -> Result<(ClusterId, JournalId), HeaderBlockError> {
+        decode(bytes, magic).map(|prefix: &Prefix| (prefix.cluster_id, prefix.journal_id))
     }
 
     #[test]

@@ -1,11 +1,18 @@
 //! Random identities of 16 bytes: of a cluster, a lineage of the log, a journal, a log buffer and a boot.
+#![allow(
+    missing_debug_implementations,
+    reason = "hidden types that the derive of `KnownLayout` generates"
+)]
 
 use std::io;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 macro_rules! ids {
     ($($(#[$doc:meta])* $name:ident;)*) => {$(
         $(#[$doc])*
         #[derive(Clone, Copy, PartialEq, Eq, Hash, Default)]
+        #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+        #[repr(transparent)]
         pub struct $name(pub [u8; 16]);
 
         impl $name {

@@ -15,19 +15,55 @@ mod taking;
 pub use offer::{Offer, Piece};
 pub use taking::{Copied, Filling, FillingError, is_begun};
 
-use crate::bytes::{get_array, get_u64, put};
-use crate::folder::{GROUP_LENGTH, SKIPPED_NAME};
+use crate::folder::{GroupMembers, RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Bytes of a piece, unless less is left. Pieces of a file begin at multiples of a block.
 pub const PIECE_LENGTH: usize = 64 << 10;
-/// The list begins with the members of the group, as in the hard state. Then come the policy and two more small fields, the highest node id
-/// and the lineage.
-const HEAD_LENGTH: usize = LINEAGE + 8;
-const LINEAGE: usize = GROUP_LENGTH + 16;
+const HEAD_LENGTH: usize = 200;
 const ENTRY_LENGTH: usize = 40;
+
+/// The start of the file list: the membership of the cluster, as in the hard state.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct ListHead {
+    node_sets: RawNodeSets,
+    flags: RawClusterFlags,
+    _reserved: [u8; 5],
+    history: RawHistory,
+}
+const _: () = assert!(size_of::<ListHead>() == HEAD_LENGTH);
+
+impl ListHead {
+    fn new(membership: &GroupMembers) -> Self {
+        let (node_sets, flags, history) = membership.encode();
+        Self {
+            node_sets,
+            flags,
+            _reserved: [0; 5],
+            history,
+        }
+    }
+
+    fn membership(&self) -> GroupMembers {
+        GroupMembers::decode(&self.node_sets, &self.flags, &self.history)
+    }
+}
+
+/// The transmitted form of [`Listed`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawEntry {
+    kind: U64,
+    number: U64,
+    length: U64,
+    day: [u8; 16],
+}
+const _: () = assert!(size_of::<RawEntry>() == ENTRY_LENGTH);
 
 /// A place in the files of the sender.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
@@ -107,16 +143,17 @@ impl Listed {
     }
 
     fn encode(&self) -> [u8; ENTRY_LENGTH] {
-        let mut bytes = [0; ENTRY_LENGTH];
-        put(&mut bytes, 0, &(self.kind as u64).to_le_bytes());
-        put(&mut bytes, 8, &self.number.to_le_bytes());
-        put(&mut bytes, 16, &self.length.to_le_bytes());
-        put(&mut bytes, 24, &self.day);
-        bytes
+        zerocopy::transmute!(RawEntry {
+            kind: (self.kind as u64).into(),
+            number: self.number.into(),
+            length: self.length.into(),
+            day: self.day
+        })
     }
 
     /// `None`: no node lists such a file. So a list can name no file outside the folders of journal and streams.
     fn decode(bytes: &[u8]) -> Option<Self> {
+        let raw = RawEntry::ref_from_bytes(bytes).ok()?;
         let kinds = [
             Kind::Snapshot,
             Kind::Segment,
@@ -127,12 +164,12 @@ impl Listed {
         ];
         let kind = kinds
             .into_iter()
-            .find(|kind| *kind as u64 == get_u64(bytes, 0))?;
+            .find(|kind| *kind as u64 == raw.kind.get())?;
         let listed = Self {
             kind,
-            number: get_u64(bytes, 8),
-            length: get_u64(bytes, 16),
-            day: get_array(bytes, 24),
+            number: raw.number.get(),
+            length: raw.length.get(),
+            day: raw.day,
         };
         let is_of_day = !matches!(kind, Kind::Snapshot | Kind::Segment | Kind::Skipped);
         let is_possible = match listed.folder() {

@@ -1,14 +1,15 @@
 //! The sender's side: lists what a new node needs, and reads pieces of it.
 
-use super::{HEAD_LENGTH, Kind, LINEAGE, Listed, PIECE_LENGTH, PieceAt, is_day};
+use super::{Kind, ListHead, Listed, PIECE_LENGTH, PieceAt, is_day};
 use crate::archive::retention::{Retention, plan};
-use crate::folder::{GROUP_LENGTH, HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME};
+use crate::folder::{HardStateError, HardStateLoad, JournalMeta, SKIPPED_NAME};
 use crate::position::BLOCK_LENGTH;
 use crate::segment::{segment_file_length, segment_number};
 use crate::snapshot::{self, SnapshotFile};
 use crate::storage::{AlignedBuffer, Storage, StorageError, StorageFile};
 use crate::{LogBuffer, LogPosition};
 use std::sync::Arc;
+use zerocopy::IntoBytes;
 
 /// A group has no more new nodes at one time.
 const LISTS_MAX: usize = 8;
@@ -153,9 +154,7 @@ impl<S: Storage> Offer<S> {
         let files = self.needed(end)?;
         let mut bytes = Vec::new();
         if !files.is_empty() {
-            let mut head = [0; HEAD_LENGTH];
-            group.encode(&mut head, 0, GROUP_LENGTH, LINEAGE);
-            bytes.extend_from_slice(&head);
+            bytes.extend_from_slice(ListHead::new(&group).as_bytes());
             bytes.extend(files.iter().flat_map(Listed::encode));
         }
         let mut snapshots = Vec::new();

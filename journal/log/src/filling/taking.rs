@@ -5,11 +5,10 @@
 //! long file goes on where it ended ([`Filling::pause`]). Only the last segment, into which the log goes on, is written in place: so
 //! the highest one is always sent again.
 
-use super::{ENTRY_LENGTH, HEAD_LENGTH, Kind, LINEAGE, Listed, PIECE_LENGTH, Piece, PieceAt};
+use super::{ENTRY_LENGTH, HEAD_LENGTH, Kind, ListHead, Listed, PIECE_LENGTH, Piece, PieceAt};
 use crate::LogBufferId;
 use crate::folder::{
-    GROUP_LENGTH, GroupMembers, HardState, HardStateError, HardStateFile, HardStateLoad,
-    JournalMeta, SKIPPED_NAME,
+    HardState, HardStateError, HardStateFile, HardStateLoad, JournalMeta, SKIPPED_NAME,
 };
 use crate::position::BLOCK_LENGTH;
 use crate::reader::{ReadError, oldest_index};
@@ -18,6 +17,7 @@ use crate::snapshot::{SnapshotError, SnapshotFile, snapshot_index};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
 use std::collections::BTreeSet;
 use thiserror::Error;
+use zerocopy::FromBytes;
 
 const FILLING_NAME: &str = "filling";
 /// Ends the name of a file that is not whole yet.
@@ -380,7 +380,10 @@ impl<S: Storage> Filling<S> {
             }
         }
         // A snapshot has no members, and the log may name them only before it begins here.
-        let group = GroupMembers::decode(&self.list, 0, GROUP_LENGTH, LINEAGE);
+        let Ok((head, _)) = ListHead::ref_from_prefix(&self.list) else {
+            unreachable!("a list that names files has a head");
+        };
+        let group = head.membership();
         let mut hard_state = HardStateFile::open(&self.journal, &self.meta)?;
         let state = *hard_state.state();
         // The log buffer of an earlier start has nothing that this log lacks.

@@ -6,41 +6,26 @@
 //! It also names the log buffer in use and the [`FileId`] of its own file. If a slot names another file, the folder is
 //! a copy, and the log buffer belongs to the original.
 
-use super::members::{self, GroupMembers, MemberJournals};
+use super::members::{
+    GroupMembers, MEMBERS_MAX, MemberJournals, RawAcknowledged, RawClusterFlags, RawHistory,
+    RawNodeSets, RawPeer, RawStart,
+};
 use super::{AcknowledgementPolicy, HARD_STATE_NAME, JournalMeta};
-use crate::bytes::{get_array, get_u16, get_u64, put};
-use crate::header_block::{self, HeaderBlockError};
+use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
-use crate::storage::{FileId, Storage, StorageError, StorageFile, WriteMode};
-use crate::{BootId, LogBufferId};
+use crate::storage::{FileId, RawFileId, Storage, StorageError, StorageFile, WriteMode};
+use crate::{BootId, Checksum, LogBufferId};
 use std::ffi::OsStr;
+use std::mem::offset_of;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use thiserror::Error;
+use zerocopy::little_endian::{U16, U64};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const MAGIC: [u8; 8] = *b"LKSHARDS";
 const SLOT_LENGTH: usize = BLOCK_LENGTH as usize;
-const FILE_ID: usize = 128;
-const STOPPED_INDEX: usize = 152;
-const OWED_INDEX: usize = 160;
-/// The path of the log buffer: its length (u16), then its bytes.
-const PATH: usize = 168;
-const LOSS_TERM: usize = PATH + 2 + PATH_LENGTH_MAX;
-/// At the end of the slot.
-const MEMBERS: usize = SLOT_LENGTH - members::LENGTH;
-const GROUP: usize = MEMBERS - members::GROUP_LENGTH;
-/// The policy of the last run, then small fields of the group.
-const POLICY: usize = GROUP - 8;
-const GROUP_POLICY: usize = POLICY + 1;
-const TRUNCATED_TAIL: usize = POLICY + 7;
-const STARTS: usize = POLICY - members::STARTS_LENGTH;
-const LINEAGE: usize = STARTS - 8;
-const HIGHEST_NODE: usize = LINEAGE - 8;
-const ACKNOWLEDGED: usize = HIGHEST_NODE - members::ACKNOWLEDGED_LENGTH;
 const PATH_LENGTH_MAX: usize = 1_022;
-
-// The bytes between them are for later fields.
-const _: () = assert!(LOSS_TERM + 8 <= ACKNOWLEDGED);
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct HardState {
@@ -317,6 +302,41 @@ struct Slot {
     log_buffer_path: PathBuf,
 }
 
+/// The stored form of [`Slot`]. `path` is that of the log buffer.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawSlot {
+    prefix: Prefix,
+    generation: U64,
+    term: U64,
+    vote: U64,
+    commit_index: U64,
+    log_buffer_id: LogBufferId,
+    boot_id: BootId,
+    checksum: Checksum,
+    file_id: RawFileId,
+    stopped_index: U64,
+    owed_index: U64,
+    path_length: U16,
+    path: [u8; PATH_LENGTH_MAX],
+    loss_term: U64,
+    _reserved: [u8; 1_968],
+    acknowledged: [RawAcknowledged; MEMBERS_MAX],
+    history: RawHistory,
+    starts: [RawStart; MEMBERS_MAX],
+    policy: u8,
+    cluster_flags: RawClusterFlags,
+    _reserved_flags: [u8; 3],
+    has_truncated_tail: u8,
+    node_sets: RawNodeSets,
+    peers: [RawPeer; MEMBERS_MAX],
+}
+const _: () = assert!(size_of::<RawSlot>() == SLOT_LENGTH);
+const _: () = assert!(offset_of!(RawSlot, checksum) == header_block::CHECKSUM);
+const _: () = assert!(offset_of!(RawSlot, loss_term) == 1_192);
+const _: () = assert!(offset_of!(RawSlot, history) == 3_376);
+const _: () = assert!(offset_of!(RawSlot, policy) == 3_600);
+
 fn encode(
     meta: &JournalMeta,
     file_id: FileId,
@@ -324,75 +344,74 @@ fn encode(
     generation: u64,
     log_buffer_path: &Path,
 ) -> [u8; SLOT_LENGTH] {
-    let mut bytes = [0; SLOT_LENGTH];
-    header_block::start(&mut bytes, MAGIC, meta.cluster_id, meta.journal_id);
-    put(&mut bytes, 48, &generation.to_le_bytes());
-    put(&mut bytes, 56, &state.term.to_le_bytes());
-    put(&mut bytes, 64, &state.vote.to_le_bytes());
-    put(&mut bytes, 72, &state.commit_index.to_le_bytes());
-    put(&mut bytes, 80, &state.log_buffer_id.0);
-    put(&mut bytes, 96, &state.boot_id.0);
-    file_id.encode(&mut bytes, FILE_ID);
-    put(
-        &mut bytes,
-        STOPPED_INDEX,
-        &state.stopped_index.to_le_bytes(),
-    );
-    put(&mut bytes, OWED_INDEX, &state.owed_index.to_le_bytes());
-    put(&mut bytes, LOSS_TERM, &state.loss_term.to_le_bytes());
-    let path = log_buffer_path.as_os_str().as_bytes();
-    if path.len() <= PATH_LENGTH_MAX {
-        put(&mut bytes, PATH, &(path.len() as u16).to_le_bytes());
-        put(&mut bytes, PATH + 2, path);
-    }
-    bytes[POLICY] = match state.policy {
-        None => 0,
-        Some(AcknowledgementPolicy::Durable) => 1,
-        Some(AcknowledgementPolicy::Replicated) => 2,
-        Some(AcknowledgementPolicy::Local) => 3,
+    let (node_sets, cluster_flags, history) = state.group.encode();
+    let (peers, starts, acknowledged) = state.members.encode();
+    let mut raw = RawSlot {
+        prefix: Prefix::new(MAGIC, meta.cluster_id, meta.journal_id),
+        generation: generation.into(),
+        term: state.term.into(),
+        vote: state.vote.into(),
+        commit_index: state.commit_index.into(),
+        log_buffer_id: state.log_buffer_id,
+        boot_id: state.boot_id,
+        file_id: RawFileId::new(file_id),
+        stopped_index: state.stopped_index.into(),
+        owed_index: state.owed_index.into(),
+        loss_term: state.loss_term.into(),
+        acknowledged,
+        history,
+        starts,
+        policy: match state.policy {
+            None => 0,
+            Some(AcknowledgementPolicy::Durable) => 1,
+            Some(AcknowledgementPolicy::Replicated) => 2,
+            Some(AcknowledgementPolicy::Local) => 3,
+        },
+        cluster_flags,
+        has_truncated_tail: state.has_truncated_tail.into(),
+        node_sets,
+        peers,
+        ..RawSlot::new_zeroed()
     };
-    state.group.encode(&mut bytes, GROUP, GROUP_POLICY, LINEAGE);
-    bytes[TRUNCATED_TAIL] = u8::from(state.has_truncated_tail);
-    state
-        .members
-        .encode(&mut bytes, MEMBERS, STARTS, ACKNOWLEDGED);
-    header_block::finish(&mut bytes);
-    bytes
+    let path = log_buffer_path.as_os_str().as_bytes();
+    if let Some(field) = raw.path.get_mut(..path.len()) {
+        field.copy_from_slice(path);
+        raw.path_length = (path.len() as u16).into();
+    }
+    header_block::encode(&raw)
 }
 
 fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
-    let ids = header_block::check(bytes, MAGIC)?;
-    if ids != (meta.cluster_id, meta.journal_id) {
+    let raw: &RawSlot = header_block::decode(bytes, MAGIC)?;
+    if (raw.prefix.cluster_id, raw.prefix.journal_id) != (meta.cluster_id, meta.journal_id) {
         return Err(HeaderBlockError::OtherJournal);
     }
     let state = HardState {
-        term: get_u64(bytes, 56),
-        vote: get_u64(bytes, 64),
-        commit_index: get_u64(bytes, 72),
-        log_buffer_id: LogBufferId(get_array(bytes, 80)),
-        boot_id: BootId(get_array(bytes, 96)),
-        stopped_index: get_u64(bytes, STOPPED_INDEX),
-        owed_index: get_u64(bytes, OWED_INDEX),
-        has_truncated_tail: bytes[TRUNCATED_TAIL] != 0,
-        loss_term: get_u64(bytes, LOSS_TERM),
-        policy: match bytes[POLICY] {
+        term: raw.term.get(),
+        vote: raw.vote.get(),
+        commit_index: raw.commit_index.get(),
+        log_buffer_id: raw.log_buffer_id,
+        boot_id: raw.boot_id,
+        stopped_index: raw.stopped_index.get(),
+        owed_index: raw.owed_index.get(),
+        has_truncated_tail: raw.has_truncated_tail != 0,
+        loss_term: raw.loss_term.get(),
+        policy: match raw.policy {
             0 => None,
             1 => Some(AcknowledgementPolicy::Durable),
             2 => Some(AcknowledgementPolicy::Replicated),
             3 => Some(AcknowledgementPolicy::Local),
             _ => return Err(HeaderBlockError::Malformed),
         },
-        group: GroupMembers::decode(bytes, GROUP, GROUP_POLICY, LINEAGE),
-        members: MemberJournals::decode(bytes, MEMBERS, STARTS, ACKNOWLEDGED),
+        group: GroupMembers::decode(&raw.node_sets, &raw.cluster_flags, &raw.history),
+        members: MemberJournals::decode(&raw.peers, &raw.starts, &raw.acknowledged),
     };
-    let path_length = usize::from(get_u16(bytes, PATH));
-    let path = bytes.get(PATH + 2..PATH + 2 + path_length);
-    let path = path.filter(|_| path_length <= PATH_LENGTH_MAX);
+    let path = raw.path.get(..usize::from(raw.path_length.get()));
     let path = path.ok_or(HeaderBlockError::Malformed)?;
     Ok(Slot {
-        generation: get_u64(bytes, 48),
+        generation: raw.generation.get(),
         state,
-        file_id: FileId::decode(bytes, FILE_ID),
+        file_id: raw.file_id.get(),
         log_buffer_path: PathBuf::from(OsStr::from_bytes(path)),
     })
 }

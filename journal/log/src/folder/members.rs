@@ -1,16 +1,11 @@
 //! What a member of a group remembers of the group: who belongs to it, and which journals the others had.
 
 use crate::JournalId;
-use crate::bytes::{get_array, get_u64, put};
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Voters and learners of a group, without the one that remembers them.
 pub const MEMBERS_MAX: usize = 13;
-const ENTRY: usize = 24;
-pub(super) const LENGTH: usize = MEMBERS_MAX * ENTRY;
-pub(super) const STARTS_LENGTH: usize = MEMBERS_MAX * 16;
-pub(super) const ACKNOWLEDGED_LENGTH: usize = MEMBERS_MAX * 16;
-pub(crate) const GROUP_LENGTH: usize = 8 + 3 * SET_LENGTH;
-const SET_LENGTH: usize = 8 * VOTERS_MAX;
 /// The most voters of a group, and the most followers without a vote.
 const VOTERS_MAX: usize = 7;
 
@@ -44,39 +39,73 @@ impl GroupMembers {
         self.voters[0] != 0
     }
 
-    /// `policy_at`: where the policy is, apart from the rest, and two bytes after it. `lineage_at`: the same of the lineage.
-    /// The highest node id is in the 8 bytes before the lineage.
-    pub(crate) fn encode(&self, bytes: &mut [u8], at: usize, policy_at: usize, lineage_at: usize) {
-        bytes[policy_at] = u8::from(self.is_replicated);
-        bytes[policy_at + 1] = self.standbys;
-        bytes[policy_at + 2] = u8::from(self.leaving_stay);
-        put(bytes, lineage_at - 8, &self.highest_node.to_le_bytes());
-        put(bytes, lineage_at, &self.lineage.to_le_bytes());
-        let sets = [self.voters, self.leaving_voters, self.learners];
-        let numbers = [self.index].into_iter().chain(sets.into_iter().flatten());
-        for (i, number) in numbers.enumerate() {
-            put(bytes, at + i * 8, &number.to_le_bytes());
-        }
+    pub(crate) fn encode(&self) -> (RawNodeSets, RawClusterFlags, RawHistory) {
+        let sets = RawNodeSets {
+            index: self.index.into(),
+            voters: self.voters.map(U64::new),
+            leaving_voters: self.leaving_voters.map(U64::new),
+            learners: self.learners.map(U64::new),
+        };
+        let flags = RawClusterFlags {
+            is_replicated: self.is_replicated.into(),
+            standbys: self.standbys,
+            leaving_stay: self.leaving_stay.into(),
+        };
+        let history = RawHistory {
+            highest_node: self.highest_node.into(),
+            lineage: self.lineage.into(),
+        };
+        (sets, flags, history)
     }
 
-    pub(crate) fn decode(bytes: &[u8], at: usize, policy_at: usize, lineage_at: usize) -> Self {
-        let set = |number: usize| {
-            let begin = at + 8 + number * SET_LENGTH;
-            std::array::from_fn(|i| get_u64(bytes, begin + i * 8))
-        };
+    pub(crate) fn decode(
+        sets: &RawNodeSets,
+        flags: &RawClusterFlags,
+        history: &RawHistory,
+    ) -> Self {
         Self {
-            index: get_u64(bytes, at),
-            voters: set(0),
-            leaving_voters: set(1),
-            learners: set(2),
-            standbys: bytes[policy_at + 1],
-            leaving_stay: bytes[policy_at + 2] == 1,
-            is_replicated: bytes[policy_at] == 1,
-            lineage: get_u64(bytes, lineage_at),
-            highest_node: get_u64(bytes, lineage_at - 8),
+            index: sets.index.get(),
+            voters: sets.voters.map(U64::get),
+            leaving_voters: sets.leaving_voters.map(U64::get),
+            learners: sets.learners.map(U64::get),
+            standbys: flags.standbys,
+            leaving_stay: flags.leaving_stay == 1,
+            is_replicated: flags.is_replicated == 1,
+            lineage: history.lineage.get(),
+            highest_node: history.highest_node.get(),
         }
     }
 }
+
+/// The stored form of [`GroupMembers`] has three parts, which are not adjacent in the hard state. This is the first.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct RawNodeSets {
+    index: U64,
+    voters: [U64; VOTERS_MAX],
+    leaving_voters: [U64; VOTERS_MAX],
+    learners: [U64; VOTERS_MAX],
+}
+const _: () = assert!(size_of::<RawNodeSets>() == 176);
+
+/// The one-byte fields of [`GroupMembers`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct RawClusterFlags {
+    is_replicated: u8,
+    standbys: u8,
+    leaving_stay: u8,
+}
+const _: () = assert!(size_of::<RawClusterFlags>() == 3);
+
+/// The fields of [`GroupMembers`] that outlast a membership change.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct RawHistory {
+    highest_node: U64,
+    lineage: U64,
+}
+const _: () = assert!(size_of::<RawHistory>() == 16);
 
 /// The journal that each other member had when this one first met it. A member that comes with another one has lost its own,
 /// and with it its votes and what it confirmed.
@@ -176,47 +205,70 @@ impl MemberJournals {
 
     pub(super) fn encode(
         &self,
-        bytes: &mut [u8],
-        at: usize,
-        starts_at: usize,
-        acknowledged_at: usize,
+    ) -> (
+        [RawPeer; MEMBERS_MAX],
+        [RawStart; MEMBERS_MAX],
+        [RawAcknowledged; MEMBERS_MAX],
     ) {
-        for (i, (node, journal)) in self.entries.iter().enumerate() {
-            put(bytes, at + i * ENTRY, &node.to_le_bytes());
-            put(bytes, at + i * ENTRY + 8, &journal.0);
-        }
-        for (i, start) in self.starts.iter().enumerate() {
-            let at = starts_at + i * 16;
-            put(bytes, at, &start.generation.to_le_bytes());
-            put(bytes, at + 8, &start.id.to_le_bytes());
-        }
-        for (i, acknowledged) in self.acknowledged.iter().enumerate() {
-            let at = acknowledged_at + i * 16;
-            put(bytes, at, &acknowledged.term.to_le_bytes());
-            put(bytes, at + 8, &acknowledged.index.to_le_bytes());
-        }
+        let peers = self.entries.map(|(node, journal_id)| RawPeer {
+            node: node.into(),
+            journal_id,
+        });
+        let starts = self.starts.map(|start| RawStart {
+            generation: start.generation.into(),
+            id: start.id.into(),
+        });
+        let acknowledged = self.acknowledged.map(|batch| RawAcknowledged {
+            term: batch.term.into(),
+            index: batch.index.into(),
+        });
+        (peers, starts, acknowledged)
     }
 
     pub(super) fn decode(
-        bytes: &[u8],
-        at: usize,
-        starts_at: usize,
-        acknowledged_at: usize,
+        peers: &[RawPeer; MEMBERS_MAX],
+        starts: &[RawStart; MEMBERS_MAX],
+        acknowledged: &[RawAcknowledged; MEMBERS_MAX],
     ) -> Self {
-        let entry = |i: usize| {
-            let at = at + i * ENTRY;
-            (get_u64(bytes, at), JournalId(get_array(bytes, at + 8)))
-        };
         Self {
-            entries: std::array::from_fn(entry),
-            starts: std::array::from_fn(|i| MemberStart {
-                generation: get_u64(bytes, starts_at + i * 16),
-                id: get_u64(bytes, starts_at + i * 16 + 8),
+            entries: peers
+                .each_ref()
+                .map(|peer| (peer.node.get(), peer.journal_id)),
+            starts: starts.each_ref().map(|start| MemberStart {
+                generation: start.generation.get(),
+                id: start.id.get(),
             }),
-            acknowledged: std::array::from_fn(|i| Acknowledged {
-                term: get_u64(bytes, acknowledged_at + i * 16),
-                index: get_u64(bytes, acknowledged_at + i * 16 + 8),
+            acknowledged: acknowledged.each_ref().map(|batch| Acknowledged {
+                term: batch.term.get(),
+                index: batch.index.get(),
             }),
         }
     }
 }
+
+/// The stored form of an entry of [`MemberJournals`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(super) struct RawPeer {
+    node: U64,
+    journal_id: JournalId,
+}
+const _: () = assert!(size_of::<RawPeer>() == 24);
+
+/// The stored form of [`MemberStart`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(super) struct RawStart {
+    generation: U64,
+    id: U64,
+}
+const _: () = assert!(size_of::<RawStart>() == 16);
+
+/// The stored form of [`Acknowledged`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(super) struct RawAcknowledged {
+    term: U64,
+    index: U64,
+}
+const _: () = assert!(size_of::<RawAcknowledged>() == 16);

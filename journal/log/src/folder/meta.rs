@@ -1,12 +1,14 @@
 //! `journal.meta`: the identity and fixed settings of a journal, written once.
 
-use crate::bytes::{get_array, get_u64, put};
-use crate::header_block::{self, HeaderBlockError};
+use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::{BLOCK_LENGTH, SEGMENT_DATA_LENGTH_DEFAULT};
 use crate::position::{SEGMENT_DATA_LENGTH_MAX, SEGMENT_DATA_LENGTH_MIN};
 use crate::segment::SegmentHeader;
-use crate::{ClusterId, JournalId, Lineage};
+use crate::{Checksum, ClusterId, JournalId, Lineage};
 use std::io;
+use std::mem::offset_of;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const MAGIC: [u8; 8] = *b"LKSJMETA";
 
@@ -44,6 +46,20 @@ pub struct JournalMeta {
     pub created: u64,
 }
 
+/// The stored form of [`JournalMeta`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawMeta {
+    prefix: Prefix,
+    lineage: Lineage,
+    segment_data_length: U64,
+    created: U64,
+    _reserved: [u8; 32],
+    checksum: Checksum,
+}
+const _: () = assert!(size_of::<RawMeta>() == 128);
+const _: () = assert!(offset_of!(RawMeta, checksum) == header_block::CHECKSUM);
+
 impl JournalMeta {
     pub(super) fn new(options: &FormatOptions) -> Self {
         Self {
@@ -78,13 +94,14 @@ impl JournalMeta {
     }
 
     pub(super) fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
-        let mut bytes = [0; BLOCK_LENGTH as usize];
-        header_block::start(&mut bytes, MAGIC, self.cluster_id, self.journal_id);
-        put(&mut bytes, 48, &self.lineage.0);
-        put(&mut bytes, 64, &self.segment_data_length.to_le_bytes());
-        put(&mut bytes, 72, &self.created.to_le_bytes());
-        header_block::finish(&mut bytes);
-        bytes
+        header_block::encode(&RawMeta {
+            prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
+            lineage: self.lineage,
+            segment_data_length: self.segment_data_length.into(),
+            created: self.created.into(),
+            _reserved: [0; 32],
+            checksum: Checksum::ZERO,
+        })
     }
 
     /// Reads the content of a `journal.meta`.
@@ -92,8 +109,8 @@ impl JournalMeta {
         let block = bytes
             .get(..BLOCK_LENGTH as usize)
             .ok_or(HeaderBlockError::Checksum)?;
-        let (cluster_id, journal_id) = header_block::check(block, MAGIC)?;
-        let segment_data_length = get_u64(block, 64);
+        let raw: &RawMeta = header_block::decode(block, MAGIC)?;
+        let segment_data_length = raw.segment_data_length.get();
         let bounds = SEGMENT_DATA_LENGTH_MIN..=SEGMENT_DATA_LENGTH_MAX;
         if !segment_data_length.is_multiple_of(BLOCK_LENGTH)
             || !bounds.contains(&segment_data_length)
@@ -101,11 +118,11 @@ impl JournalMeta {
             return Err(HeaderBlockError::Malformed);
         }
         Ok(Self {
-            cluster_id,
-            journal_id,
-            lineage: Lineage(get_array(block, 48)),
+            cluster_id: raw.prefix.cluster_id,
+            journal_id: raw.prefix.journal_id,
+            lineage: raw.lineage,
             segment_data_length,
-            created: get_u64(block, 72),
+            created: raw.created.get(),
         })
     }
 }

@@ -11,10 +11,10 @@ pub use hard_state::{
     HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer,
     OWED_UNKNOWN,
 };
-pub(crate) use members::GROUP_LENGTH;
 pub use members::{
     Acknowledged, GroupMembers, MEMBERS_MAX, MemberJournals, MemberStart, NodeNumbers,
 };
+pub(crate) use members::{RawClusterFlags, RawHistory, RawNodeSets};
 pub use meta::{FormatOptions, JournalMeta};
 
 use crate::header_block::HeaderBlockError;

@@ -1,13 +1,15 @@
-//! Byte offsets in the header block of a log buffer (docs/journal-format.md, "Log buffer").
+//! The header block of a log buffer: its identity, and the offsets of its counters (docs/journal-format.md, "Log buffer").
 
-use crate::bytes::{get_array, get_u32, get_u64, put};
-use crate::header_block::{self, HeaderBlockError};
+use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
-use crate::storage::FileId;
-use crate::{BootId, ClusterId, JournalId, LogBufferId, LogPosition};
+use crate::storage::{FileId, RawFileId};
+use crate::{BootId, Checksum, ClusterId, JournalId, LogBufferId, LogPosition};
 use std::ffi::OsStr;
+use std::mem::offset_of;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 pub const MAGIC: [u8; 8] = *b"LKSLOGBF";
 /// The checksum covers only these bytes. The counters after them change all the time.
@@ -99,36 +101,54 @@ pub fn decode_folder(header: &[u8]) -> PathBuf {
     PathBuf::from(OsStr::from_bytes(&bytes[..length.unwrap_or(bytes.len())]))
 }
 
+/// The stored form of [`Identity`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawIdentity {
+    prefix: Prefix,
+    log_buffer_id: LogBufferId,
+    boot_id: BootId,
+    ring_length: U64,
+    segment_data_length: U64,
+    base_position: U64,
+    process: U32,
+    ring_offset: U32,
+    checksum: Checksum,
+    hard_state: RawFileId,
+}
+const _: () = assert!(size_of::<RawIdentity>() == 152);
+const _: () = assert!(offset_of!(RawIdentity, checksum) == header_block::CHECKSUM);
+
 impl Identity {
     pub fn encode(&self) -> [u8; IDENTITY_LENGTH] {
-        let mut bytes = [0; IDENTITY_LENGTH];
-        header_block::start(&mut bytes, MAGIC, self.cluster_id, self.journal_id);
-        put(&mut bytes, 48, &self.log_buffer_id.0);
-        put(&mut bytes, 64, &self.boot_id.0);
-        put(&mut bytes, 80, &self.ring_length.to_le_bytes());
-        put(&mut bytes, 88, &self.segment_data_length.to_le_bytes());
-        put(&mut bytes, 96, &self.base_position.0.to_le_bytes());
-        put(&mut bytes, 104, &self.process.to_le_bytes());
-        put(&mut bytes, 108, &self.ring_offset.to_le_bytes());
-        self.hard_state.encode(&mut bytes, 128);
-        header_block::finish(&mut bytes);
-        bytes
+        header_block::encode(&RawIdentity {
+            prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
+            log_buffer_id: self.log_buffer_id,
+            boot_id: self.boot_id,
+            ring_length: self.ring_length.into(),
+            segment_data_length: self.segment_data_length.into(),
+            base_position: self.base_position.0.into(),
+            process: self.process.into(),
+            ring_offset: self.ring_offset.into(),
+            checksum: Checksum::ZERO,
+            hard_state: RawFileId::new(self.hard_state),
+        })
     }
 
     /// `bytes` are the first `IDENTITY_LENGTH` of the file.
     pub fn decode(bytes: &[u8]) -> Result<Self, HeaderBlockError> {
-        let (cluster_id, journal_id) = header_block::check(bytes, MAGIC)?;
+        let raw: &RawIdentity = header_block::decode(bytes, MAGIC)?;
         Ok(Self {
-            cluster_id,
-            journal_id,
-            log_buffer_id: LogBufferId(get_array(bytes, 48)),
-            boot_id: BootId(get_array(bytes, 64)),
-            ring_length: get_u64(bytes, 80),
-            segment_data_length: get_u64(bytes, 88),
-            base_position: LogPosition(get_u64(bytes, 96)),
-            process: get_u32(bytes, 104),
-            ring_offset: get_u32(bytes, 108),
-            hard_state: FileId::decode(bytes, 128),
+            cluster_id: raw.prefix.cluster_id,
+            journal_id: raw.prefix.journal_id,
+            log_buffer_id: raw.log_buffer_id,
+            boot_id: raw.boot_id,
+            ring_length: raw.ring_length.get(),
+            segment_data_length: raw.segment_data_length.get(),
+            base_position: LogPosition(raw.base_position.get()),
+            process: raw.process.get(),
+            ring_offset: raw.ring_offset.get(),
+            hard_state: raw.hard_state.get(),
         })
     }
 }

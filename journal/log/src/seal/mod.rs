@@ -14,13 +14,15 @@ pub use key::SealKey;
 pub use sealer::Sealer;
 pub use verify::{SealFault, SealFinding, SealReport, verify_seals};
 
-use crate::bytes::{get_array, get_u16, get_u32, get_u64, put};
 use crate::header_block::{FORMAT_VERSION, remedy};
 use crate::storage::StorageError;
 use crate::{Checksum, ClusterId};
 use sha2::{Digest, Sha256};
 use std::fmt;
+use std::mem::offset_of;
 use thiserror::Error;
+use zerocopy::little_endian::{U16, U32, U64};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const MAGIC: [u8; 8] = *b"LKSSEAL.";
 pub const SEAL_LENGTH: usize = 256;
@@ -96,68 +98,92 @@ pub struct Seal {
     pub mac: Hash,
 }
 
+/// The stored form of [`Seal`]. `chain` hashes the fields before it, and `checksum` covers all fields before it.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawSeal {
+    magic: [u8; 8],
+    version: U16,
+    kind: U16,
+    flags: U32,
+    cluster_id: ClusterId,
+    ordinal: U64,
+    number: U64,
+    length: U64,
+    key_id: U64,
+    content: Hash,
+    previous: Hash,
+    chain: Hash,
+    mac: Hash,
+    _reserved: [u8; 48],
+    checksum: Checksum,
+}
+const _: () = assert!(size_of::<RawSeal>() == SEAL_LENGTH);
+const _: () = assert!(offset_of!(RawSeal, chain) == 128);
+
+impl RawSeal {
+    fn computed_checksum(&self) -> Checksum {
+        Checksum::of(&self.as_bytes()[..offset_of!(Self, checksum)])
+    }
+}
+
 impl Seal {
     pub fn encode(&self) -> [u8; SEAL_LENGTH] {
-        let mut bytes = self.sealed_bytes();
-        put(&mut bytes, 128, &self.chain);
-        put(&mut bytes, 160, &self.mac);
-        let checksum = Checksum::of(&bytes[..240]);
-        put(&mut bytes, 240, &checksum.0);
-        bytes
+        let mut raw = self.raw();
+        raw.checksum = raw.computed_checksum();
+        zerocopy::transmute!(raw)
     }
 
-    /// The bytes that are hashed for `chain`, at their places in the entry. The rest is zero.
-    fn sealed_bytes(&self) -> [u8; SEAL_LENGTH] {
-        let mut bytes = [0; SEAL_LENGTH];
-        put(&mut bytes, 0, &MAGIC);
-        put(&mut bytes, 8, &FORMAT_VERSION.to_le_bytes());
-        put(&mut bytes, 10, &(self.kind as u16).to_le_bytes());
-        let flags = if self.key_id == 0 { 0 } else { KEYED };
-        put(&mut bytes, 12, &flags.to_le_bytes());
-        put(&mut bytes, 16, &self.cluster_id.0);
-        put(&mut bytes, 32, &self.ordinal.to_le_bytes());
-        put(&mut bytes, 40, &self.number.to_le_bytes());
-        put(&mut bytes, 48, &self.length.to_le_bytes());
-        put(&mut bytes, 56, &self.key_id.to_le_bytes());
-        put(&mut bytes, 64, &self.content);
-        put(&mut bytes, 96, &self.previous);
-        bytes
+    /// The stored form, without its checksum.
+    fn raw(&self) -> RawSeal {
+        RawSeal {
+            magic: MAGIC,
+            version: FORMAT_VERSION.into(),
+            kind: (self.kind as u16).into(),
+            flags: U32::new(if self.key_id == 0 { 0 } else { KEYED }),
+            cluster_id: self.cluster_id,
+            ordinal: self.ordinal.into(),
+            number: self.number.into(),
+            length: self.length.into(),
+            key_id: self.key_id.into(),
+            content: self.content,
+            previous: self.previous,
+            chain: self.chain,
+            mac: self.mac,
+            ..RawSeal::new_zeroed()
+        }
     }
 
     /// Calculates the value that `chain` must have.
     pub fn computed_chain(&self) -> Hash {
-        Sha256::digest(&self.sealed_bytes()[..128]).into()
+        Sha256::digest(&self.raw().as_bytes()[..offset_of!(RawSeal, chain)]).into()
     }
 
     /// `None` if the bytes are not a complete entry of this kind.
     fn decode(bytes: &[u8], kind: SealKind) -> Option<Result<Self, u16>> {
-        let bytes: &[u8; SEAL_LENGTH] = bytes.try_into().ok()?;
-        let (computed, stored) = (Checksum::of(&bytes[..240]), Checksum(get_array(bytes, 240)));
-        if bytes[..8] != MAGIC || !stored.has_crc_of(&computed) {
+        let raw = RawSeal::ref_from_bytes(bytes).ok()?;
+        let computed = raw.computed_checksum();
+        if raw.magic != MAGIC || !raw.checksum.has_crc_of(&computed) {
             return None;
         }
-        let version = get_u16(bytes, 8);
+        let version = raw.version.get();
         if version != FORMAT_VERSION {
             return Some(Err(version));
         }
         let seal = Self {
             kind,
-            cluster_id: ClusterId(get_array(bytes, 16)),
-            ordinal: get_u64(bytes, 32),
-            number: get_u64(bytes, 40),
-            length: get_u64(bytes, 48),
-            key_id: get_u64(bytes, 56),
-            content: get_array(bytes, 64),
-            previous: get_array(bytes, 96),
-            chain: get_array(bytes, 128),
-            mac: get_array(bytes, 160),
+            cluster_id: raw.cluster_id,
+            ordinal: raw.ordinal.get(),
+            number: raw.number.get(),
+            length: raw.length.get(),
+            key_id: raw.key_id.get(),
+            content: raw.content,
+            previous: raw.previous,
+            chain: raw.chain,
+            mac: raw.mac,
         };
-        let fixed = stored == computed
-            && get_u16(bytes, 10) == kind as u16
-            && (get_u32(bytes, 12) == KEYED) == (seal.key_id != 0)
-            && get_u32(bytes, 12) <= KEYED
-            && crate::bytes::all_zero(&bytes[192..240]);
-        fixed.then_some(Ok(seal))
+        // This checks the kind, the flags, the reserved bytes and the whole checksum field.
+        (seal.encode() == bytes).then_some(Ok(seal))
     }
 
     /// Parses a line that [`fmt::Display`] wrote. It contains kind, ordinal, number, chain and mac.

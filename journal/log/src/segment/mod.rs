@@ -7,12 +7,14 @@ mod source;
 pub use prepare::{SegmentPreparer, SegmentSupply, prepare_now};
 pub use source::SegmentSource;
 
-use crate::bytes::{get_array, get_u64, put};
-use crate::header_block::{self, HeaderBlockError};
+use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageBytes, StorageError};
 use crate::writer::SEGMENTS_AHEAD;
-use crate::{ClusterId, JournalId, Lineage, LogPosition};
+use crate::{Checksum, ClusterId, JournalId, Lineage, LogPosition};
+use std::mem::offset_of;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const MAGIC: [u8; 8] = *b"LKSSEGMT";
 const SUFFIX: &str = ".segment";
@@ -84,6 +86,21 @@ pub struct SegmentHeader {
     pub data_length: u64,
 }
 
+/// The stored form of [`SegmentHeader`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawHeader {
+    prefix: Prefix,
+    lineage: Lineage,
+    number: U64,
+    first_position: U64,
+    data_length: U64,
+    _reserved: [u8; 24],
+    checksum: Checksum,
+}
+const _: () = assert!(size_of::<RawHeader>() == 128);
+const _: () = assert!(offset_of!(RawHeader, checksum) == header_block::CHECKSUM);
+
 impl SegmentHeader {
     /// Log position of its first data byte.
     pub fn first_position(&self) -> LogPosition {
@@ -91,14 +108,15 @@ impl SegmentHeader {
     }
 
     pub fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
-        let mut bytes = [0; BLOCK_LENGTH as usize];
-        header_block::start(&mut bytes, MAGIC, self.cluster_id, self.journal_id);
-        put(&mut bytes, 48, &self.lineage.0);
-        put(&mut bytes, 64, &self.number.to_le_bytes());
-        put(&mut bytes, 72, &self.first_position().0.to_le_bytes());
-        put(&mut bytes, 80, &self.data_length.to_le_bytes());
-        header_block::finish(&mut bytes);
-        bytes
+        header_block::encode(&RawHeader {
+            prefix: Prefix::new(MAGIC, self.cluster_id, self.journal_id),
+            lineage: self.lineage,
+            number: self.number.into(),
+            first_position: self.first_position().0.into(),
+            data_length: self.data_length.into(),
+            _reserved: [0; 24],
+            checksum: Checksum::ZERO,
+        })
     }
 
     /// `bytes` begin with the header block. Fewer bytes than a block count as no header.
@@ -106,16 +124,16 @@ impl SegmentHeader {
         let block = bytes
             .get(..BLOCK_LENGTH as usize)
             .ok_or(HeaderBlockError::Empty)?;
-        let (cluster_id, journal_id) = header_block::check(block, MAGIC)?;
+        let raw: &RawHeader = header_block::decode(block, MAGIC)?;
         let header = Self {
-            cluster_id,
-            journal_id,
-            lineage: Lineage(get_array(block, 48)),
-            number: get_u64(block, 64),
-            data_length: get_u64(block, 80),
+            cluster_id: raw.prefix.cluster_id,
+            journal_id: raw.prefix.journal_id,
+            lineage: raw.lineage,
+            number: raw.number.get(),
+            data_length: raw.data_length.get(),
         };
         let first_position = header.number.checked_mul(header.data_length);
-        if first_position == Some(get_u64(block, 72)) {
+        if first_position == Some(raw.first_position.get()) {
             Ok(header)
         } else {
             Err(HeaderBlockError::Malformed)

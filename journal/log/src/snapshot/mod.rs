@@ -11,11 +11,13 @@ pub use file::{SnapshotError, SnapshotFile};
 pub use read_back::read_back;
 pub use writer::SnapshotWriter;
 
-use crate::bytes::{get_array, get_u32, get_u64, put};
-use crate::header_block::{self, HeaderBlockError};
+use crate::header_block::{self, HeaderBlockError, Prefix};
 use crate::position::BLOCK_LENGTH;
 use crate::storage::{Storage, StorageError};
 use crate::{Checksum, ClusterId, JournalId, Lineage, LogPosition, LogTail};
+use std::mem::offset_of;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, FromZeros, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const MAGIC: [u8; 8] = *b"LKSSNAPS";
 const SUFFIX: &str = ".snapshot";
@@ -25,10 +27,6 @@ pub const SNAPSHOT_LOCK_NAME: &str = "snapshot.lock";
 pub const SECTIONS_MAX: usize = 32;
 /// Longest engine version, bytes.
 pub const ENGINE_VERSION_LENGTH_MAX: usize = 32;
-const SECTION_TABLE: usize = 256;
-const SECTION_ENTRY: usize = 48;
-
-const _: () = assert!(SECTION_TABLE + SECTIONS_MAX * SECTION_ENTRY <= BLOCK_LENGTH as usize);
 
 /// Name of the snapshot after batch `index`.
 pub fn snapshot_name(index: u64) -> String {
@@ -103,43 +101,79 @@ pub struct SnapshotHeader {
     pub sections: Vec<SnapshotSection>,
 }
 
+/// The stored form of [`SnapshotHeader`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawHeader {
+    prefix: Prefix,
+    lineage: Lineage,
+    index: U64,
+    term: U64,
+    next_sequence: U64,
+    timestamp: U64,
+    position: U64,
+    section_count: U32,
+    image_version: U32,
+    checksum: Checksum,
+    batch_checksum: Checksum,
+    digest: U64,
+    feature_set_version: U64,
+    state_hash: [u8; 32],
+    engine_version: [u8; ENGINE_VERSION_LENGTH_MAX],
+    file_length: U64,
+    stream_index: U64,
+    _reserved: [u8; 16],
+    sections: [RawSection; SECTIONS_MAX],
+}
+const _: () = assert!(size_of::<RawHeader>() == 1792);
+const _: () = assert!(offset_of!(RawHeader, checksum) == header_block::CHECKSUM);
+const _: () = assert!(offset_of!(RawHeader, sections) == 256);
+
+/// The stored form of [`SnapshotSection`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawSection {
+    tag: U32,
+    _reserved: [u8; 4],
+    offset: U64,
+    length: U64,
+    checksum: Checksum,
+    _reserved_end: [u8; 8],
+}
+const _: () = assert!(size_of::<RawSection>() == 48);
+
 impl SnapshotHeader {
     pub fn encode(&self) -> [u8; BLOCK_LENGTH as usize] {
         let (facts, tail) = (&self.facts, &self.facts.tail);
-        let mut bytes = [0; BLOCK_LENGTH as usize];
-        // There is no journal id, because a snapshot belongs to the log, not to one copy of it.
-        header_block::start(&mut bytes, MAGIC, facts.cluster_id, JournalId::ZERO);
-        put(&mut bytes, 48, &facts.lineage.0);
-        let longs = [
-            (64, tail.index),
-            (72, tail.term),
-            (80, tail.next_sequence),
-            (88, tail.timestamp),
-            (96, tail.position.0),
-            (144, facts.digest),
-            (152, facts.feature_set_version),
-            (224, self.file_length),
-            (232, facts.stream_index),
-        ];
-        for (offset, value) in longs {
-            put(&mut bytes, offset, &value.to_le_bytes());
-        }
-        put(&mut bytes, 104, &(self.sections.len() as u32).to_le_bytes());
-        put(&mut bytes, 108, &facts.image_version.to_le_bytes());
-        put(&mut bytes, 128, &tail.header_checksum.0);
-        put(&mut bytes, 160, &facts.state_hash);
+        let mut raw = RawHeader {
+            // There is no journal id, because a snapshot belongs to the log, not to one copy of it.
+            prefix: Prefix::new(MAGIC, facts.cluster_id, JournalId::ZERO),
+            lineage: facts.lineage,
+            index: tail.index.into(),
+            term: tail.term.into(),
+            next_sequence: tail.next_sequence.into(),
+            timestamp: tail.timestamp.into(),
+            position: tail.position.0.into(),
+            section_count: (self.sections.len() as u32).into(),
+            image_version: facts.image_version.into(),
+            batch_checksum: tail.header_checksum,
+            digest: facts.digest.into(),
+            feature_set_version: facts.feature_set_version.into(),
+            state_hash: facts.state_hash,
+            file_length: self.file_length.into(),
+            stream_index: facts.stream_index.into(),
+            ..RawHeader::new_zeroed()
+        };
         let version = facts.engine_version.as_bytes();
         let length = version.len().min(ENGINE_VERSION_LENGTH_MAX);
-        put(&mut bytes, 192, &version[..length]);
-        for (at, section) in self.sections.iter().enumerate() {
-            let entry = SECTION_TABLE + at * SECTION_ENTRY;
-            put(&mut bytes, entry, &section.tag.to_le_bytes());
-            put(&mut bytes, entry + 8, &section.offset.to_le_bytes());
-            put(&mut bytes, entry + 16, &section.length.to_le_bytes());
-            put(&mut bytes, entry + 24, &section.checksum.0);
+        raw.engine_version[..length].copy_from_slice(&version[..length]);
+        for (entry, section) in raw.sections.iter_mut().zip(&self.sections) {
+            entry.tag = section.tag.into();
+            entry.offset = section.offset.into();
+            entry.length = section.length.into();
+            entry.checksum = section.checksum;
         }
-        header_block::finish(&mut bytes);
-        bytes
+        header_block::encode(&raw)
     }
 
     /// `bytes` begin with the header block. Fewer bytes than a block count as no header.
@@ -147,30 +181,29 @@ impl SnapshotHeader {
         let block = bytes
             .get(..BLOCK_LENGTH as usize)
             .ok_or(HeaderBlockError::Empty)?;
-        let (cluster_id, _) = header_block::check(block, MAGIC)?;
-        let version: [u8; ENGINE_VERSION_LENGTH_MAX] = get_array(block, 192);
-        let version = String::from_utf8_lossy(&version);
+        let raw: &RawHeader = header_block::decode(block, MAGIC)?;
+        let version = String::from_utf8_lossy(&raw.engine_version);
         let header = Self {
             facts: SnapshotFacts {
-                cluster_id,
-                lineage: Lineage(get_array(block, 48)),
+                cluster_id: raw.prefix.cluster_id,
+                lineage: raw.lineage,
                 tail: LogTail {
-                    position: LogPosition(get_u64(block, 96)),
-                    index: get_u64(block, 64),
-                    term: get_u64(block, 72),
-                    next_sequence: get_u64(block, 80),
-                    timestamp: get_u64(block, 88),
-                    header_checksum: Checksum(get_array(block, 128)),
+                    position: LogPosition(raw.position.get()),
+                    index: raw.index.get(),
+                    term: raw.term.get(),
+                    next_sequence: raw.next_sequence.get(),
+                    timestamp: raw.timestamp.get(),
+                    header_checksum: raw.batch_checksum,
                 },
-                digest: get_u64(block, 144),
-                feature_set_version: get_u64(block, 152),
-                image_version: get_u32(block, 108),
-                state_hash: get_array(block, 160),
+                digest: raw.digest.get(),
+                feature_set_version: raw.feature_set_version.get(),
+                image_version: raw.image_version.get(),
+                state_hash: raw.state_hash,
                 engine_version: version.trim_end_matches('\0').to_owned(),
-                stream_index: get_u64(block, 232),
+                stream_index: raw.stream_index.get(),
             },
-            file_length: get_u64(block, 224),
-            sections: sections(block)?,
+            file_length: raw.file_length.get(),
+            sections: sections(raw)?,
         };
         if header.is_consistent() {
             Ok(header)
@@ -199,21 +232,18 @@ impl SnapshotHeader {
     }
 }
 
-fn sections(block: &[u8]) -> Result<Vec<SnapshotSection>, HeaderBlockError> {
-    let count = get_u32(block, 104) as usize;
+fn sections(raw: &RawHeader) -> Result<Vec<SnapshotSection>, HeaderBlockError> {
+    let count = raw.section_count.get() as usize;
     if !(1..=SECTIONS_MAX).contains(&count) {
         return Err(HeaderBlockError::Malformed);
     }
-    let entry = |at: usize| {
-        let entry = SECTION_TABLE + at * SECTION_ENTRY;
-        SnapshotSection {
-            tag: get_u32(block, entry),
-            offset: get_u64(block, entry + 8),
-            length: get_u64(block, entry + 16),
-            checksum: Checksum(get_array(block, entry + 24)),
-        }
+    let section = |entry: &RawSection| SnapshotSection {
+        tag: entry.tag.get(),
+        offset: entry.offset.get(),
+        length: entry.length.get(),
+        checksum: entry.checksum,
     };
-    Ok((0..count).map(entry).collect())
+    Ok(raw.sections[..count].iter().map(section).collect())
 }
 
 #[cfg(test)]

@@ -207,7 +207,7 @@ fn a_newer_format_says_so() {
         }],
     }
     .encode();
-    put(&mut header, 8, &7u16.to_le_bytes());
+    header[8..10].copy_from_slice(&7u16.to_le_bytes());
     header_block::finish(header_without_checksum(&mut header));
     let error = SnapshotHeader::decode(&header).unwrap_err();
     assert!(matches!(
@@ -217,6 +217,6 @@ fn a_newer_format_says_so() {
 }
 
 fn header_without_checksum(header: &mut [u8; 4096]) -> &mut [u8; 4096] {
-    put(header, 112, &[0; 16]);
+    header[112..128].fill(0);
     header
 }

@@ -1,11 +1,12 @@
 //! An identity that distinguishes a file from all of its copies.
 
-use crate::bytes::{get_u64, put};
 use std::fs::Metadata;
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::UNIX_EPOCH;
+use zerocopy::little_endian::U64;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 /// Device, inode and time of creation. They stay the same when the file is written, renamed or moved within its file
 /// system. A copy from `cp -a`, `rsync` or a backup has another inode or time. A snapshot of the file system or volume has only
@@ -43,18 +44,32 @@ impl FileId {
         let created = self.created == other.created || self.created == 0 || other.created == 0;
         self.inode == other.inode && created
     }
+}
 
-    pub(crate) fn encode(&self, bytes: &mut [u8], at: usize) {
-        put(bytes, at, &self.device.to_le_bytes());
-        put(bytes, at + 8, &self.inode.to_le_bytes());
-        put(bytes, at + 16, &self.created.to_le_bytes());
+/// The stored form of [`FileId`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+pub(crate) struct RawFileId {
+    device: U64,
+    inode: U64,
+    created: U64,
+}
+const _: () = assert!(size_of::<RawFileId>() == 24);
+
+impl RawFileId {
+    pub(crate) fn new(id: FileId) -> Self {
+        Self {
+            device: id.device.into(),
+            inode: id.inode.into(),
+            created: id.created.into(),
+        }
     }
 
-    pub(crate) fn decode(bytes: &[u8], at: usize) -> Self {
-        Self {
-            device: get_u64(bytes, at),
-            inode: get_u64(bytes, at + 8),
-            created: get_u64(bytes, at + 16),
+    pub(crate) fn get(&self) -> FileId {
+        FileId {
+            device: self.device.get(),
+            inode: self.inode.get(),
+            created: self.created.get(),
         }
     }
 }
@@ -75,8 +90,6 @@ mod tests {
         std::fs::write(path("renamed"), "other text").unwrap();
         let renamed = FileId::of_path(&path("renamed")).unwrap();
         assert!(original.is_same(&renamed));
-        let mut bytes = [0; 30];
-        original.encode(&mut bytes, 4);
-        assert!(original.is_same(&FileId::decode(&bytes, 4)));
+        assert_eq!(RawFileId::new(original).get(), original);
     }
 }

@@ -31,6 +31,7 @@ pub use direct::{DirectFile, DirectLane, DirectStorage};
 pub use error::StorageError;
 pub use faulty::{Fault, FaultChance, FaultHit, FaultPlan, FaultyFile, FaultyLane, FaultyStorage};
 pub use file_id::FileId;
+pub(crate) use file_id::RawFileId;
 pub use lane::{BlockingLane, Completion, LogBytes, WriteLane};
 pub use memory::{MemoryFile, MemoryStorage, SyncedFile};
 pub use room::{DiskRoom, RoomGauge};

@@ -9,14 +9,28 @@ use super::{
     cut_to_mark, index_name, remove_checksums, stored_length, stream_name, whole_packets,
 };
 use crate::BootId;
-use crate::bytes::{get_array, get_u32};
 use crate::header_block::FORMAT_VERSION;
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
+use std::mem::offset_of;
+use zerocopy::little_endian::U32;
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const NAME: &str = "ended";
 const PREPARING: &str = "ended.preparing";
 const MAGIC: &[u8; 8] = b"LKSENDED";
 const HEAD_LENGTH: usize = 32;
+
+/// The start of the file. The stream marks follow. `crc` covers everything after it.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawHead {
+    magic: [u8; 8],
+    version: U32,
+    crc: U32,
+    boot_id: BootId,
+}
+const _: () = assert!(size_of::<RawHead>() == HEAD_LENGTH);
+
 /// The longest possible file, with all sessions.
 const LENGTH_MAX: u64 = 128 << 10;
 
@@ -92,14 +106,14 @@ impl DayEnd {
     }
 
     fn decode(bytes: &[u8]) -> Option<Self> {
-        let (head, marks) = bytes.split_at_checked(HEAD_LENGTH)?;
-        let right = &head[..8] == MAGIC
-            && get_u32(head, 8) == u32::from(FORMAT_VERSION)
-            && get_u32(head, 12) == crc32c::crc32c(&bytes[16..]);
+        let (head, marks) = RawHead::ref_from_prefix(bytes).ok()?;
+        let right = head.magic == *MAGIC
+            && head.version.get() == u32::from(FORMAT_VERSION)
+            && head.crc.get() == crc32c::crc32c(&bytes[offset_of!(RawHead, boot_id)..]);
         if !right {
             return None;
         }
-        let boot_id = BootId(get_array(head, 16));
+        let boot_id = head.boot_id;
         Some(Self {
             boot_id: (boot_id != BootId::default()).then_some(boot_id),
             marks: StreamMarks::decode(marks)?,
@@ -108,13 +122,14 @@ impl DayEnd {
 
     /// Writes the file into the day's folder. It appears there only when it is complete.
     pub fn write<S: Storage>(&self, folder: &S) -> Result<(), StorageError> {
-        let mut bytes = vec![0; HEAD_LENGTH];
-        bytes[16..].copy_from_slice(&self.boot_id.unwrap_or_default().0);
-        bytes.extend(self.marks.encode());
-        let crc = crc32c::crc32c(&bytes[16..]);
-        bytes[..8].copy_from_slice(MAGIC);
-        bytes[8..12].copy_from_slice(&u32::from(FORMAT_VERSION).to_le_bytes());
-        bytes[12..16].copy_from_slice(&crc.to_le_bytes());
+        let (boot_id, marks) = (self.boot_id.unwrap_or_default(), self.marks.encode());
+        let head = RawHead {
+            magic: *MAGIC,
+            version: u32::from(FORMAT_VERSION).into(),
+            crc: crc32c::crc32c_append(crc32c::crc32c(&boot_id.0), &marks).into(),
+            boot_id,
+        };
+        let bytes = [head.as_bytes(), &marks].concat();
         remove_file(folder, PREPARING)?;
         let file = folder.create(PREPARING, WriteMode::Buffered)?;
         file.write_at(0, &bytes)?;

@@ -4,13 +4,34 @@
 
 use super::writer::{create_files, repair};
 use super::{CHECKSUM_LENGTH, STREAM_SESSIONS_MAX, StreamError, StreamScan, Written, stream_name};
-use crate::bytes::{get_u32, get_u64};
 use crate::storage::{Storage, StorageError, StorageFile, WriteMode};
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, KnownLayout, Unaligned};
 
 const HEAD_LENGTH: usize = 16;
 const ENTRY_LENGTH: usize = 24;
 /// Bytes read at a time when a file is checked.
 const READ_LENGTH: usize = 1 << 20;
+
+/// The start of the stored form of [`StreamMarks`]. One [`RawMark`] for each session follows.
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawHead {
+    session_name: [u8; 10],
+    reserved: [u8; 6],
+}
+const _: () = assert!(size_of::<RawHead>() == HEAD_LENGTH);
+
+/// The stored form of [`StreamMark`].
+#[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
+#[repr(C)]
+struct RawMark {
+    session: U32,
+    crc: U32,
+    packets: U64,
+    bytes: U64,
+}
+const _: () = assert!(size_of::<RawMark>() == ENTRY_LENGTH);
 
 /// How much a session was sent since the day opened.
 #[derive(Clone, Copy, PartialEq, Eq, Default, Debug)]
@@ -85,33 +106,39 @@ impl StreamMarks {
 
     /// Encodes the section.
     pub fn encode(&self) -> Vec<u8> {
-        let mut bytes = vec![0; HEAD_LENGTH];
-        bytes[..10].copy_from_slice(&self.session_name);
+        let head = RawHead {
+            session_name: self.session_name,
+            reserved: [0; 6],
+        };
+        let mut bytes = head.as_bytes().to_vec();
         for (session, mark) in self.iter() {
-            bytes.extend(session.to_le_bytes());
-            bytes.extend(mark.crc.to_le_bytes());
-            bytes.extend(mark.packets.to_le_bytes());
-            bytes.extend(mark.bytes.to_le_bytes());
+            let entry = RawMark {
+                session: session.into(),
+                crc: mark.crc.into(),
+                packets: mark.packets.into(),
+                bytes: mark.bytes.into(),
+            };
+            bytes.extend_from_slice(entry.as_bytes());
         }
         bytes
     }
 
     /// `None` if the bytes are not such a section.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
-        let (head, entries) = bytes.split_at_checked(HEAD_LENGTH)?;
-        let entries = entries.chunks_exact(ENTRY_LENGTH);
-        if !entries.remainder().is_empty() || head[10..] != [0; HEAD_LENGTH - 10] {
+        let (head, entries) = RawHead::ref_from_prefix(bytes).ok()?;
+        let entries = <[RawMark]>::ref_from_bytes(entries).ok()?;
+        if head.reserved != [0; 6] {
             return None;
         }
         let mut marks = Self::default();
-        marks.session_name.copy_from_slice(&head[..10]);
+        marks.begin_day(&head.session_name);
         let mut least = 0;
         for entry in entries {
-            let session = get_u32(entry, 0);
+            let session = entry.session.get();
             let mark = StreamMark {
-                crc: get_u32(entry, 4),
-                packets: get_u64(entry, 8),
-                bytes: get_u64(entry, 16),
+                crc: entry.crc.get(),
+                packets: entry.packets.get(),
+                bytes: entry.bytes.get(),
             };
             if session < least || mark.packets == 0 || mark.bytes < 3 * mark.packets {
                 return None;

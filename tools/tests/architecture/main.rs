@@ -353,6 +353,34 @@ fn no_crate_is_built_differently_for_the_simulator() {
     assert!(read > 300, "only {read} files were read");
 }
 
+/// The modules, other than tests, that have unsafe code. Look for a safe call in `rustix` before you add one (decision 0066).
+const UNSAFE_MODULES: &[&str] = &[
+    "bench/src/measure/ticks.rs",
+    "engine/prefetch/src/lib.rs",
+    "engine/runtime/src/counters.rs",
+    "engine/runtime/src/mlock.rs",
+    "engine/runtime/src/poll.rs",
+    "engine/runtime/src/quick_close.rs",
+    "engine/runtime/src/ring.rs",
+    "engine/runtime/src/signals.rs",
+    "journal/log/src/log_buffer/mapping.rs",
+    "journal/log/src/os.rs",
+    "journal/log/src/storage/bytes.rs",
+    "journal/log/src/storage/lane.rs",
+    "journal/log/src/storage/uring.rs",
+    "net/io/src/pool.rs",
+    "net/io/src/sockopt.rs",
+    "net/io/src/uring/mod.rs",
+    "net/io/src/uring/ring.rs",
+    "net/xdp/src/bpf.rs",
+    "net/xdp/src/nic.rs",
+    "net/xdp/src/queue.rs",
+    "net/xdp/src/watcher.rs",
+    "net/xdp/src/wire.rs",
+    "tools/src/allocation/mod.rs",
+    "tools/testkit/alloc/src/lib.rs",
+];
+
 /// The workspace's lints deny unsafe code and unsafe blocks without a `SAFETY` comment. A module that needs unsafe code
 /// allows it in its own header, and does not inherit the permission from a parent.
 #[test]
@@ -363,7 +391,7 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
     assert_eq!(undocumented.as_str(), Some("deny"));
     // Assembled at run time, so that this file does not match.
     let forms = ["{", "impl", "fn", "extern", "trait"].map(|form| format!("unsafe {form}"));
-    let mut files = 0;
+    let mut modules = std::collections::BTreeSet::new();
     for (folder, ..) in members() {
         let manifest = manifest(folder);
         let inherits = manifest.get("lints").and_then(|it| it.get("workspace"));
@@ -373,7 +401,9 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
             if !code.any(|line| forms.iter().any(|form| line.contains(form))) {
                 continue;
             }
-            files += 1;
+            if !is_test(&path) {
+                modules.insert(path.display().to_string());
+            }
             // Tests may allow unsafe code in place, for example for a counting allocator.
             let named = text.lines().any(|line| line == "#![allow(unsafe_code)]")
                 || is_test(&path) && text.contains("#[allow(unsafe_code");
@@ -384,7 +414,7 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
             );
         }
     }
-    assert!(files > 10, "only {files} files with unsafe code were found");
+    assert_eq!(Vec::from_iter(modules), UNSAFE_MODULES);
 }
 
 /// The binary is static: it has no interpreter (PT_INTERP) and needs no libraries (DT_NEEDED).

@@ -22,6 +22,7 @@ use lockstep_pipeline::consensus_agent::ConsensusParts;
 use lockstep_pipeline::digests::DigestTrail;
 use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
 use lockstep_pipeline::logins::SharedLogins;
+use lockstep_raft::Restriction;
 use lockstep_raft::{
     HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, TailBatch, Term,
 };
@@ -232,11 +233,10 @@ pub fn build<S: Storage, N: Network + 'static>(
 /// The evidence stays in the hard state until consensus replaces it by the result, in one write.
 fn resolve_loss<S: Storage>(member: &mut MemberLog<S>, log_term: u64, is_only_copy: bool) -> u64 {
     let stored = member.hard_state.state();
-    let term = stored.term.max(log_term);
-    let is_repaired = stored.loss_term == LOSS_TERM_NEXT;
-    if is_only_copy && (is_repaired || term != 0 && member.owed_index == OWED_UNKNOWN) {
-        term + 1
-    } else if is_repaired {
+    let has_lost_data = member.owed_index == OWED_UNKNOWN;
+    if is_only_copy && stored.needs_new_loss_term(log_term, has_lost_data) {
+        stored.next_loss_term(log_term)
+    } else if stored.loss_term == LOSS_TERM_NEXT {
         member.owed_index = OWED_UNKNOWN;
         0
     } else {
@@ -400,6 +400,13 @@ fn log_state<S: Storage>(
         OWED_UNKNOWN => true,
         _ => membership.voters.len() == 1,
     };
+    let restriction = if is_alone {
+        None
+    } else if has_lost_data {
+        Some(Restriction::DataLoss)
+    } else {
+        (member.has_truncated_tail || member.owed_index != 0).then_some(Restriction::TruncatedTail)
+    };
     let terms = member.terms.iter();
     let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
     Ok(LogState {
@@ -414,8 +421,7 @@ fn log_state<S: Storage>(
         committed_membership,
         tail,
         stored_position: ends.tail.position.0,
-        may_have_forgotten: has_lost_data && !is_alone,
-        has_truncated_tail: (member.has_truncated_tail || member.owed_index != 0) && !is_alone,
+        restriction,
     })
 }
 

@@ -70,11 +70,8 @@ pub struct LogState {
     pub tail: Vec<TailBatch>,
     /// All bytes before this position are on stable storage.
     pub stored_position: u64,
-    /// Whether this node may have confirmed batches that it no longer has: its log buffer was lost while the policy was
-    /// [`AcknowledgePolicy::Replicated`]. See [`Restriction::DataLoss`].
-    pub may_have_forgotten: bool,
-    /// Whether recovery has truncated the log since this node last caught up. See [`Restriction::TruncatedTail`].
-    pub has_truncated_tail: bool,
+    /// Why this node may lack batches that it acknowledged. If there are several reasons, this is the most severe one.
+    pub restriction: Option<Restriction>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -197,8 +194,6 @@ impl Member {
     ) -> Self {
         let raft = elections::new_raft(&config, hard_state, log);
         let start = seed.max(1);
-        let data_loss = log.may_have_forgotten.then_some(Restriction::DataLoss);
-        let truncated = log.has_truncated_tail.then_some(Restriction::TruncatedTail);
         let mut member = Self {
             known: (raft.state, raft.term),
             raft,
@@ -229,7 +224,7 @@ impl Member {
             drop_asked: false,
             reply_due: false,
             reply_stale: false,
-            recovery: data_loss.or(truncated).map(Recovery::new),
+            recovery: log.restriction.map(Recovery::new),
             peers: Vec::new(),
             send_due: false,
             awaits_commit: false,

@@ -41,8 +41,7 @@ impl Trio {
             committed_membership: LogIndex(0),
             tail: Vec::new(),
             stored_position: 0,
-            may_have_forgotten: false,
-            has_truncated_tail: false,
+            restriction: None,
         };
         let member = |at| {
             let config = Config {

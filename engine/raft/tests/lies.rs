@@ -6,7 +6,7 @@ use lockstep_raft::message::{
 };
 use lockstep_raft::{
     AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Member,
-    Membership, Message, NodeId, Term,
+    Membership, Message, NodeId, Restriction, Term,
 };
 
 const MS: u64 = 1_000_000;
@@ -161,8 +161,8 @@ fn listen(seed: u64) -> usize {
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 0,
-        may_have_forgotten: random.is(5),
-        has_truncated_tail: seed.is_multiple_of(7),
+        restriction: (random.is(5).then_some(Restriction::DataLoss))
+            .or(seed.is_multiple_of(7).then_some(Restriction::TruncatedTail)),
     };
     let config = Config {
         node: NodeId(1),

@@ -6,7 +6,7 @@ pub use left::{TakeError, own_log_buffer, take_log_buffer};
 
 use crate::folder::{
     AcknowledgementPolicy, FolderError, HARD_STATE_NAME, HardState, HardStateError, HardStateFile,
-    HardStateLoad, JournalFolder, JournalMeta, LOSS_TERM_NEXT, OWED_UNKNOWN, OpenOptions,
+    HardStateLoad, JournalFolder, JournalMeta, OWED_UNKNOWN, OpenOptions,
 };
 use crate::log_buffer::{DEFAULT_FOLDER, Owner, PreviousLogBuffer};
 use crate::reader::{JournalReader, ReadOptions};
@@ -291,7 +291,7 @@ impl<S: Storage> Journal<S> {
     /// Stores that acknowledged batches may be lost, so that the next term starts a new timeline. Call it before [`Self::begin_term`].
     pub fn note_data_loss(&mut self) -> Result<(), StorageError> {
         let state = *self.hard_state.state();
-        let loss_term = state.term.max(self.recovery.tail.term) + 1;
+        let loss_term = state.next_loss_term(self.recovery.tail.term);
         self.hard_state.store(&HardState { loss_term, ..state })
     }
 
@@ -378,11 +378,11 @@ fn recover_and_apply<S: Storage>(
     // A node of a cluster decides on a new timeline later, when it knows its membership: its peers may have what it has lost.
     let mut loss_term = recovery.hard_state.loss_term;
     if options.decides == Decides::Alone {
-        let term = recovery.hard_state.term.max(recovery.tail.term);
+        let (stored, log_term) = (recovery.hard_state, recovery.tail.term);
         // An earlier start in a cluster may have left the loss to peers.
         let is_owed = recovery.owed_index == OWED_UNKNOWN;
-        if term != 0 && (has_lost_memory || is_copy || is_owed) || loss_term == LOSS_TERM_NEXT {
-            (loss_term, recovery.owed_index) = (term + 1, 0);
+        if stored.needs_new_loss_term(log_term, has_lost_memory || is_copy || is_owed) {
+            (loss_term, recovery.owed_index) = (stored.next_loss_term(log_term), 0);
         }
     }
     let has_features = |batch: BatchHeader| batch.feature_set_version != 0;

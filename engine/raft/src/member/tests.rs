@@ -29,8 +29,7 @@ fn member(voters: u64, policy: AcknowledgePolicy, may_have_forgotten: bool) -> M
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 5 * 64,
-        may_have_forgotten,
-        has_truncated_tail: false,
+        restriction: may_have_forgotten.then_some(Restriction::DataLoss),
     };
     let config = Config {
         node: NodeId(1),

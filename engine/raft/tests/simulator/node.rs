@@ -1,5 +1,6 @@
 //! A simulated node: a log buffer, a disk and a sequencer around one [`Member`]. The content of a batch is a number.
 
+use lockstep_raft::Restriction;
 use lockstep_raft::{
     Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Member, Membership, NodeId, TailBatch,
     Term,
@@ -120,8 +121,9 @@ impl Disk {
                 })
                 .collect(),
             stored_position: self.synced.max(committed) * BATCH_BYTES,
-            may_have_forgotten: self.may_have_forgotten,
-            has_truncated_tail: self.has_truncated_tail,
+            restriction: (self.may_have_forgotten.then_some(Restriction::DataLoss)).or(self
+                .has_truncated_tail
+                .then_some(Restriction::TruncatedTail)),
         }
     }
 }

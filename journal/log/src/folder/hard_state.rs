@@ -76,6 +76,17 @@ impl HardState {
         nodes.iter().flatten().filter(|node| **node != 0).count() <= 1
     }
 
+    /// The `loss_term` for a loss that is detected now: the highest known term plus one. `log_term`: the term of the log's last batch.
+    pub fn next_loss_term(&self, log_term: u64) -> u64 {
+        self.term.max(log_term) + 1
+    }
+
+    /// Whether the only copy of a log must continue with [`Self::next_loss_term`]: a tool has cut or restored it, or it may have lost
+    /// data. Before the first term nothing was acknowledged, so nothing can be lost.
+    pub fn needs_new_loss_term(&self, log_term: u64, has_lost_data: bool) -> bool {
+        self.loss_term == LOSS_TERM_NEXT || has_lost_data && self.term.max(log_term) != 0
+    }
+
     /// The `loss_term` after a tool has cut or restored the log. A replica gets the lost batches back from its cluster.
     pub(crate) fn loss_term_after_repair(&self) -> u64 {
         if self.is_only_copy() {

@@ -3,15 +3,17 @@
 use crate::harness::Ends;
 use anyhow::{Result, anyhow, bail};
 use lockstep_api::config::{Config, JOURNAL_FOLDER};
-use lockstep_cluster::{ClusterTime, LinkCounters, OperatorRequests, reports};
+use lockstep_cluster::protocol::capabilities;
+use lockstep_cluster::startup::{LogEnds, WithOthers};
+use lockstep_cluster::{ClusterTime, LinkCounters, OperatorRequests};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::folder::{FormatOptions, format};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
-use lockstep_node::member::{self, LogEnds, WithOthers};
 use lockstep_node::path::{LogShare, OrderPath};
 use lockstep_node::pipeline::Parts;
+use lockstep_node::replica;
 use lockstep_order_entry::Network;
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::logins::SharedLogins;
@@ -87,7 +89,7 @@ impl<S: Storage> Node<S> {
         let key = SealKey::new(KEY);
         let key = key.map_err(|e| Fatal::new(ExitCode::Configuration, e.to_string()))?;
         let mut options = FormatOptions::new_cluster(0)?;
-        (options.cluster_id, options.lineage) = member::ids(&key);
+        (options.cluster_id, options.lineage) = lockstep_cluster::startup::ids(&key);
         options.segment_data_length = config.journal.segment_bytes;
         format(&data.create_folder(JOURNAL_FOLDER)?, &options)?;
         let mut parts = Parts {
@@ -116,11 +118,11 @@ impl<S: Storage> Node<S> {
             digests,
             time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),
             logins: Arc::new(SharedLogins::new(0)),
-            report: reports::of_this_program(config.cluster.node, &*platform),
+            report: capabilities::of_this_program(config.cluster.node, &*platform),
             operator: Waker::new()?,
             counters: LinkCounters::new(&counters),
         };
-        let built = member::build(
+        let built = replica::build(
             config,
             path.consensus,
             log,

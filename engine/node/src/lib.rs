@@ -3,11 +3,10 @@
 
 pub mod by_hand;
 pub mod descriptors;
-pub mod filling;
 pub mod host;
-pub mod member;
 pub mod path;
 pub mod pipeline;
+pub mod replica;
 pub mod stage;
 
 use crate::host::run_thread;
@@ -81,8 +80,8 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
         .map_err(|e| Fatal::new(journal::storage_code(&e), e.to_string()))?;
     let mut options = FormatOptions::new_cluster(system_time_ns())
         .map_err(|e| Fatal::new(ExitCode::Io, format!("random ids: {e}")))?;
-    if let Some(key) = member::read_key(config)? {
-        (options.cluster_id, options.lineage) = member::ids(&key);
+    if let Some(key) = lockstep_cluster::startup::read_key(config)? {
+        (options.cluster_id, options.lineage) = lockstep_cluster::startup::ids(&key);
     }
     options.segment_data_length = config.journal.segment_bytes;
     if let Some(like) = like {
@@ -195,13 +194,13 @@ impl Node {
             report,
             accept_clock: options.accept_clock,
             uses_one_thread: false,
-            cluster_key: member::read_key(config)?,
+            cluster_key: lockstep_cluster::startup::read_key(config)?,
         };
         let data = DirectStorage::at(&config.data.directory);
         if let Some(key) = &parts.cluster_key {
-            filling::fill(config, &data, key, &platform, report)?;
+            lockstep_cluster::state_sync::fill(config, &data, key, &platform, report)?;
         }
-        filling::refuse_part(&data)?;
+        lockstep_cluster::state_sync::refuse_part(&data)?;
         let mut recovered = parts.recover(config, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
         let are_helpers_apart = keep_helpers_off_pinned_cores(config);

@@ -9,13 +9,15 @@ mod venue;
 
 pub use parts::{HelperParts, Parts};
 
-use crate::member::{self, LogEnds, WithOthers};
 use crate::path::OrderPath;
+use crate::replica;
 use crate::stage::MakeAgent;
 use builder::{Builder, ControlEnds, OrderEntryEnds};
 use lockstep_api::config::{AgentName, Config, Idle};
+use lockstep_cluster::ClusterTime;
 use lockstep_cluster::LinkCounters;
-use lockstep_cluster::{ClusterTime, reports};
+use lockstep_cluster::protocol::capabilities;
+use lockstep_cluster::startup::{LogEnds, WithOthers};
 use lockstep_control::run::{Commands, Skips};
 use lockstep_journal::archive::{ArchiveError, note_archive};
 use lockstep_journal::storage::{DirectStorage, Storage};
@@ -119,13 +121,13 @@ impl<S: Storage> Pipeline<S> {
                     digests,
                     time,
                     logins: venue.logins,
-                    report: reports::of_this_program(config.cluster.node, &*platform),
+                    report: capabilities::of_this_program(config.cluster.node, &*platform),
                     operator: operator_waker.clone(),
                     counters: LinkCounters::new(counters),
                     logged_members,
                 };
                 let peers = parts.for_peers()?;
-                let built = member::build(
+                let built = replica::build(
                     config,
                     path.consensus,
                     member,

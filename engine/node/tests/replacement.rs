@@ -242,7 +242,9 @@ fn a_node_that_ran_alone_becomes_the_first_of_three_without_a_copy() {
     group.trade(&mut clients, trades);
 
     // Somebody removes the section `[cluster]`, because it seems to be the quickest way out of a trouble.
-    let refused = member::refuse_to_run_alone(&group.nodes[0].disk).unwrap_err();
+    let refused =
+        lockstep_cluster::membership::bootstrap::refuse_to_run_alone(&group.nodes[0].disk)
+            .unwrap_err();
     assert!(refused.message.contains("[cluster]"), "{refused}");
 }
 

@@ -6,6 +6,7 @@ use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_FOLDER};
+use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::folder::{
     self, FormatOptions, GroupMembers, HardState, HardStateLoad, read_meta,
 };
@@ -15,7 +16,6 @@ use lockstep_journal::storage::{
 use lockstep_journal::{ClusterId, JournalId, Lineage};
 use lockstep_net::MemoryNetwork;
 use lockstep_node::by_hand::NodeByHand;
-use lockstep_node::member::REJOINED_NAME;
 use lockstep_node::pipeline::{HelperParts, Parts, Pipeline};
 use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::poison::{Poison, mark, write_poison};

@@ -6,10 +6,10 @@
 use super::Reach;
 use crate::output::print;
 use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
-use lockstep_cluster::superseded;
+use lockstep_cluster::fencing::marker;
+use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::storage::DirectStorage;
-use lockstep_node::member::REJOINED_NAME;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fs::{self, File};
 use std::io::Write;
@@ -94,7 +94,7 @@ fn buffer_aside(buffer: &Path, number: u32) -> PathBuf {
 
 /// Refuses to set a journal aside that the group may still need. A node that has heard that the group has gone on needs no question.
 fn refuse_present(journal: &Path, is_sure: bool) -> Result<(), Fatal> {
-    if journal.join(superseded::NAME).exists() {
+    if journal.join(marker::NAME).exists() {
         return Ok(());
     }
     let why = match hard_state(journal)?.group.lineage {

@@ -8,7 +8,7 @@ use jiff::Timestamp;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{ClusterView, Command, MemberView};
 use lockstep_api::config::{Config, JOURNAL_FOLDER};
-use lockstep_cluster::members;
+use lockstep_cluster::protocol::members;
 use lockstep_journal::LogTail;
 use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};

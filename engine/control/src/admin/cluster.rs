@@ -7,7 +7,7 @@ use lockstep_api::admin::protocol::{
     MembershipChange, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
     SwitchView, SyncProgress, TransferLeadership, TransferView,
 };
-use lockstep_cluster::cut_off::{CutOffNode, Knows};
+use lockstep_cluster::fencing::fenced_nodes::{CutOffNode, Knows};
 use lockstep_cluster::{
     Answer, BuildVersion, GroupStatus, Joining, Outlook, Place, Progress, PromotionDemand,
     Question, SwitchProgress, SwitchRequest,

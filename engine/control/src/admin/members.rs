@@ -8,7 +8,8 @@ use super::views;
 use lockstep_api::admin::protocol::{NodeCapabilities, Problem};
 use lockstep_api::config::definition::record;
 use lockstep_api::proposals::OPERATOR;
-use lockstep_cluster::{BuildVersion, members, reports};
+use lockstep_cluster::BuildVersion;
+use lockstep_cluster::protocol::{capabilities, members};
 use lockstep_core::{Feature, MEMBERS_MAX, Member, REGISTRY, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_raft::{Membership, NodeId};
@@ -48,7 +49,7 @@ impl CommandContext {
         if members.is_empty() {
             // It runs alone, and the log need not know its program.
             let node = self.config.cluster.node;
-            let report = reports::of_this_program(node, &*self.platform);
+            let report = capabilities::of_this_program(node, &*self.platform);
             return Ok(vec![member_view(&Member::reporting(report))]);
         }
         Ok(members.iter().map(member_view).collect())
@@ -129,7 +130,7 @@ mod tests {
     fn the_log_gets_only_what_it_lacks() {
         let platform = MachineByHand::new(1, 1, Path::new("none"));
         let group = Membership::of_voters(&[1, 2, 3].map(NodeId)).unwrap();
-        let report = |node| reports::of_this_program(node, &platform);
+        let report = |node| capabilities::of_this_program(node, &platform);
         let nodes = |reports: Vec<ReportMember>| reports.iter().map(|r| r.node).collect::<Vec<_>>();
         let lacks = lacking(&[], &group, [report(2), report(1), report(9)].into_iter());
         assert_eq!(nodes(lacks), [2, 1]);
@@ -146,7 +147,7 @@ mod tests {
     #[test]
     fn the_operator_learns_which_member_to_update() {
         let platform = MachineByHand::new(1, 1, Path::new("none"));
-        let mut member = Member::reporting(reports::of_this_program(3, &platform));
+        let mut member = Member::reporting(capabilities::of_this_program(3, &platform));
         let feature = Feature::of_name("quantity_max").unwrap();
         let said = explained(&member, feature);
         assert!(

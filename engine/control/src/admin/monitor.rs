@@ -50,7 +50,7 @@ impl ClusterMonitor {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_cluster::reports;
+    use lockstep_cluster::protocol::capabilities;
     use lockstep_runtime::platform::{MachineByHand, SharedPlatform};
     use std::path::Path;
     use std::sync::Arc;
@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn a_report_is_written_once_while_it_is_on_its_way() {
         let platform: SharedPlatform = Arc::new(MachineByHand::new(1, 1, Path::new("none")));
-        let report = |node| reports::of_this_program(node, &*platform);
+        let report = |node| capabilities::of_this_program(node, &*platform);
         let other = ReportMember {
             release: [9, 9, 9],
             ..report(3)

@@ -8,8 +8,9 @@ use super::venue::{Control, Sessions};
 use crate::path::LogShare;
 use crate::stage::{MakeAgent, made};
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
+use lockstep_cluster::GroupQueries;
 use lockstep_cluster::OperatorRequests;
-use lockstep_cluster::{GroupQueries, reports};
+use lockstep_cluster::protocol::capabilities;
 use lockstep_control::admin::BypassControl;
 use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
 use lockstep_control::admin::submit::Submitter;
@@ -236,7 +237,7 @@ impl<'a> Builder<'a> {
     pub fn add_control(&mut self, ends: ControlEnds, state: Control) -> Commands {
         let (steps, commands) = (Steps::default(), Commands::default());
         let (status, stop) = (&self.status, &self.stop);
-        let report = || reports::of_this_program(self.config.cluster.node, &*self.platform);
+        let report = || capabilities::of_this_program(self.config.cluster.node, &*self.platform);
         let context = CommandContext {
             config: self.config.clone(),
             queries: EngineQueries::new(ends.queries, steps.clone()).with_waker(ends.engine_waker),

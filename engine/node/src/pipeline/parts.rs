@@ -41,7 +41,7 @@ impl<N: Network> Parts<N> {
         data: &S,
     ) -> Result<Recovered<S>, Fatal> {
         if !config.cluster.is_group() {
-            member::refuse_to_run_alone(data)?;
+            bootstrap::refuse_to_run_alone(data)?;
         }
         let network = &mut self.network;
         let mut reserve = || {

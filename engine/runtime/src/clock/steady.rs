@@ -1,7 +1,7 @@
 //! The wall clock of a node in a cluster: it shows cluster time, whatever the host's clock does.
 //!
 //! Cluster time is kept as an offset from the monotonic clock. While the host's clock is close to it, the host's clock is used, so
-//! that timestamps follow time synchronisation. `pipeline/group/cluster_time.rs` decides where the offset comes from, and is the
+//! that timestamps follow time synchronisation. `lockstep_cluster::ClusterTime` decides where the offset comes from, and is the
 //! only writer.
 
 use super::{DRIFT, LEAP_NS_MAX};

@@ -17,7 +17,7 @@ use lockstep_api::admin::protocol::{
     self, AddNode, ChangeState, ClusterPolicy, Command, Outcome, RemoveNode, ReplaceNode, Reply,
     SetPolicy, TransferLeadership,
 };
-use lockstep_cluster::members;
+use lockstep_cluster::protocol::members;
 use lockstep_journal::folder::GroupMembers;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;

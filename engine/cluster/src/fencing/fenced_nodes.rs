@@ -1,0 +1,295 @@
+//! The nodes that a promotion has cut off, and where they were.
+//!
+//! Nobody else tells them that the group has gone on without them: they know only the addresses of their own members, and all of these may
+//! have been exchanged since. When their power came back, a majority of them would trade again, and the orders of one site would be lost. So
+//! each member keeps this list, and greets the nodes in it (`crate::transport`) until an operator has brought them back or removed them.
+//!
+//! Members tell each other the list when they connect, and each change of it. It only grows: a node in it gets other states in one
+//! direction, so the order of the messages does not matter.
+
+use super::timeline;
+use lockstep_journal::storage::{Storage, StorageError, replace_file};
+use lockstep_raft::{Membership, NodeId};
+use std::fmt::Write;
+use std::net::{Ipv4Addr, SocketAddr};
+
+/// The file in the journal folder.
+pub const NAME: &str = "cut.off";
+/// So many nodes are remembered.
+pub const CUT_OFF_MAX: usize = 32;
+
+const HEADING: &str = "# Nodes that an operator has cut off: number, address, history, state, the last record before it (docs/disaster.md). `lockstep cluster status` shows them.\n";
+
+/// What a node that was cut off knows.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
+pub enum Knows {
+    /// It may still serve clients when it comes back.
+    #[default]
+    Nothing = 0,
+    /// It has heard that the group has gone on. A copy of its folder may not have.
+    Told = 1,
+    /// An operator has brought its machine back under another number, or has removed it.
+    Settled = 2,
+}
+
+impl Knows {
+    const ALL: [(Self, &'static str); 3] = [
+        (Self::Nothing, "waits"),
+        (Self::Told, "told"),
+        (Self::Settled, "settled"),
+    ];
+
+    pub fn of_number(number: u8) -> Option<Self> {
+        Self::ALL.get(usize::from(number)).map(|(knows, _)| *knows)
+    }
+
+    fn name(self) -> &'static str {
+        Self::ALL[self as usize].1
+    }
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct CutOffNode {
+    pub node: NodeId,
+    /// Its address for other nodes. Port 0: not known.
+    pub address: SocketAddr,
+    /// The history that began when it was cut off.
+    pub lineage: u64,
+    /// The last record before that history.
+    pub since: u64,
+    pub knows: Knows,
+}
+
+/// See the module.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct CutOff {
+    nodes: [Option<CutOffNode>; CUT_OFF_MAX],
+}
+
+impl CutOff {
+    /// All others of a group whose node `this` goes on alone after the record `since`. `address`: where a node is.
+    pub fn add_group(
+        &mut self,
+        group: &Membership,
+        this: NodeId,
+        (lineage, since): (u64, u64),
+        address: impl Fn(NodeId) -> Option<SocketAddr>,
+    ) {
+        for node in group.nodes().into_iter().filter(|node| *node != this) {
+            let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
+            self.learn(CutOffNode {
+                node,
+                address: address(node).unwrap_or(unknown),
+                lineage,
+                since,
+                knows: Knows::Nothing,
+            });
+        }
+    }
+
+    pub fn iter(&self) -> impl Iterator<Item = &CutOffNode> {
+        self.nodes.iter().flatten()
+    }
+
+    /// The nodes that have to hear of the present history. The others are from a promotion that was cut off by a crash.
+    pub fn valid(&self, lineage: u64) -> impl Iterator<Item = &CutOffNode> {
+        let generation = timeline::generation;
+        self.iter().filter(move |known| {
+            known.lineage == lineage || generation(known.lineage) < generation(lineage)
+        })
+    }
+
+    /// Forgets what a promotion has left that was cut off by a crash. `lineage`: the present one.
+    pub fn forget_invalid(&mut self, lineage: u64) {
+        let mut valid = Self::default();
+        for (slot, known) in valid.nodes.iter_mut().zip(self.valid(lineage)) {
+            *slot = Some(*known);
+        }
+        *self = valid;
+    }
+
+    /// The last record before the history `lineage`; 0 = not known.
+    pub fn since(&self, lineage: u64) -> u64 {
+        let mut known = self.iter().filter(|known| known.lineage == lineage);
+        known.next().map_or(0, |known| known.since)
+    }
+
+    /// Takes note of what another member knows of a node. Returns whether it was news.
+    pub fn learn(&mut self, told: CutOffNode) -> bool {
+        let mut known = self.nodes.iter_mut().flatten();
+        if let Some(known) = known.find(|known| known.node == told.node) {
+            // A promotion may be repeated after a crash. The later one counts.
+            let order = |known: &CutOffNode| (known.lineage, known.knows);
+            let mut next = match order(&told) > order(known) {
+                true => told,
+                false => *known,
+            };
+            if known.address.port() != 0 {
+                next.address = known.address;
+            } else if told.address.port() != 0 {
+                next.address = told.address;
+            }
+            return std::mem::replace(known, next) != next;
+        }
+        let free = self.nodes.iter().position(Option::is_none);
+        // There is always room for those that know nothing, unless there are too many of them.
+        let settled = || self.place_of(Knows::Settled);
+        let at = free.or_else(settled).or_else(|| self.place_of(Knows::Told));
+        match at {
+            Some(at) if free.is_some() || told.knows == Knows::Nothing => {
+                self.nodes[at] = Some(told);
+                true
+            }
+            _ => false,
+        }
+    }
+
+    fn place_of(&self, knows: Knows) -> Option<usize> {
+        let mut nodes = self.nodes.iter();
+        nodes.position(|known| known.is_some_and(|known| known.knows == knows))
+    }
+
+    /// Takes note of what a node knows now. Returns it if that was news.
+    pub fn note(&mut self, node: NodeId, knows: Knows) -> Option<CutOffNode> {
+        let mut known = self.nodes.iter_mut().flatten();
+        let known = known.find(|known| known.node == node && known.knows < knows)?;
+        known.knows = knows;
+        Some(*known)
+    }
+
+    fn encode(&self) -> String {
+        let mut text = HEADING.to_owned();
+        for known in self.iter() {
+            let CutOffNode {
+                node,
+                address,
+                lineage,
+                since,
+                knows,
+            } = known;
+            let name = knows.name();
+            let _ = writeln!(text, "{node} {address} {lineage:016x} {name} {since}");
+        }
+        text
+    }
+
+    fn line(line: &str) -> Option<CutOffNode> {
+        let mut words = line.split_whitespace();
+        let node = NodeId(words.next()?.parse().ok()?);
+        let address = words.next()?.parse().ok()?;
+        let lineage = u64::from_str_radix(words.next()?, 16).ok()?;
+        let name = words.next()?;
+        let (knows, _) = Knows::ALL.into_iter().find(|(_, known)| *known == name)?;
+        let since = words.next().map_or(Some(0), |word| word.parse().ok())?;
+        Some(CutOffNode {
+            node,
+            address,
+            lineage,
+            since,
+            knows,
+        })
+    }
+
+    /// Reads the file. Another member repeats what a damaged line has said.
+    pub fn read<S: Storage>(journal: &S) -> Result<Self, StorageError> {
+        let bytes = match journal.map(NAME) {
+            Err(StorageError::NotFound { .. }) => return Ok(Self::default()),
+            bytes => bytes?,
+        };
+        let mut all = Self::default();
+        let text = String::from_utf8_lossy(&bytes);
+        for line in text.lines().filter(|line| !line.starts_with('#')) {
+            match Self::line(line) {
+                Some(known) => drop(all.learn(known)),
+                None => tracing::error!(
+                    line,
+                    "{NAME} in the journal folder has a line that cannot be read. If no other member knows the node that it names, nobody \
+                     tells that node that the group has gone on without it (docs/disaster.md)"
+                ),
+            }
+        }
+        Ok(all)
+    }
+
+    pub fn write<S: Storage>(&self, journal: &S) -> Result<(), StorageError> {
+        replace_file(journal, NAME, self.encode().as_bytes())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_journal::storage::MemoryStorage;
+
+    fn cut_off(node: u64, lineage: u64, knows: Knows) -> CutOffNode {
+        CutOffNode {
+            node: NodeId(node),
+            address: SocketAddr::from(([10, 0, 0, node as u8], 9100)),
+            lineage,
+            since: 5,
+            knows,
+        }
+    }
+
+    #[test]
+    fn the_file_has_the_list_and_a_damaged_line_costs_only_itself() {
+        let storage = MemoryStorage::new();
+        assert_eq!(CutOff::read(&storage), Ok(CutOff::default()));
+        let mut all = CutOff::default();
+        let nodes = [
+            cut_off(1, 1 << 60, Knows::Nothing),
+            cut_off(2, 7, Knows::Told),
+            cut_off(3, 7, Knows::Settled),
+        ];
+        for node in nodes {
+            assert!(all.learn(node) && !all.learn(node));
+        }
+        all.write(&storage).unwrap();
+        assert_eq!(CutOff::read(&storage), Ok(all));
+        let text = all.encode().replace(" told", " t0ld");
+        replace_file(&storage, NAME, text.as_bytes()).unwrap();
+        let read = CutOff::read(&storage).unwrap();
+        assert!(read.iter().eq([&nodes[0], &nodes[2]]));
+    }
+
+    /// Whatever comes first, all members have the same list at the end.
+    #[test]
+    fn what_a_node_knows_goes_only_forward() {
+        let news = [
+            cut_off(1, 7, Knows::Nothing),
+            cut_off(1, 7, Knows::Settled),
+            cut_off(1, 7, Knows::Told),
+        ];
+        for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
+            let mut all = CutOff::default();
+            for at in order {
+                all.learn(news[at]);
+            }
+            assert!(all.iter().eq([&news[1]]), "{order:?}");
+        }
+        let mut all = CutOff::default();
+        assert_eq!(all.note(NodeId(1), Knows::Told), None, "it is not known");
+        all.learn(news[0]);
+        assert_eq!(all.note(NodeId(1), Knows::Told), Some(news[2]));
+        assert_eq!(all.note(NodeId(1), Knows::Told), None, "it is no news");
+    }
+
+    /// A list that is full forgets first what needs no work.
+    #[test]
+    fn nodes_that_know_nothing_are_forgotten_last() {
+        let mut all = CutOff::default();
+        for node in 1..=CUT_OFF_MAX as u64 {
+            let knows = match node {
+                5 => Knows::Settled,
+                3 => Knows::Told,
+                _ => Knows::Nothing,
+            };
+            assert!(all.learn(cut_off(node, 7, knows)));
+        }
+        assert!(!all.learn(cut_off(98, 7, Knows::Told)));
+        let has = |all: &CutOff, node| all.iter().any(|known| known.node == NodeId(node));
+        assert!(all.learn(cut_off(99, 7, Knows::Nothing)) && !has(&all, 5));
+        assert!(all.learn(cut_off(100, 7, Knows::Nothing)) && !has(&all, 3));
+        assert!(!all.learn(cut_off(101, 7, Knows::Nothing)));
+    }
+}

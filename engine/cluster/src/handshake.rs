@@ -1,0 +1,643 @@
+//! How two nodes of a group recognise each other: with three messages, after which each knows that the other one has
+//! the group's key. This module owns no connection.
+//!
+//! ```text
+//! the node that connects ──hello──▶ ◀──hello, proof── the node that listens
+//!                        ──proof──▶
+//! ```
+//! Each hello has a new random number and each proof is an HMAC over both, so an old greeting proves nothing. A node that refuses the
+//! other one sends a hello with nothing but the reason. The layout is normative in `docs/cluster-protocol.md`.
+
+use crate::fencing::timeline::History;
+use crate::protocol::capabilities::BuildVersion;
+use crate::protocol::members;
+use lockstep_journal::folder::{Acknowledged, GroupMembers, MemberStart, NodeNumbers};
+use lockstep_journal::seal::SealKey;
+use lockstep_journal::{ClusterId, JournalId};
+use lockstep_raft::{AcknowledgePolicy, NodeId, NodeSet};
+use thiserror::Error;
+
+const MAGIC: [u8; 8] = *b"LKSGROUP";
+/// The newest version of the protocol that this program speaks, and the oldest. Two nodes speak the newest one that both have.
+pub const LINK_VERSION: u8 = 0;
+const LINK_VERSION_OLDEST: u8 = 0;
+pub const HELLO_LENGTH: usize = 216;
+pub const PROOF_LENGTH: usize = 32;
+/// Unit for the length of a log buffer.
+const BLOCK_LENGTH: u64 = 4096;
+
+/// Why a node refuses another one. Its number is sent to the other one.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum GreetingRefused {
+    #[error("it does not speak the protocol between nodes")]
+    NotANode,
+    #[error(
+        "it speaks the versions {oldest} to {newest} of the protocol between nodes, this node {LINK_VERSION_OLDEST} to {LINK_VERSION}"
+    )]
+    Version { newest: u8, oldest: u8 },
+    #[error(
+        "it belongs to another cluster: its journal was not made for this group. If one of the two nodes is new, correct its key, \
+         delete its data folder, which is still empty, and format it again (docs/cluster.md)"
+    )]
+    OtherCluster,
+    #[error(
+        "its segments have {found} bytes and ours {ours}: format all nodes with the same `journal.segment_bytes`"
+    )]
+    SegmentLength { ours: u64, found: u64 },
+    #[error(
+        "it says that it is node {0}, which is no member of this group. If it is new, `lockstep cluster add {0}` on the leader gives it a place"
+    )]
+    NotAMember(NodeId),
+    #[error("it is configured as node {0}, like this one")]
+    SameNumber(NodeId),
+    #[error("it wants to reach node {0}, but this is another node")]
+    OtherNode(NodeId),
+    #[error("it has another group key")]
+    OtherKey,
+    #[error("node {0} is already connected: two nodes have the same number")]
+    Twice(NodeId),
+    #[error(
+        "node {0} comes with another journal than it had: bring it in under a new number (`lockstep cluster replace {0}`)"
+    )]
+    OtherJournal(NodeId),
+    #[error(
+        "it has another `acknowledge.policy`: a new group needs the same one in all files; an existing one keeps its own, whatever \
+         the file says"
+    )]
+    OtherPolicy,
+    #[error(
+        "its group has the nodes {0:?}, and ours has others: a new group needs the same `cluster.members` everywhere; an \
+         existing one keeps its members, whatever the file says"
+    )]
+    OtherMembers(NodeSet),
+    #[error(
+        "an operator has forced a node to go on alone, and since then its group and ours are two: what one of them lacks, `lockstep \
+         cluster loss` lists (docs/disaster.md)"
+    )]
+    OtherLineage,
+    /// Its sender lives on, although an operator has said that it was cut off.
+    #[error(
+        "IT IS ALIVE, and an operator has said that it was cut off: if it serves clients, both sites acknowledge orders. It ends when it \
+         hears of this node; make sure that it does (docs/disaster.md)"
+    )]
+    OlderLineage,
+    /// A member has proven that the group has gone on without this node.
+    #[error(
+        "the group has gone on without this node, because an operator has forced a node to go on alone"
+    )]
+    Superseded(History),
+    #[error("it refused this node: {}; its log says more", reason(*.0))]
+    ByPeer(u8),
+    /// The sender has proven that it belongs to the group. The number is the batch that changed the members last, as it knows.
+    #[error("it refused this node: {}", reason(5))]
+    Dismissed(u64),
+}
+
+impl GreetingRefused {
+    pub fn number(&self) -> u8 {
+        match self {
+            Self::NotANode => 1,
+            Self::Version { .. } => 2,
+            Self::OtherCluster => 3,
+            Self::SegmentLength { .. } => 4,
+            Self::NotAMember(_) => 5,
+            Self::SameNumber(_) => 6,
+            Self::OtherNode(_) => 7,
+            Self::OtherKey => 8,
+            Self::Twice(_) => 9,
+            Self::OtherJournal(_) => 10,
+            Self::OtherPolicy => 11,
+            Self::OtherMembers(_) => 12,
+            Self::OtherLineage => 14,
+            Self::OlderLineage | Self::Superseded(_) => 13,
+            Self::ByPeer(number) => *number,
+            Self::Dismissed(_) => 5,
+        }
+    }
+}
+
+/// What the number of a refusal means to the node that was refused.
+fn reason(number: u8) -> &'static str {
+    match number {
+        2 => "it speaks another version of the protocol between nodes",
+        3 => {
+            "our journal was not made for its group. If this node is new, correct its key, delete its data folder, which is still \
+             empty, and format it again (docs/cluster.md)"
+        }
+        4 => "it has another segment length",
+        5 => {
+            "this node is no member of the group. If it is new, `lockstep cluster add` on the leader gives it a place; if its place was \
+             taken by another one, that is for ever"
+        }
+        6 => "it has the same number as this node",
+        7 => "its address is that of another node",
+        8 => "it has another group key",
+        9 => "a node with our number runs elsewhere; stop this one",
+        11 => "its configuration has another `acknowledge.policy`",
+        12 => "its group has other members than our configuration names",
+        13 | 14 => {
+            "an operator has forced a node to go on alone, and since then its group and ours are two (docs/disaster.md)"
+        }
+        _ => "unknown reason",
+    }
+}
+
+/// What a node says of itself.
+#[derive(Clone, Debug)]
+pub struct Identity {
+    pub node: NodeId,
+    pub cluster_id: ClusterId,
+    pub journal_id: JournalId,
+    pub segment_data_length: u64,
+    /// Of the log buffer, in bytes.
+    pub ring_length: u64,
+    /// Who belongs to the group, as this node knows it.
+    pub group: GroupMembers,
+    /// Which history of the group this node has; `None`: it has never been part of a group.
+    pub lineage: Option<u64>,
+    /// See [`History::digits`].
+    pub digits: u8,
+    /// Of this process.
+    pub start: MemberStart,
+    pub key: SealKey,
+}
+
+/// The first message of each side.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Hello {
+    pub from: NodeId,
+    pub to: NodeId,
+    /// Why the sender refuses the receiver; 0 = it does not.
+    pub refusal: u8,
+    cluster_id: ClusterId,
+    /// Of the sender's copy of the log.
+    pub journal_id: JournalId,
+    segment_data_length: u64,
+    pub version: BuildVersion,
+    random: [u8; 16],
+    policy: u8,
+    /// Length of the sender's log buffer in blocks; 0 = it does not say.
+    ring_blocks: u32,
+    /// The batch that changed the group's members last, and the voters since then.
+    pub group_index: u64,
+    voters: NodeNumbers,
+    pub start: MemberStart,
+    /// The last start of the receiver on which the sender has relied.
+    pub known_start: MemberStart,
+    /// How far the sender has seen the receiver acknowledge the log.
+    pub acknowledged: Acknowledged,
+    lineage: Option<u64>,
+    digits: u8,
+}
+
+impl Hello {
+    pub fn encode(&self) -> [u8; HELLO_LENGTH] {
+        let mut bytes = [0; HELLO_LENGTH];
+        bytes[..8].copy_from_slice(&MAGIC);
+        (bytes[8], bytes[9]) = (LINK_VERSION, LINK_VERSION_OLDEST);
+        (bytes[10], bytes[11], bytes[62]) = (self.refusal, self.policy, self.digits);
+        bytes[12..16].copy_from_slice(&self.ring_blocks.to_le_bytes());
+        bytes[16..24].copy_from_slice(&self.from.0.to_le_bytes());
+        bytes[24..32].copy_from_slice(&self.to.0.to_le_bytes());
+        bytes[32..48].copy_from_slice(&self.cluster_id.0);
+        bytes[48..56].copy_from_slice(&self.segment_data_length.to_le_bytes());
+        for (slot, part) in bytes[56..62].chunks_exact_mut(2).zip(self.version.0) {
+            slot.copy_from_slice(&part.to_le_bytes());
+        }
+        bytes[64..80].copy_from_slice(&self.random);
+        bytes[80..96].copy_from_slice(&self.journal_id.0);
+        let starts = [self.start, self.known_start];
+        let starts = starts.into_iter().flat_map(|s| [s.generation, s.id]);
+        let numbers = [self.group_index].into_iter().chain(self.voters);
+        let lineage = self.lineage.map_or(0, |number| number.saturating_add(1));
+        let numbers = numbers.chain(starts).chain([lineage]);
+        let numbers = numbers.chain([self.acknowledged.term, self.acknowledged.index]);
+        for (slot, number) in bytes[96..].chunks_exact_mut(8).zip(numbers) {
+            slot.copy_from_slice(&number.to_le_bytes());
+        }
+        bytes
+    }
+
+    pub fn decode(bytes: &[u8; HELLO_LENGTH]) -> Result<Self, GreetingRefused> {
+        if bytes[..8] != MAGIC {
+            return Err(GreetingRefused::NotANode);
+        }
+        let number = |at: usize| {
+            let slot = bytes[at..at + 8].try_into().expect("eight bytes");
+            u64::from_le_bytes(slot)
+        };
+        let (newest, oldest) = (bytes[8], bytes[9]);
+        // This program still speaks every version that was ever released.
+        if oldest > LINK_VERSION {
+            return Err(GreetingRefused::Version { newest, oldest });
+        }
+        Ok(Self {
+            refusal: bytes[10],
+            from: NodeId(number(16)),
+            to: NodeId(number(24)),
+            cluster_id: ClusterId(bytes[32..48].try_into().expect("sixteen bytes")),
+            segment_data_length: number(48),
+            version: BuildVersion(
+                [56, 58, 60].map(|at| u16::from_le_bytes([bytes[at], bytes[at + 1]])),
+            ),
+            random: bytes[64..80].try_into().expect("sixteen bytes"),
+            journal_id: JournalId(bytes[80..96].try_into().expect("sixteen bytes")),
+            policy: bytes[11],
+            ring_blocks: u32::from_le_bytes(bytes[12..16].try_into().expect("four bytes")),
+            group_index: number(96),
+            voters: std::array::from_fn(|at| number(104 + at * 8)),
+            start: MemberStart {
+                generation: number(160),
+                id: number(168),
+            },
+            known_start: MemberStart {
+                generation: number(176),
+                id: number(184),
+            },
+            lineage: number(192).checked_sub(1),
+            acknowledged: Acknowledged {
+                term: number(200),
+                index: number(208),
+            },
+            digits: bytes[62],
+        })
+    }
+}
+
+/// Tells a node why it is refused. Only a node that is no member also hears which change of the members the sender knows: then
+/// it can tell whether it was removed. A node of an older history hears which one goes on. Nothing else may be in it, because the receiver may
+/// be a stranger.
+pub fn refusal(why: &GreetingRefused, identity: &Identity) -> [u8; HELLO_LENGTH] {
+    let mut bytes = [0; HELLO_LENGTH];
+    bytes[..8].copy_from_slice(&MAGIC);
+    (bytes[8], bytes[9]) = (LINK_VERSION, LINK_VERSION_OLDEST);
+    bytes[10] = why.number();
+    match why {
+        GreetingRefused::NotAMember(_) => {
+            bytes[96..104].copy_from_slice(&identity.group.index.to_le_bytes());
+        }
+        GreetingRefused::OlderLineage => {
+            let History { lineage, digits } = identity.history();
+            bytes[62] = digits;
+            bytes[192..200].copy_from_slice(&lineage.saturating_add(1).to_le_bytes());
+        }
+        _ => {}
+    }
+    bytes
+}
+
+/// Whether bytes that come in the place of a proof begin a refusal. A proof has the same first bytes once in 2^64 greetings.
+pub fn is_refusal(bytes: &[u8]) -> bool {
+    bytes.starts_with(&MAGIC)
+}
+
+impl Hello {
+    /// Why the sender refuses `ours`. `None`: more bytes are needed, because a node that is no member also gets a proof.
+    pub fn read_refusal(
+        &self,
+        bytes: &[u8],
+        ours: &Self,
+        identity: &Identity,
+    ) -> Option<GreetingRefused> {
+        if ![5, 13].contains(&self.refusal) {
+            return Some(GreetingRefused::ByPeer(self.refusal));
+        }
+        let (refusal, rest) = bytes.split_first_chunk::<HELLO_LENGTH>()?;
+        let proof = rest.get(..PROOF_LENGTH)?;
+        let expected = identity.proof_of_refusal(refusal, ours);
+        Some(match are_equal(&expected, proof) {
+            // Both numbers are those of this connection, so both sides come to the same result.
+            true if self.refusal == 13 && self.history().goes_on(&ours.history()) => {
+                GreetingRefused::Superseded(self.history())
+            }
+            true if self.refusal == 13 => GreetingRefused::ByPeer(13),
+            true => GreetingRefused::Dismissed(self.group_index),
+            false => GreetingRefused::ByPeer(self.refusal),
+        })
+    }
+
+    pub fn history(&self) -> History {
+        History {
+            lineage: self.lineage.unwrap_or_default(),
+            digits: self.digits,
+        }
+    }
+
+    /// How many bytes of uncommitted batches the sender can take; `None`: it does not say.
+    pub fn ring_length(&self) -> Option<u64> {
+        (self.ring_blocks != 0).then(|| u64::from(self.ring_blocks) * BLOCK_LENGTH)
+    }
+}
+
+impl Identity {
+    pub fn hello(&self, to: NodeId, random: [u8; 16], known_start: MemberStart) -> Hello {
+        Hello {
+            from: self.node,
+            to,
+            refusal: 0,
+            cluster_id: self.cluster_id,
+            journal_id: self.journal_id,
+            segment_data_length: self.segment_data_length,
+            version: BuildVersion::of_this_program(),
+            random,
+            policy: policy_number(&self.group),
+            ring_blocks: u32::try_from(self.ring_length / BLOCK_LENGTH).unwrap_or(u32::MAX),
+            group_index: self.group.index,
+            voters: self.group.voters,
+            start: self.start,
+            known_start,
+            acknowledged: Acknowledged::default(),
+            lineage: self.lineage,
+            digits: self.digits,
+        }
+    }
+
+    /// The history that this node has.
+    pub fn history(&self) -> History {
+        History {
+            lineage: self.lineage.unwrap_or_default(),
+            digits: self.digits,
+        }
+    }
+
+    /// Whether the sender of `hello` may belong to this group. Its key is checked by [`Self::check_proof`].
+    pub fn check(&self, hello: &Hello) -> Result<(), GreetingRefused> {
+        self.check_answer(&self.history(), hello)
+    }
+
+    /// The same for the answer to a hello in which this node has named `said`.
+    pub fn check_answer(&self, said: &History, hello: &Hello) -> Result<(), GreetingRefused> {
+        let ours = self.segment_data_length;
+        let found = hello.segment_data_length;
+        if hello.refusal != 0 {
+            Err(GreetingRefused::ByPeer(hello.refusal))
+        } else if hello.cluster_id != self.cluster_id {
+            Err(GreetingRefused::OtherCluster)
+        } else if found != ours {
+            Err(GreetingRefused::SegmentLength { ours, found })
+        } else if let (Some(ours), Some(theirs)) = (self.lineage, hello.lineage)
+            && ours != theirs
+        {
+            // Before numbers and members are compared: since the group was split, both sides may have used the same ones.
+            match said.goes_on(&hello.history()) {
+                true => Err(GreetingRefused::OlderLineage),
+                // The other node refuses this one, and must prove that it may. See [`Self::has_lineage_of`].
+                false => Ok(()),
+            }
+        } else if hello.from == self.node {
+            Err(GreetingRefused::SameNumber(hello.from))
+        } else if self.lineage.is_some()
+            && hello.lineage.is_none()
+            && !self.admits(hello.from, hello.group_index)
+        {
+            // A new node comes to a group that has traded, and names itself as a member because its file does.
+            Err(GreetingRefused::NotAMember(hello.from))
+        } else if hello.group_index == self.group.index && hello.voters != self.group.voters {
+            Err(GreetingRefused::OtherMembers(members::set(&hello.voters)))
+        } else if hello.group_index == self.group.index
+            && hello.policy != policy_number(&self.group)
+        {
+            Err(GreetingRefused::OtherPolicy)
+        } else if !self.admits(hello.from, hello.group_index) {
+            Err(GreetingRefused::NotAMember(hello.from))
+        } else if hello.to != self.node {
+            Err(GreetingRefused::OtherNode(hello.to))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// Whether both have the same history, or one of them has none yet.
+    pub fn has_lineage_of(&self, hello: &Hello) -> bool {
+        let both = self.lineage.zip(hello.lineage);
+        both.is_none_or(|(ours, theirs)| ours == theirs)
+    }
+
+    /// Whether a node may be a member, although this one does not know it: if it knows of a later change of the members.
+    pub fn admits(&self, node: NodeId, group_index: u64) -> bool {
+        members::is_member(&self.group, node) || group_index > self.group.index
+    }
+
+    /// Proves that this node has the key. `connecting` and `listening`: the hellos of both sides.
+    pub fn proof(&self, side: Side, connecting: &Hello, listening: &Hello) -> [u8; PROOF_LENGTH] {
+        self.sign(side, &connecting.encode(), &listening.encode())
+    }
+
+    /// Proves that a refusal comes from a member. `refused`: the hello that it answers.
+    pub fn proof_of_refusal(
+        &self,
+        refusal: &[u8; HELLO_LENGTH],
+        refused: &Hello,
+    ) -> [u8; PROOF_LENGTH] {
+        self.sign(Side::Refusing, refusal, &refused.encode())
+    }
+
+    /// The MAC with which a fenced node confirms that it has received and verified `refusal`. `refused`: its own hello.
+    pub fn acknowledgement(
+        &self,
+        refusal: &[u8; HELLO_LENGTH],
+        refused: &Hello,
+    ) -> [u8; PROOF_LENGTH] {
+        self.sign(Side::Acknowledging, refusal, &refused.encode())
+    }
+
+    fn sign(
+        &self,
+        side: Side,
+        first: &[u8; HELLO_LENGTH],
+        second: &[u8; HELLO_LENGTH],
+    ) -> [u8; PROOF_LENGTH] {
+        let mut said = [0; 1 + 2 * HELLO_LENGTH];
+        said[0] = side as u8;
+        said[1..=HELLO_LENGTH].copy_from_slice(first);
+        said[1 + HELLO_LENGTH..].copy_from_slice(second);
+        self.key.mac(&said)
+    }
+
+    pub fn check_proof(
+        &self,
+        side: Side,
+        connecting: &Hello,
+        listening: &Hello,
+        proof: &[u8],
+    ) -> Result<(), GreetingRefused> {
+        let expected = self.proof(side, connecting, listening);
+        match are_equal(&expected, proof) {
+            true => Ok(()),
+            false => Err(GreetingRefused::OtherKey),
+        }
+    }
+}
+
+/// Always takes the same time, so that nobody can guess a proof byte by byte.
+pub fn are_equal(expected: &[u8; PROOF_LENGTH], proof: &[u8]) -> bool {
+    subtle::ConstantTimeEq::ct_eq(&expected[..], proof).into()
+}
+
+fn policy_number(group: &GroupMembers) -> u8 {
+    match members::policy(group) {
+        AcknowledgePolicy::Durable => 1,
+        AcknowledgePolicy::Replicated => 2,
+    }
+}
+
+/// The side that made a proof. A proof of one side is not valid for the other.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Side {
+    Connecting = 1,
+    Listening = 2,
+    /// Either side, with a refusal.
+    Refusing = 3,
+    /// The side that connected, after a refusal that fences it.
+    Acknowledging = 4,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::fencing::timeline::next_lineage;
+
+    fn identity(node: u64) -> Identity {
+        Identity {
+            node: NodeId(node),
+            cluster_id: ClusterId([7; 16]),
+            journal_id: JournalId([node as u8; 16]),
+            segment_data_length: 1 << 20,
+            ring_length: 1 << 20,
+            group: GroupMembers {
+                voters: [1, 2, 3, 0, 0, 0, 0],
+                ..GroupMembers::default()
+            },
+            lineage: Some(0),
+            digits: 0,
+            start: MemberStart {
+                generation: 3,
+                id: node,
+            },
+            key: SealKey::new(b"a key of the group").unwrap(),
+        }
+    }
+
+    #[test]
+    fn a_hello_is_its_bytes() {
+        let mut hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
+        hello.acknowledged = Acknowledged { term: 8, index: 9 };
+        assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
+        assert_eq!(hello.ring_length(), Some(1 << 20));
+        assert_eq!(identity(2).check(&hello), Ok(()));
+        // A new node has no history yet.
+        let lineage = None;
+        assert_eq!(identity(2).check(&Hello { lineage, ..hello }), Ok(()));
+        // After a change of the members, one of two nodes knows it first.
+        let later = Hello {
+            from: NodeId(4),
+            group_index: 7,
+            voters: [1, 2, 4, 0, 0, 0, 0],
+            ..hello
+        };
+        assert_eq!(identity(2).check(&later), Ok(()));
+    }
+
+    #[test]
+    fn each_stranger_is_refused_with_his_reason() {
+        let check = |change: fn(&mut Hello), refused| {
+            let mut hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
+            change(&mut hello);
+            assert_eq!(identity(2).check(&hello), Err(refused));
+        };
+        check(|h| h.cluster_id.0[3] = 1, GreetingRefused::OtherCluster);
+        let (ours, found) = (1 << 20, 4096);
+        let refused = GreetingRefused::SegmentLength { ours, found };
+        check(|h| h.segment_data_length = 4096, refused);
+        check(|h| h.from.0 = 2, GreetingRefused::SameNumber(NodeId(2)));
+        check(|h| h.from.0 = 4, GreetingRefused::NotAMember(NodeId(4)));
+        check(|h| h.to.0 = 3, GreetingRefused::OtherNode(NodeId(3)));
+        check(|h| h.refusal = 9, GreetingRefused::ByPeer(9));
+        check(|h| h.policy = 2, GreetingRefused::OtherPolicy);
+        check(|h| h.lineage = Some(7), GreetingRefused::OlderLineage);
+        let others = NodeSet::new(&[1, 2, 3, 4, 5].map(NodeId)).unwrap();
+        let refused = GreetingRefused::OtherMembers(others);
+        check(|h| h.voters = [1, 2, 3, 4, 5, 0, 0], refused);
+
+        let mut bytes = identity(1)
+            .hello(NodeId(2), [5; 16], MemberStart::default())
+            .encode();
+        // A newer program that still speaks this version is welcome.
+        bytes[8] = 3;
+        assert_eq!(Hello::decode(&bytes).map(|hello| hello.from), Ok(NodeId(1)));
+        bytes[9] = 2;
+        let (newest, oldest) = (3, 2);
+        let refused = GreetingRefused::Version { newest, oldest };
+        assert_eq!(Hello::decode(&bytes), Err(refused));
+        bytes[0] = b'G';
+        assert_eq!(Hello::decode(&bytes), Err(GreetingRefused::NotANode));
+    }
+
+    /// Story: a lost site had brought in a node 5 of its own. The site that went on also had a node 5, which came to tell the old site that it
+    /// must end. It was refused, because "two nodes have the same number", and both sites traded.
+    #[test]
+    fn a_site_that_went_on_is_heard_although_both_have_used_the_same_numbers() {
+        let lineage = Some(next_lineage(0, 0, 7));
+        let newer = Identity {
+            lineage,
+            ..identity(1)
+        };
+        let old = identity(1);
+        for to in [1, 2, 9].map(NodeId) {
+            let hello = newer.hello(to, [5; 16], MemberStart::default());
+            assert_eq!(old.check(&hello), Ok(()));
+            assert!(!old.has_lineage_of(&hello));
+            let answer = old.hello(NodeId(1), [6; 16], MemberStart::default());
+            assert_eq!(newer.check(&answer), Err(GreetingRefused::OlderLineage));
+        }
+    }
+
+    /// An attacker repeats an earlier greeting. This must fail, because the other side has a new random number.
+    #[test]
+    fn a_proof_counts_for_one_greeting_one_key_and_one_side() {
+        let (one, two) = (identity(1), identity(2));
+        let connecting = one.hello(NodeId(2), [5; 16], MemberStart::default());
+        let listening = two.hello(NodeId(1), [6; 16], MemberStart::default());
+        let proof = one.proof(Side::Connecting, &connecting, &listening);
+        let check = |side, listening: &Hello, proof: &[u8]| {
+            two.check_proof(side, &connecting, listening, proof)
+        };
+        assert_eq!(check(Side::Connecting, &listening, &proof), Ok(()));
+        let refused = Err(GreetingRefused::OtherKey);
+        let later = two.hello(NodeId(1), [7; 16], MemberStart::default());
+        assert_eq!(check(Side::Connecting, &later, &proof), refused);
+        assert_eq!(check(Side::Listening, &listening, &proof), refused);
+        assert_eq!(check(Side::Connecting, &listening, &proof[..31]), refused);
+        let other = Identity {
+            key: SealKey::new(b"a key of another group").unwrap(),
+            ..identity(1)
+        };
+        let proof = other.proof(Side::Connecting, &connecting, &listening);
+        assert_eq!(check(Side::Connecting, &listening, &proof), refused);
+    }
+
+    /// Story: a stranger said hello, and the refusal named the cluster, the journal and all members.
+    #[test]
+    fn a_refusal_says_only_why_and_a_member_that_was_removed_can_believe_it() {
+        let (one, mut two) = (identity(1), identity(2));
+        let hello = one.hello(NodeId(2), [5; 16], MemberStart::default());
+        two.group.index = 77;
+        for why in [GreetingRefused::OtherCluster, GreetingRefused::OtherKey] {
+            let bytes = refusal(&why, &two);
+            let said = bytes[11..].iter().filter(|byte| **byte != 0).count();
+            assert_eq!((bytes[10], said), (why.number(), 0));
+        }
+        let why = GreetingRefused::NotAMember(NodeId(1));
+        let bytes = refusal(&why, &two);
+        let told = Hello::decode(&bytes).unwrap();
+        let read = |proof: &[u8], ours| told.read_refusal(&[&bytes, proof].concat(), ours, &one);
+        let proof = two.proof_of_refusal(&bytes, &hello);
+        assert_eq!(read(&proof, &hello), Some(GreetingRefused::Dismissed(77)));
+        assert_eq!(read(&proof[..31], &hello), None, "more bytes are needed");
+        // Nobody else can end a node with it: not without the key, and not with an old refusal.
+        let by_stranger = Some(GreetingRefused::ByPeer(5));
+        assert_eq!(read(&[0; 32], &hello), by_stranger);
+        let later = one.hello(NodeId(2), [6; 16], MemberStart::default());
+        assert_eq!(read(&proof, &later), by_stranger);
+    }
+}

@@ -1,0 +1,148 @@
+//! Carries one request at a time from one thread to another, and the response back. Neither side blocks.
+
+use lockstep_net::Waker;
+use std::sync::atomic::{AtomicBool, Ordering, fence};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::thread::Thread;
+
+#[derive(Debug)]
+enum State<Q, A> {
+    Nothing,
+    Asked(Q),
+    /// The helper works on the request.
+    Taken,
+    Answered(A),
+}
+
+#[derive(Debug)]
+struct Slot<Q, A> {
+    state: Mutex<State<Q, A>>,
+    /// There is a request to take. Whoever looks often needs no lock.
+    has_request: AtomicBool,
+    /// Woken when there is a request.
+    helper: OnceLock<Thread>,
+    /// Wakes the asking side when there is an answer.
+    asker: OnceLock<Waker>,
+}
+
+impl<Q, A> Slot<Q, A> {
+    fn state(&self) -> MutexGuard<'_, State<Q, A>> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The side that asks.
+#[derive(Debug)]
+pub struct Asking<Q, A> {
+    requests: Arc<Slot<Q, A>>,
+    is_waiting: bool,
+}
+
+/// The side that answers.
+#[derive(Debug)]
+pub struct Answering<Q, A>(Arc<Slot<Q, A>>);
+
+pub fn create<Q, A>() -> (Asking<Q, A>, Answering<Q, A>) {
+    let requests = Arc::new(Slot {
+        state: Mutex::new(State::Nothing),
+        has_request: AtomicBool::new(false),
+        helper: OnceLock::new(),
+        asker: OnceLock::new(),
+    });
+    let asking = Asking {
+        requests: Arc::clone(&requests),
+        is_waiting: false,
+    };
+    (asking, Answering(requests))
+}
+
+impl<Q, A> Asking<Q, A> {
+    /// Whether there is a request whose answer was not fetched yet.
+    pub fn is_waiting(&self) -> bool {
+        self.is_waiting
+    }
+
+    /// The answering side calls `waker` after each answer.
+    pub fn set_waker(&self, waker: &Waker) {
+        let _ = self.requests.asker.set(waker.clone());
+    }
+
+    /// Call it only if [`Self::is_waiting`] is false.
+    pub fn ask(&mut self, request: Q) {
+        assert!(!self.is_waiting, "one request at a time");
+        self.is_waiting = true;
+        *self.requests.state() = State::Asked(request);
+        self.requests.has_request.store(true, Ordering::Release);
+        // Either the helper sees the request before it sleeps for the first time, or it is seen here.
+        fence(Ordering::SeqCst);
+        if let Some(helper) = self.requests.helper.get() {
+            helper.unpark();
+        }
+    }
+
+    pub fn poll(&mut self) -> Option<A> {
+        if !self.is_waiting {
+            return None;
+        }
+        let mut state = self.requests.state();
+        if !matches!(*state, State::Answered(_)) {
+            return None;
+        }
+        self.is_waiting = false;
+        match std::mem::replace(&mut *state, State::Nothing) {
+            State::Answered(answer) => Some(answer),
+            _ => None,
+        }
+    }
+}
+
+impl<Q, A> Answering<Q, A> {
+    /// Makes the current thread the one that is woken for a request.
+    pub fn wake_this_thread(&self) {
+        let _ = self.0.helper.set(std::thread::current());
+        fence(Ordering::SeqCst);
+    }
+
+    #[inline]
+    pub fn take(&self) -> Option<Q> {
+        if !self.0.has_request.load(Ordering::Acquire) {
+            return None;
+        }
+        self.0.has_request.store(false, Ordering::Relaxed);
+        let mut state = self.0.state();
+        if !matches!(*state, State::Asked(_)) {
+            return None;
+        }
+        match std::mem::replace(&mut *state, State::Taken) {
+            State::Asked(request) => Some(request),
+            _ => None,
+        }
+    }
+
+    pub fn answer(&self, answer: A) {
+        *self.0.state() = State::Answered(answer);
+        if let Some(waker) = self.0.asker.get() {
+            waker.wake();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_request_has_one_answer() {
+        let (mut asking, answering) = create::<u32, u32>();
+        for request in 0..3 {
+            assert!(answering.take().is_none() && asking.poll().is_none());
+            asking.ask(request);
+            assert_eq!(answering.take(), Some(request));
+            assert!(answering.take().is_none() && asking.poll().is_none());
+            assert!(asking.is_waiting());
+            answering.answer(request + 10);
+            assert_eq!(asking.poll(), Some(request + 10));
+            assert!(!asking.is_waiting());
+        }
+    }
+}

@@ -1,0 +1,270 @@
+//! Brings a new node into the group while it trades, as a further one or in the place of another; or takes one out.
+//!
+//! The new node is a learner first, and gets the whole log. When it has that, it becomes a voter. The operator's command
+//! takes one step each time, until this is done. So it can be repeated, also after a change of the leader.
+//!
+//! **Invariant:** a request changes the membership only for a node that it names, so a repeated request never adds a second node.
+
+use crate::health::peer_reports::Others;
+use crate::replication::log::Core;
+use lockstep_journal::filling::Copied;
+use lockstep_raft::{
+    AcknowledgePolicy, ChangeRefused, LogIndex, MembershipChange, NodeId, NodeSet, PeerStatus,
+};
+
+/// Which node joins.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Joining {
+    /// The node whose place it takes; `None`: the group grows.
+    pub old: Option<NodeId>,
+    /// `None`: only propose an id, and change nothing.
+    pub new: Option<NodeId>,
+    /// It stays without a vote.
+    pub is_standby: bool,
+}
+
+/// How far the new node is.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Progress {
+    /// Nothing was changed. The id is that of a node which is joining, or else the next free one.
+    Proposed,
+    /// The new node is not connected. It must be started now.
+    Awaited,
+    /// It copies the files of another node, before it starts.
+    Copying(Copied),
+    /// It lacks so many batches.
+    Filling {
+        lacks: u64,
+    },
+    /// It has the log, and has not reached all voters yet.
+    Apart,
+    /// It needs batches that the leader's journal does not have any more.
+    Stuck,
+    /// The group writes a change of its members.
+    Changing,
+    Done,
+}
+
+/// One poll of an operator's command.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct SwitchRequest {
+    /// A node of the site that is to vote.
+    pub to: NodeId,
+    /// When the command was given, on the clock of consensus, and the commit index then. Each standby must report after that time
+    /// that it has this index.
+    pub since_ns: u64,
+    pub committed: LogIndex,
+    /// False: only report the progress.
+    pub may_begin: bool,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum SwitchProgress {
+    /// Nothing has begun. This is the reason for a refusal if it lasts.
+    Waiting(ChangeRefused),
+    /// This request has started the membership change.
+    Begun,
+    /// The change is in the log, or the target's site has no leader yet.
+    Changing,
+    Done {
+        leader: NodeId,
+        voters: NodeSet,
+        policy: AcknowledgePolicy,
+    },
+}
+
+/// Takes the next step to remove a node from the group. `this`: the node that is asked. `highest_known`: of all nodes that were ever
+/// members.
+pub fn remove(
+    core: &mut Core,
+    this: NodeId,
+    node: NodeId,
+    highest_known: NodeId,
+) -> Result<Progress, ChangeRefused> {
+    let members = *core.member.membership();
+    if core.is_changing() || members.is_joint() {
+        return Ok(Progress::Changing);
+    }
+    if node == this && core.member.is_leader() {
+        return Err(ChangeRefused::Leads(node));
+    }
+    let change = match members.learners.contains(node) {
+        true => MembershipChange::RemoveLearner(node),
+        false => MembershipChange::RemoveVoter(node),
+    };
+    match core.change_members(change) {
+        Err(ChangeRefused::UnderWay) => Ok(Progress::Changing),
+        Err(ChangeRefused::NotVoter(_)) if node > highest_known => {
+            Err(ChangeRefused::Unknown(node))
+        }
+        // The command is repeated until this is so.
+        Err(ChangeRefused::NotVoter(_)) => Ok(Progress::Done),
+        changed => changed.map(|()| Progress::Changing),
+    }
+}
+
+/// Refuses to replace a node that leads, or that is well. Such a node is not lost, and would be so for good. `since`: as for
+/// [`advance`].
+pub fn check_lost(
+    core: &Core,
+    old: NodeId,
+    is_connected: bool,
+    (now_ns, silence_ns): (u64, u64),
+) -> Result<(), ChangeRefused> {
+    let status = core.member.status();
+    // A change that is on its way into the log was checked before.
+    if core.is_changing() || !status.membership.voters.contains(old) {
+        return Ok(());
+    }
+    if old == status.node && core.member.is_leader() {
+        return Err(ChangeRefused::Leads(old));
+    }
+    let is_well = |peer: &PeerStatus| {
+        let is_heard = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
+        peer.health.is_fit() && !peer.is_recovering && peer.heard_ns.is_some_and(is_heard)
+    };
+    let peer = status.peers.iter().find(|peer| peer.node == old);
+    match is_connected && peer.is_some_and(is_well) {
+        true => Err(ChangeRefused::Alive(old)),
+        false => Ok(()),
+    }
+}
+
+/// Takes the next step, if it is due. Returns the new node, and how far it is. `highest`: of all nodes that were ever members.
+/// If the old node left earlier, and nobody is joining, there is nothing to do: the old one is returned as [`Progress::Done`].
+/// `others`: what the nodes say of themselves. `since`: the present time, and the longest silence of a node
+/// that is alive.
+pub fn advance(
+    core: &mut Core,
+    asked: Joining,
+    highest: NodeId,
+    others: &Others,
+    (now_ns, silence_ns): (u64, u64),
+) -> Result<(NodeId, Progress), ChangeRefused> {
+    let members = *core.member.membership();
+    // One that is to stay without a vote gets none by mistake, but an operator may name it.
+    let is_expected = |node: &NodeId| members.standbys.contains(*node) == asked.is_standby;
+    let learner = members.learners.iter().filter(is_expected);
+    let learner = learner
+        .filter(|node| !asked.is_standby || !core.member.has_filled(*node))
+        .max();
+    let next_free = NodeId(highest.0.saturating_add(1));
+    let new = asked.new.or(learner).unwrap_or(next_free);
+    let left = asked.old.filter(|old| !members.voters.contains(*old));
+    if core.is_changing() || members.is_joint() {
+        return Ok((new, Progress::Changing));
+    }
+    if asked.new.is_none() && left.is_none() {
+        return Ok((new, Progress::Proposed));
+    }
+    if asked.is_standby {
+        return add_standby(core, new, highest, others, (now_ns, silence_ns));
+    }
+    if members.voters.contains(new) && left == asked.old {
+        return Ok((new, Progress::Done));
+    }
+    if let Some(old) = left {
+        return match asked.new.is_none() && learner.is_none() {
+            _ if old > highest => Err(ChangeRefused::Unknown(old)),
+            true => Ok((old, Progress::Done)),
+            false => Err(ChangeRefused::NotVoter(old)),
+        };
+    }
+    if !members.learners.contains(new) {
+        if new <= highest {
+            return Err(ChangeRefused::Used { node: new, highest });
+        }
+        return begin(core, new, MembershipChange::AddLearner(new));
+    }
+    let change = match asked.old {
+        Some(old) => MembershipChange::Replace { old, new },
+        None => MembershipChange::Promote(new),
+    };
+    // With a vote, a node counts only when it has reached each other voter once. Until then the group would have one voter more to
+    // outvote, and none more to count on.
+    if let Ok(next) = core.member.propose_change(change) {
+        let Some(unmet) = others.unmet(new) else {
+            return Ok((new, filling(core, new, others, (now_ns, silence_ns))));
+        };
+        if let Some(missing) = next.voters.iter().find(|voter| unmet.contains(&voter.0)) {
+            let status = core.member.status();
+            let peer = status.peers.iter().find(|peer| peer.node == missing);
+            let heard_ns = peer.and_then(|peer| peer.heard_ns);
+            let is_up = heard_ns.is_some_and(|at| now_ns.saturating_sub(at) <= silence_ns);
+            return match is_up || missing == status.node {
+                true => Ok((new, Progress::Apart)),
+                false => Err(ChangeRefused::NotMet { new, missing }),
+            };
+        }
+    }
+    match core.change_members(change) {
+        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
+        Err(ChangeRefused::NotFilled(_)) => {
+            Ok((new, filling(core, new, others, (now_ns, silence_ns))))
+        }
+        Err(refused) => Err(refused),
+    }
+}
+
+/// Takes the next step to bring in a node that stays without a vote. It has the whole log at the end.
+fn add_standby(
+    core: &mut Core,
+    new: NodeId,
+    highest: NodeId,
+    others: &Others,
+    since: (u64, u64),
+) -> Result<(NodeId, Progress), ChangeRefused> {
+    let members = *core.member.membership();
+    if members.standbys.contains(new) {
+        let progress = match core.member.has_filled(new) {
+            true => Progress::Done,
+            false => filling(core, new, others, since),
+        };
+        return Ok((new, progress));
+    }
+    if new <= highest && !members.learners.contains(new) {
+        return Err(match members.is_voter(new) {
+            true => ChangeRefused::IsMember(new),
+            false => ChangeRefused::Used { node: new, highest },
+        });
+    }
+    begin(core, new, MembershipChange::AddStandby(new))
+}
+
+/// Begins a change, or waits for the one that is in the log and not committed yet. It may be this one.
+fn begin(
+    core: &mut Core,
+    new: NodeId,
+    change: MembershipChange,
+) -> Result<(NodeId, Progress), ChangeRefused> {
+    match core.change_members(change) {
+        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
+        Err(refused) => Err(refused),
+    }
+}
+
+fn filling(
+    core: &Core,
+    new: NodeId,
+    others: &Others,
+    (now_ns, silence_ns): (u64, u64),
+) -> Progress {
+    if let Some(copied) = others.copied(new) {
+        return Progress::Copying(copied);
+    }
+    let status = core.member.status();
+    let peer = status.peers.iter().find(|peer| peer.node == new);
+    let is_up = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
+    match peer {
+        Some(peer) if peer.must_be_filled && core.knows_history() => Progress::Stuck,
+        Some(peer) if peer.heard_ns.is_some_and(is_up) => Progress::Filling {
+            lacks: status.last.0.saturating_sub(peer.buffered.0),
+        },
+        _ => Progress::Awaited,
+    }
+}
+
+pub fn is_fit(peers: &[PeerStatus], node: NodeId) -> bool {
+    let mut peers = peers.iter();
+    peers.any(|peer| peer.node == node && peer.health.is_fit())
+}

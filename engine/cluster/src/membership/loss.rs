@@ -1,0 +1,174 @@
+//! How many records a forced recovery loses, and whether the operator has accepted that (decision 0059).
+
+use crate::health::cluster_time::TimeStep;
+use crate::health::monitor::Watch;
+use crate::protocol::control::Place;
+use crate::replication::log::Core;
+use lockstep_api::admin::protocol::AcceptedLoss;
+use lockstep_raft::{Member, NodeId, NodeSet};
+use thiserror::Error;
+
+/// What a promotion of this node would mean now.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Outlook {
+    /// The last record of this node, and its time.
+    pub sequence: u64,
+    pub timestamp: u64,
+    pub time_step: TimeStep,
+    /// How many records other nodes have told of that this one lacks, and how much later their last one is.
+    pub lacks: u64,
+    pub lacks_ns: u64,
+    /// False: any number of further records may be lost.
+    pub is_loss_known: bool,
+    /// Since another voter has told where its log ends. In this time it may have acknowledged more. `None`: none has since this
+    /// node's start.
+    pub silent_ns: Option<u64>,
+    /// The other voters that are not connected. They may be trading without this node.
+    pub away: NodeSet,
+    /// Batches that this node's engine must apply before it serves clients.
+    pub unapplied: u64,
+    /// Whether the node belongs to a group and has its log. Otherwise it cannot go on alone.
+    pub is_filled: bool,
+    /// The policy would change from `replicated` to `durable`.
+    pub becomes_durable: bool,
+}
+
+/// Why no loss is accepted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum LossRefused {
+    #[error("node {0} leads the group: nothing is lost")]
+    HasLeader(NodeId),
+    #[error(
+        "no connected node may have forgotten anything; the group only lacks connections between its nodes"
+    )]
+    NothingForgotten,
+    #[error("this node reaches {reached} of {voters} voters: start the others first")]
+    NoMajority { reached: usize, voters: usize },
+    #[error("node {0} has more of the log: give the command there, so that less is lost")]
+    OtherHasMore(NodeId),
+    #[error(
+        "node {0} has more of the log, and no vote: stop the voters, and let node {0} go on with `lockstep cluster promote --force` there, so \
+         that less is lost"
+    )]
+    StandbyHasMore(NodeId),
+    #[error("this node has no vote: give the command to a voter")]
+    NoVote,
+    #[error(transparent)]
+    Exceeded(#[from] LossExceeded),
+}
+
+/// The loss is, or may be, greater than the operator has accepted.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum LossExceeded {
+    #[error(
+        "The loss is unknown: this node lacks {lacks} records ({lacks_ms} ms) that other nodes have reported, and voters that are \
+         unreachable or have lost data may have acknowledged any number more. If no node that has them can be started, accept it with \
+         `--accept-loss unknown`"
+    )]
+    Unknown { lacks: u64, lacks_ms: u64 },
+    #[error(
+        "This node lacks {lacks} records that other nodes have reported, and `--accept-loss` permits {accepted}. If no node that has \
+         them can be started, accept it with `--accept-loss {lacks}`"
+    )]
+    Records { lacks: u64, accepted: u64 },
+}
+
+impl LossExceeded {
+    pub fn check(accepted: AcceptedLoss, outlook: &Outlook) -> Result<(), LossExceeded> {
+        let (lacks, lacks_ms) = (outlook.lacks, outlook.lacks_ns / 1_000_000);
+        match accepted {
+            AcceptedLoss::Records(_) if !outlook.is_loss_known => {
+                Err(LossExceeded::Unknown { lacks, lacks_ms })
+            }
+            AcceptedLoss::Records(accepted) if lacks > accepted => {
+                Err(LossExceeded::Records { lacks, accepted })
+            }
+            AcceptedLoss::Records(_) | AcceptedLoss::Unknown => Ok(()),
+        }
+    }
+}
+
+/// Whether every acknowledged record is on this node or a connected one. That is so only if each quorum contains one of them with an
+/// intact log. What a lost voter has last reported is no limit: it may have served clients for any time after that.
+pub fn is_known(member: &Member, connected: &[(NodeId, Place)]) -> bool {
+    let is_intact = |node: NodeId| {
+        if node == member.node() {
+            return !member.is_recovering() && member.health().counts();
+        }
+        let mut others = connected.iter();
+        others.any(|(other, place)| *other == node && place.restriction.is_none())
+    };
+    let meets_every_quorum = |voters: NodeSet| {
+        voters.iter().filter(|node| !is_intact(*node)).count() <= voters.len() / 2
+    };
+    let membership = member.membership();
+    // After a membership change, quorums may have existed that this node does not know.
+    !membership.is_joint()
+        && member.pending_membership().is_none()
+        && meets_every_quorum(membership.voters)
+}
+
+/// Whether an operator may accept the loss of what the nodes may have forgotten: only if nothing else helps, and where
+/// the least is lost.
+pub fn check_recovery(watch: &Watch, core: &Core) -> Result<(), LossRefused> {
+    if let Some(leader) = core.member.leader() {
+        return Err(LossRefused::HasLeader(leader));
+    }
+    let voters = core.member.membership().voters;
+    if !voters.contains(core.member.node()) {
+        return Err(LossRefused::NoVote);
+    }
+    let heard = watch.others.iter();
+    let heard: Vec<_> = heard
+        .filter_map(|other| Some((other.node, other.place?)))
+        .collect();
+    let voting = heard.iter().filter(|(node, _)| voters.contains(*node));
+    let (reached, count) = (1 + voting.clone().count(), voters.len());
+    if reached <= count / 2 {
+        let voters = count;
+        return Err(LossRefused::NoMajority { reached, voters });
+    }
+    let own = watch.place(core);
+    let mut places = voting.map(|(_, place)| place).chain([&own]);
+    if places.all(|place| place.restriction.is_none()) {
+        return Err(LossRefused::NothingForgotten);
+    }
+    let longest = heard.iter().max_by_key(|(_, place)| place.order());
+    match longest {
+        Some((node, place)) if place.order() > own.order() => Err(match voters.contains(*node) {
+            true => LossRefused::OtherHasMore(*node),
+            false => LossRefused::StandbyHasMore(*node),
+        }),
+        _ => Ok(()),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Story: `--accept-loss 1` meant "any number" on a restarted standby, and 70 records were lost.
+    #[test]
+    fn a_number_is_a_limit_and_never_covers_an_unknown_loss() {
+        for (accepted, lacks, is_loss_known, is_accepted) in [
+            ("0", 0, true, true),
+            ("70", 70, true, true),
+            ("69", 70, true, false),
+            ("1", 0, false, false),
+            ("18446744073709551615", 0, false, false),
+            ("unknown", 70, false, true),
+        ] {
+            let outlook = Outlook {
+                lacks,
+                is_loss_known,
+                ..Outlook::default()
+            };
+            let accepted: AcceptedLoss = accepted.parse().unwrap();
+            assert_eq!(
+                LossExceeded::check(accepted, &outlook).is_ok(),
+                is_accepted,
+                "{accepted:?}"
+            );
+        }
+    }
+}

@@ -1,0 +1,351 @@
+//! Lets a node go on alone when its group is lost, as an operator demands. Judges before what would be lost.
+//!
+//! No node can know that the others are gone and not only out of reach (decision 0040). So the operator says how they were cut off,
+//! and the log keeps it. Until the batch with the new membership is committed and the hard state names the new lineage, nothing is
+//! applied and nobody is served: a crash before that changes nothing, and the operator gives the command again.
+
+use super::loss::{self, LossExceeded, Outlook};
+use crate::health::cluster_time::TimeStep;
+use crate::health::monitor::Watch;
+use crate::protocol::control::Place;
+use crate::protocol::members;
+use crate::replication::log::Core;
+use crate::transport::probe::Contact;
+use lockstep_api::admin::protocol::AcceptedLoss;
+use lockstep_raft::{Membership, NodeId, NodeSet};
+use lockstep_record::PartTag;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::clock::signed_span;
+use std::fmt;
+use thiserror::Error;
+
+/// Longest text that says how the old site was cut off.
+pub const CUT_OFF_LENGTH_MAX: usize = 200;
+
+/// What an operator demands.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Demand {
+    /// How the other nodes were cut off, so that none of them acknowledges anything.
+    pub cut_off: String,
+    pub identity: String,
+    /// The host's clock is right, however far it moves venue time.
+    pub accept_clock: bool,
+    pub accepted_loss: AcceptedLoss,
+    /// When the command was given, on the clock of consensus. Each other member must be probed after that.
+    pub since_ns: u64,
+    /// Only say what would be lost.
+    pub only_judge: bool,
+}
+
+/// Voters that this node does not reach. What looks like the loss of the group may be a broken link of this node. Says nothing if there are
+/// none, and else a whole sentence with the space after it.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct MayTrade(pub NodeSet);
+
+impl fmt::Display for MayTrade {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let nodes: Vec<_> = self.0.iter().map(|node| node.to_string()).collect();
+        match nodes[..] {
+            [] => Ok(()),
+            _ => write!(
+                f,
+                "First ask `lockstep cluster status` on the nodes {}: they may be trading without this one, and then nothing is lost. ",
+                nodes.join(", ")
+            ),
+        }
+    }
+}
+
+/// Why a node does not go on alone.
+#[derive(Clone, PartialEq, Eq, Debug, Error)]
+pub enum PromotionRefused {
+    #[error(
+        "node {0} leads the group, and this node reaches it: nothing need be lost. `lockstep cluster switch-site STANDBY` on node {0} moves \
+         the group to its standbys"
+    )]
+    HasLeader(NodeId),
+    #[error("this node leads already")]
+    Leads,
+    #[error(
+        "this node reaches {reached} of {voters} voters, which is a quorum, so no promotion is needed. If they elect no leader, \
+         `lockstep cluster status` says why; after data loss, the remedy is `lockstep cluster recover`"
+    )]
+    HasMajority { reached: usize, voters: usize },
+    #[error(
+        "node {node} is connected and has {records} records more, which would be lost: give the command there"
+    )]
+    OtherHasMore { node: NodeId, records: u64 },
+    #[error(
+        "this node is still being filled: its clients' streams do not reach back to the day's first message, so what they were sent \
+         today would be lost to them. Promote another node"
+    )]
+    NotFilled,
+    #[error(
+        "say how the other nodes were cut off (`--fenced-by \"…\"`). If one of them still serves clients, both sites acknowledge orders, \
+         and those of one site are lost"
+    )]
+    NoFence,
+    #[error(
+        "the text that says how the other nodes were cut off is longer than {CUT_OFF_LENGTH_MAX} bytes"
+    )]
+    LongFence,
+    #[error("{0}{1}")]
+    Loss(MayTrade, LossExceeded),
+    #[error(
+        "node {node} is alive and does not accept this one, so the group may be well: {why}. Correct that first. Only if the \
+         cluster is really lost, stop node {node} and repeat the command"
+    )]
+    Refused { node: NodeId, why: String },
+    #[error(
+        "venue time would step by {} from the last record to this host's clock, which no peer confirms; the limit is {}. Correct the \
+         clock (`date -u`, `chronyc tracking`), or confirm that it is right with `--accept-clock`",
+        signed_span(*.step_ns),
+        signed_span(*.limit_ns)
+    )]
+    TimeStep { step_ns: i64, limit_ns: i64 },
+    #[error(
+        "node {node} is alive and reports that node {leader} leads the group: nothing need be lost. If node {leader} has just failed, \
+         repeat the command"
+    )]
+    LeaderElsewhere { node: NodeId, leader: NodeId },
+    #[error(
+        "node {0} is alive and may be serving clients, but does not connect to this node: check `lockstep cluster status` there. If the \
+         cluster is lost, stop node {0} first"
+    )]
+    Alive(NodeId),
+    #[error("node {0} is neither responding nor known to be unreachable: repeat the command")]
+    Probing(NodeId),
+    #[error(
+        "this node has no address for node {0}, which may be alive and have more records: add it to `cluster.members` and restart this \
+         node"
+    )]
+    NoAddress(NodeId),
+    #[error("this node has just stopped leading: try again")]
+    Busy,
+}
+
+impl PromotionRefused {
+    /// Whether a probe is still in progress, so that the same request may succeed later.
+    pub fn is_pending(&self) -> bool {
+        matches!(self, Self::Probing(_) | Self::Alive(_))
+    }
+}
+
+/// A promotion on its way into the log and into the hard state.
+#[derive(Clone, PartialEq, Eq, Debug)]
+pub struct Promotion {
+    pub lineage: u64,
+    cut_off: String,
+    identity: String,
+}
+
+/// What is known of the other nodes.
+#[derive(Clone, Debug)]
+pub struct Known {
+    pub own: Place,
+    pub time_step: TimeStep,
+    /// The furthest end of a log that a peer has reported.
+    pub furthest: Option<Place>,
+    /// When another voter has last told where its log ends.
+    pub voter_heard_ns: Option<u64>,
+    /// The other voters that are not connected.
+    pub away: NodeSet,
+    /// The other nodes that are connected, and where their logs end.
+    pub connected: Vec<(NodeId, Place)>,
+    pub is_loss_known: bool,
+    pub unapplied: u64,
+    pub is_filled: bool,
+    pub becomes_durable: bool,
+    pub now_ns: u64,
+}
+
+impl Known {
+    /// What this node knows when an operator wants it to go on alone.
+    /// `is_member`: stable storage says that it belongs to the group.
+    pub fn new(
+        watch: &Watch,
+        core: &Core,
+        now: Now,
+        is_member: bool,
+        is_up: impl Fn(NodeId) -> bool,
+    ) -> Self {
+        let connected = watch.others.iter().filter(|other| is_up(other.node));
+        let connected = connected.filter_map(|other| Some((other.node, other.place?)));
+        let connected: Vec<_> = connected.collect();
+        let committed = watch.status.commit_index().0;
+        let own = watch.place(core);
+        let voters = core.member.membership().voters;
+        let mut away = voters;
+        for node in voters
+            .iter()
+            .filter(|node| *node == core.member.node() || is_up(*node))
+        {
+            away.remove(node);
+        }
+        Self {
+            own,
+            furthest: watch.furthest,
+            voter_heard_ns: watch.voter_heard_ns,
+            away,
+            is_loss_known: loss::is_known(&core.member, &connected),
+            connected,
+            time_step: watch.time.step(own.timestamp),
+            unapplied: committed.saturating_sub(watch.status.applied_index().0),
+            is_filled: is_member && own.sequence > 0,
+            becomes_durable: core.member.policy_after_promotion()
+                != core.member.membership().policy,
+            now_ns: now.monotonic_ns,
+        }
+    }
+
+    pub fn outlook(&self) -> Outlook {
+        let own = &self.own;
+        let ahead = self.furthest.filter(|f| f.order() > own.order());
+        let lacks = |of: fn(&Place) -> u64| ahead.map_or(0, |f| of(&f).saturating_sub(of(own)));
+        let silent = |heard_ns: u64| self.now_ns.saturating_sub(heard_ns);
+        Outlook {
+            sequence: own.sequence,
+            timestamp: own.timestamp,
+            time_step: self.time_step,
+            lacks: lacks(|place| place.sequence),
+            lacks_ns: lacks(|place| place.timestamp),
+            is_loss_known: self.is_loss_known,
+            silent_ns: self.voter_heard_ns.map(silent),
+            away: self.away,
+            unapplied: self.unapplied,
+            is_filled: self.is_filled,
+            becomes_durable: self.becomes_durable,
+        }
+    }
+
+    /// Refuses unless each other member is unreachable, or has confirmed that it knows no leader.
+    fn check_contacts(&self, contacts: &[(NodeId, Contact)]) -> Result<(), PromotionRefused> {
+        let mut pending = None;
+        for (node, contact) in contacts.iter().copied() {
+            let place = self.connected.iter().find(|(other, _)| *other == node);
+            let leader = place.map(|(_, place)| NodeId(place.leader));
+            match (contact, leader) {
+                // A wrong key, or a stray copy of a node's folder, looks like the loss of all others.
+                (Contact::Refused(why), _) => {
+                    let why = why.to_string();
+                    return Err(PromotionRefused::Refused { node, why });
+                }
+                (Contact::Responded, Some(leader)) if leader.0 != 0 => {
+                    return Err(PromotionRefused::LeaderElsewhere { node, leader });
+                }
+                (Contact::NoAddress, _) => return Err(PromotionRefused::NoAddress(node)),
+                (Contact::Responded, Some(_)) | (Contact::Unreachable, _) => {}
+                (Contact::Alive, _) => pending = Some(PromotionRefused::Alive(node)),
+                (Contact::Pending | Contact::Responded, _) => {
+                    pending.get_or_insert(PromotionRefused::Probing(node));
+                }
+            }
+        }
+        pending.map_or(Ok(()), Err)
+    }
+
+    /// Whether the node may go on alone. `contacts`: the probes of the other members.
+    pub fn judge(
+        &self,
+        core: &Core,
+        demand: &Demand,
+        contacts: &[(NodeId, Contact)],
+    ) -> Result<Outlook, PromotionRefused> {
+        let member = &core.member;
+        if member.is_leader() {
+            return Err(PromotionRefused::Leads);
+        }
+        if let Some(leader) = member.leader() {
+            return Err(PromotionRefused::HasLeader(leader));
+        }
+        let group = member.membership();
+        let this = member.node();
+        let is_here =
+            |node: NodeId| node == this || self.connected.iter().any(|(other, _)| *other == node);
+        // While voters change, both majorities are needed.
+        let sets = [group.voters, group.leaving_voters];
+        let sets = sets.iter().filter(|set| !set.is_empty());
+        let count = |set: &NodeSet| (set.iter().filter(|n| is_here(*n)).count(), set.len());
+        if let Some((reached, voters)) = sets.map(count).min_by_key(|(r, all)| 2 * r > *all)
+            && reached > voters / 2
+        {
+            return Err(PromotionRefused::HasMajority { reached, voters });
+        }
+        self.check_contacts(contacts)?;
+        if !self.is_filled || member.health().is_being_filled {
+            return Err(PromotionRefused::NotFilled);
+        }
+        let longest = self.connected.iter().max_by_key(|(_, place)| place.order());
+        if let Some((node, place)) = longest.filter(|(_, p)| p.order() > self.own.order()) {
+            let records = place.sequence.saturating_sub(self.own.sequence);
+            return Err(PromotionRefused::OtherHasMore {
+                node: *node,
+                records,
+            });
+        }
+        let outlook = self.outlook();
+        let accepted = LossExceeded::check(demand.accepted_loss, &outlook);
+        accepted.map_err(|exceeded| PromotionRefused::Loss(MayTrade(self.away), exceeded))?;
+        if demand.only_judge {
+            return Ok(outlook);
+        }
+        if demand.cut_off.trim().is_empty() {
+            return Err(PromotionRefused::NoFence);
+        }
+        if demand.cut_off.len() > CUT_OFF_LENGTH_MAX {
+            return Err(PromotionRefused::LongFence);
+        }
+        if let Some(limit_ns) = self.time_step.exceeded_limit_ns()
+            && !demand.accept_clock
+        {
+            let step_ns = self.time_step.step_ns;
+            return Err(PromotionRefused::TimeStep { step_ns, limit_ns });
+        }
+        if !core.may_go_on_alone() {
+            return Err(PromotionRefused::Busy);
+        }
+        Ok(outlook)
+    }
+}
+
+impl Promotion {
+    pub fn new(lineage: u64, demand: Demand) -> Self {
+        Self {
+            lineage,
+            cut_off: demand.cut_off,
+            identity: demand.identity,
+        }
+    }
+
+    /// The record of the new membership. It says who has forced it, and how the others were cut off.
+    pub fn record(&self, membership: &Membership) -> Vec<u8> {
+        let parts = [(PartTag::CUT_OFF, self.cut_off.as_bytes().to_vec())];
+        members::signed_record(membership, &parts, &self.identity)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The only voter of a group had forgotten records. Its refusal began with "first ask … on the nodes : they may be trading".
+    #[test]
+    fn a_refusal_names_other_nodes_only_if_there_are_some() {
+        let exceeded = LossExceeded::Unknown {
+            lacks: 0,
+            lacks_ms: 0,
+        };
+        let alone = PromotionRefused::Loss(MayTrade(NodeSet::default()), exceeded);
+        assert!(alone.to_string().starts_with("The loss is unknown"));
+        let away = NodeSet::new(&[NodeId(2), NodeId(3)]).unwrap();
+        let refused = PromotionRefused::Loss(MayTrade(away), exceeded).to_string();
+        assert!(
+            refused.contains("on the nodes 2, 3: they may be trading"),
+            "{refused}"
+        );
+        assert!(
+            refused.contains("nothing is lost. The loss is unknown"),
+            "{refused}"
+        );
+    }
+}

@@ -1,0 +1,224 @@
+//! Frames on a connection between two nodes: a header of 16 bytes, a message of consensus or a notice, and the batches that
+//! the message names, as they are in the journal.
+//!
+//! The header's checksum covers header and message. Each batch has checksums of its own, which the log buffer verifies
+//! before it takes the batch.
+
+use super::control::{self, Notice, NoticeError};
+use lockstep_journal::{BATCH_LENGTH_MAX, Checksum};
+use lockstep_raft::Message;
+use lockstep_raft::message::{DecodeError, MESSAGE_LENGTH};
+use thiserror::Error;
+
+pub const HEADER_LENGTH: usize = 16;
+/// Header and message.
+pub const HEAD_LENGTH: usize = HEADER_LENGTH + MESSAGE_LENGTH;
+/// Longest frame, without its header.
+pub const FRAME_LENGTH_MAX: u32 = (MESSAGE_LENGTH as u64 + BATCH_LENGTH_MAX) as u32;
+
+/// Why bytes are not a frame of a member. The connection is then closed.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum FrameError {
+    #[error("a frame of {length} bytes; at most {max} are allowed")]
+    TooLong { length: u32, max: u32 },
+    #[error("a frame whose checksum is wrong")]
+    Checksum,
+    #[error("frame {found} instead of {expected}")]
+    Number { expected: u64, found: u64 },
+    #[error("a message that makes no sense: {0}")]
+    Message(#[from] DecodeError),
+    #[error(transparent)]
+    Notice(#[from] NoticeError),
+    #[error("{length} bytes after a notice that has none")]
+    NoticeWithBatches { length: usize },
+}
+
+/// What a frame says.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+#[expect(
+    clippy::large_enum_variant,
+    reason = "only the report of a member is large, and it is rare; a box could not be copied"
+)]
+pub enum Content {
+    /// The sender is alive.
+    Nothing,
+    Message(Message),
+    Notice(Notice),
+}
+
+/// A frame as it was received.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Frame<'a> {
+    pub content: Content,
+    /// The batches that a message names, or the bytes of a piece.
+    pub batches: &'a [u8],
+    /// Length of the whole frame.
+    pub length: usize,
+}
+
+/// Header and message of frame `number`, which `batches_length` bytes of batches follow.
+pub fn encode(number: u64, message: &Message, batches_length: usize) -> [u8; HEAD_LENGTH] {
+    let mut head = [0; HEAD_LENGTH];
+    head[HEADER_LENGTH..].copy_from_slice(&message.encode());
+    seal(&mut head, number, MESSAGE_LENGTH + batches_length);
+    head
+}
+
+/// Frame `number` with a notice, which `length` bytes follow if it is a [`Notice::Piece`].
+pub fn encode_notice(number: u64, notice: &Notice, length: usize) -> [u8; HEAD_LENGTH] {
+    let mut head = [0; HEAD_LENGTH];
+    head[HEADER_LENGTH..].copy_from_slice(&notice.encode());
+    seal(&mut head, number, MESSAGE_LENGTH + length);
+    head
+}
+
+/// Frame `number` without a message.
+pub fn encode_sign_of_life(number: u64) -> [u8; HEADER_LENGTH] {
+    let mut head = [0; HEADER_LENGTH];
+    seal(&mut head, number, 0);
+    head
+}
+
+/// | offset | length | field |
+/// |--:|--:|---|
+/// | 0 | 4 | bytes that follow the header |
+/// | 4 | 4 | CRC-32C of header and message, this field as zeros |
+/// | 8 | 8 | number of the frame in its direction, from 1 |
+fn seal(head: &mut [u8], number: u64, length: usize) {
+    head[..4].copy_from_slice(&(length as u32).to_le_bytes());
+    head[8..16].copy_from_slice(&number.to_le_bytes());
+    let checksum = Checksum::of(head).0;
+    head[4..8].copy_from_slice(&checksum[..4]);
+}
+
+/// Decodes the frame at the start of `bytes`. `None`: it is not complete yet.
+pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame<'_>>, FrameError> {
+    let Some(header) = bytes.first_chunk::<HEADER_LENGTH>() else {
+        return Ok(None);
+    };
+    let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
+    let is_possible = length == 0 || length as usize >= MESSAGE_LENGTH;
+    if length > length_max || !is_possible {
+        let max = length_max;
+        return Err(FrameError::TooLong { length, max });
+    }
+    let end = HEADER_LENGTH + length as usize;
+    let Some(frame) = bytes.get(..end) else {
+        return Ok(None);
+    };
+    let (head, batches) = frame.split_at(end.min(HEAD_LENGTH));
+    let mut zeroed = [0; HEAD_LENGTH];
+    let zeroed = &mut zeroed[..head.len()];
+    zeroed.copy_from_slice(head);
+    zeroed[4..8].fill(0);
+    if Checksum::of(zeroed).0[..4] != head[4..8] {
+        return Err(FrameError::Checksum);
+    }
+    let found = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
+    if found != number {
+        let expected = number;
+        return Err(FrameError::Number { expected, found });
+    }
+    let content = match head[HEADER_LENGTH..].first_chunk::<MESSAGE_LENGTH>() {
+        None => Content::Nothing,
+        Some(said) if said[2] < control::FIRST_KIND => Content::Message(Message::decode(said)?),
+        Some(said) => {
+            let notice = Notice::decode(said)?;
+            if !batches.is_empty() && !matches!(notice, Notice::Piece(_)) {
+                let length = batches.len();
+                return Err(FrameError::NoticeWithBatches { length });
+            }
+            Content::Notice(notice)
+        }
+    };
+    Ok(Some(Frame {
+        content,
+        batches,
+        length: end,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_raft::message::Body;
+    use lockstep_raft::{Term, message};
+
+    fn message() -> Message {
+        Message {
+            term: Term(3),
+            body: Body::HeartbeatReply(message::HeartbeatReply {
+                commit: lockstep_raft::LogIndex(5),
+                start: 9,
+                state: message::MemberState::default(),
+            }),
+        }
+    }
+
+    fn frames() -> Vec<u8> {
+        let mut bytes = encode(7, &message(), 3).to_vec();
+        bytes.extend_from_slice(b"abc");
+        bytes.extend_from_slice(&encode_sign_of_life(8));
+        bytes
+    }
+
+    #[test]
+    fn frames_are_taken_whole_and_in_order() {
+        let bytes = frames();
+        for length in 0..HEAD_LENGTH + 3 {
+            assert_eq!(decode(&bytes[..length], 7, 100), Ok(None), "{length}");
+        }
+        let first = decode(&bytes, 7, 100).unwrap().unwrap();
+        assert_eq!(
+            (first.content, first.batches),
+            (Content::Message(message()), &b"abc"[..])
+        );
+        let rest = &bytes[first.length..];
+        let second = decode(rest, 8, 100).unwrap().unwrap();
+        assert_eq!(
+            (second.content, second.length),
+            (Content::Nothing, rest.len())
+        );
+        let (expected, found) = (9, 8);
+        assert_eq!(
+            decode(rest, 9, 100),
+            Err(FrameError::Number { expected, found })
+        );
+    }
+
+    #[test]
+    fn a_notice_names_no_batches() {
+        let mut bytes = encode_notice(1, &Notice::AcceptLoss, 0).to_vec();
+        let frame = decode(&bytes, 1, 100).unwrap().unwrap();
+        assert_eq!(frame.content, Content::Notice(Notice::AcceptLoss));
+        bytes.extend_from_slice(b"abc");
+        let mut head = [0; HEAD_LENGTH];
+        head.copy_from_slice(&bytes[..HEAD_LENGTH]);
+        head[4..8].fill(0);
+        seal(&mut head, 1, MESSAGE_LENGTH + 3);
+        bytes[..HEAD_LENGTH].copy_from_slice(&head);
+        let length = 3;
+        let refused = Err(FrameError::NoticeWithBatches { length });
+        assert_eq!(decode(&bytes, 1, 100), refused);
+    }
+
+    /// Whatever bit of header or message is wrong, nothing of the frame counts.
+    #[test]
+    fn each_wrong_bit_is_found() {
+        let bytes = frames();
+        for bit in 0..HEAD_LENGTH * 8 {
+            let mut wrong = bytes.clone();
+            wrong[bit / 8] ^= 1 << (bit % 8);
+            let found = decode(&wrong, 7, 100);
+            assert!(matches!(found, Err(_) | Ok(None)), "{bit}: {found:?}");
+        }
+        let refused = decode(&bytes, 7, 66);
+        assert_eq!(
+            refused,
+            Err(FrameError::TooLong {
+                length: 67,
+                max: 66
+            })
+        );
+    }
+}

@@ -1,0 +1,189 @@
+//! The membership as a log record and in the hard state.
+//!
+//! A batch of the kind `Membership` has one record, which only consensus reads. It takes effect when it is committed.
+
+use lockstep_api::config::definition::record;
+use lockstep_journal::folder::{GroupMembers, NodeNumbers};
+use lockstep_raft::{AcknowledgePolicy, Membership, NodeId, NodeSet};
+use lockstep_record::batch::BatchKind;
+use lockstep_record::command::SetMembers;
+use lockstep_record::{Body, PartTag, Record};
+use thiserror::Error;
+
+const _: () = assert!(size_of::<NodeNumbers>() == 8 * lockstep_raft::VOTERS_MAX);
+
+/// The records of a batch of the kind `Membership` are not valid.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+#[error("a change of the group's members that cannot be read")]
+pub struct Unreadable;
+
+pub fn to_record(membership: &Membership) -> Vec<u8> {
+    signed_record(membership, &[], "consensus")
+}
+
+/// The same with parts that say more, and who wants it.
+pub fn signed_record(
+    membership: &Membership,
+    parts: &[(PartTag, Vec<u8>)],
+    identity: &str,
+) -> Vec<u8> {
+    let stored = to_stored(0, membership);
+    let body = SetMembers {
+        voters: stored.voters,
+        leaving_voters: stored.leaving_voters,
+        learners: stored.learners,
+        policy: match membership.policy {
+            AcknowledgePolicy::Durable => b'D',
+            AcknowledgePolicy::Replicated => b'R',
+        },
+        standbys: stored.standbys,
+        leaving_stay: stored.leaving_stay.into(),
+        _reserved: [0; 5],
+        lineage: stored.lineage,
+        highest_node: stored.highest_node,
+    };
+    record(&body, parts, identity)
+}
+
+/// The membership that a batch brings, if it is of that kind. `body`: its records.
+pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable> {
+    if kind != BatchKind::Membership as u8 {
+        return Ok(None);
+    }
+    // The parser needs memory aligned to 8 bytes, which that of a connection is not.
+    let mut memory = vec![0; body.len() + 8];
+    let at = memory.as_ptr().align_offset(8);
+    let aligned = memory.get_mut(at..at + body.len()).ok_or(Unreadable)?;
+    aligned.copy_from_slice(body);
+    let (record, _) = Record::parse(aligned).map_err(|_| Unreadable)?;
+    let body = record.body::<SetMembers>().ok_or(Unreadable)?;
+    let body = SetMembers::from_archived(body);
+    let membership = of_stored(&GroupMembers {
+        index: 0,
+        voters: body.voters,
+        leaving_voters: body.leaving_voters,
+        learners: body.learners,
+        is_replicated: match body.policy {
+            b'D' => false,
+            b'R' => true,
+            _ => return Err(Unreadable),
+        },
+        standbys: body.standbys,
+        leaving_stay: body.leaving_stay == 1,
+        lineage: body.lineage,
+        highest_node: body.highest_node,
+    });
+    let membership = membership.filter(Membership::is_possible);
+    membership.map(Some).ok_or(Unreadable)
+}
+
+/// `index`: of the batch that brought the membership; 0 = it is that of the group's first start.
+pub fn to_stored(index: u64, membership: &Membership) -> GroupMembers {
+    let numbers = |set: &NodeSet| {
+        let mut numbers = NodeNumbers::default();
+        let slots = numbers.iter_mut().zip(set.iter());
+        slots.for_each(|(slot, node)| *slot = node.0);
+        numbers
+    };
+    GroupMembers {
+        index,
+        voters: numbers(&membership.voters),
+        leaving_voters: numbers(&membership.leaving_voters),
+        learners: numbers(&membership.learners),
+        standbys: bits(membership),
+        leaving_stay: membership.leaving_stay,
+        lineage: membership.lineage,
+        highest_node: membership.highest_node.0,
+        is_replicated: membership.policy == AcknowledgePolicy::Replicated,
+    }
+}
+
+/// The standbys as bits by their place among the learners.
+fn bits(membership: &Membership) -> u8 {
+    let learners = membership.learners.iter().enumerate();
+    let standbys = learners.filter(|(_, node)| membership.standbys.contains(*node));
+    standbys.fold(0, |bits, (place, _)| bits | 1 << place)
+}
+
+/// `None`: the node has never been part of a group.
+pub fn of_stored(stored: &GroupMembers) -> Option<Membership> {
+    let learners = stored.learners.iter().enumerate();
+    let standbys = learners.filter(|(place, _)| stored.standbys & 1 << place != 0);
+    let mut numbers = NodeNumbers::default();
+    let slots = numbers.iter_mut().zip(standbys);
+    slots.for_each(|(slot, (_, node))| *slot = *node);
+    let membership = Membership {
+        voters: set(&stored.voters),
+        leaving_voters: set(&stored.leaving_voters),
+        learners: set(&stored.learners),
+        standbys: set(&numbers),
+        leaving_stay: stored.leaving_stay,
+        policy: policy(stored),
+        lineage: stored.lineage,
+        highest_node: NodeId(stored.highest_node),
+    };
+    Some(membership).filter(|membership| !membership.voters.is_empty())
+}
+
+/// What the group acknowledges by.
+pub fn policy(stored: &GroupMembers) -> AcknowledgePolicy {
+    match stored.is_replicated {
+        true => AcknowledgePolicy::Replicated,
+        false => AcknowledgePolicy::Durable,
+    }
+}
+
+pub fn set(numbers: &NodeNumbers) -> NodeSet {
+    let nodes = numbers.iter().filter(|number| **number != 0);
+    let nodes: Vec<_> = nodes.map(|number| NodeId(*number)).collect();
+    // There is room for all of them, and none is 0.
+    NodeSet::new(&nodes).unwrap_or_default()
+}
+
+/// Whether `node` votes now, or did before a change that is in progress.
+pub fn is_voter(group: &GroupMembers, node: NodeId) -> bool {
+    let voters = [group.voters, group.leaving_voters];
+    voters.iter().flatten().any(|voter| *voter == node.0)
+}
+
+pub fn is_member(group: &GroupMembers, node: NodeId) -> bool {
+    is_voter(group, node) || group.learners.contains(&node.0)
+}
+
+/// Whether the node has a history of its own, by which others may refuse it. While a new node is being filled, it knows the group only as
+/// it was before the node came in, perhaps before the loss of a site.
+pub fn has_lineage(group: &GroupMembers, node: NodeId) -> bool {
+    group.is_group() && is_member(group, node)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use lockstep_raft::MembershipChange;
+
+    #[test]
+    fn a_membership_is_what_was_stored_of_it() {
+        let group = Membership::of_voters(&[1, 2, 3].map(NodeId)).unwrap();
+        let learner = group.with(MembershipChange::AddLearner(NodeId(4))).unwrap();
+        let joint = learner.with(MembershipChange::Replace {
+            old: NodeId(2),
+            new: NodeId(4),
+        });
+        let replicated = group.with_policy(AcknowledgePolicy::Replicated);
+        let standby = learner.with(MembershipChange::AddStandby(NodeId(7)));
+        let standby = standby.unwrap();
+        let moving = standby.with(MembershipChange::SwitchSite).unwrap();
+        let alone = standby.alone(NodeId(7), 0x0020_0000_feed_0001);
+        let usual = [group, learner, joint.unwrap(), replicated];
+        for membership in usual.into_iter().chain([standby, moving, alone]) {
+            let stored = to_stored(7, &membership);
+            assert_eq!((stored.index, of_stored(&stored)), (7, Some(membership)));
+            let record = to_record(&membership);
+            let kind = BatchKind::Membership as u8;
+            assert_eq!(of_batch(kind, &record), Ok(Some(membership)));
+            assert_eq!(of_batch(1, &record), Ok(None));
+            assert_eq!(of_batch(kind, &record[..40]), Err(Unreadable));
+        }
+        assert_eq!(of_stored(&GroupMembers::default()), None);
+    }
+}

@@ -1,0 +1,103 @@
+//! Moves the votes to the site of a named node (`cluster switch-site`).
+//!
+//! **Invariant:** a request only moves the cluster towards its target, so repeating it after an unknown outcome is safe on any node.
+
+use super::GroupConsensus;
+use crate::membership::change::{SwitchProgress, SwitchRequest, is_fit};
+use crate::transport::probe::Contact;
+use lockstep_net::Driver;
+use lockstep_raft::{ChangeRefused, MembershipChange, NodeId};
+
+impl<D: Driver> GroupConsensus<D> {
+    pub(super) fn switch_site(
+        &mut self,
+        request: SwitchRequest,
+    ) -> Result<SwitchProgress, ChangeRefused> {
+        let (member, to) = (&self.core.member, request.to);
+        let membership = *member.membership();
+        let latest = member.pending_membership().unwrap_or(membership);
+        if latest.voters.contains(to) {
+            let has_moved = membership.voters.contains(to) && !membership.leaving_stay;
+            let leader = member
+                .leader()
+                .filter(|leader| has_moved && membership.voters.contains(*leader));
+            return Ok(
+                leader.map_or(SwitchProgress::Changing, |leader| SwitchProgress::Done {
+                    leader,
+                    voters: membership.voters,
+                    policy: membership.policy,
+                }),
+            );
+        }
+        if !request.may_begin {
+            return Err(ChangeRefused::NotLeader);
+        }
+        match self.check_switch() {
+            // It may be the same change, from an earlier request.
+            Err(ChangeRefused::UnderWay) => {
+                return Ok(SwitchProgress::Waiting(ChangeRefused::UnderWay));
+            }
+            checked => checked?,
+        }
+        if !membership.standbys.contains(to) {
+            return Err(ChangeRefused::NotStandby(to));
+        }
+        // No short circuit: all standbys are pinged at the same time.
+        let standbys = membership.standbys.iter();
+        let waiting = standbys.fold(None, |first, node| {
+            first.or(self.check_standby(node, &request).err())
+        });
+        if let Some(why) = waiting {
+            return Ok(SwitchProgress::Waiting(why));
+        }
+        self.core.change_members(MembershipChange::SwitchSite)?;
+        Ok(SwitchProgress::Begun)
+    }
+
+    /// The first entry of the change needs the standbys for every later commit. If they are gone, healthy voters stop.
+    fn check_standby(
+        &mut self,
+        node: NodeId,
+        request: &SwitchRequest,
+    ) -> Result<(), ChangeRefused> {
+        if self.peers.probe(node, request.since_ns, &mut self.driver) != Contact::Responded {
+            return Err(ChangeRefused::Unresponsive(node));
+        }
+        let other = self.watch.others.iter().find(|other| other.node == node);
+        match other.and_then(|other| other.place) {
+            Some(place) if place.last >= request.committed.0 => Ok(()),
+            _ => Err(ChangeRefused::NotFilled(node)),
+        }
+    }
+
+    /// Whether the group could move to its standbys now. Standbys that have never reached each other would not count as voters.
+    fn check_switch(&self) -> Result<(), ChangeRefused> {
+        let standbys = self
+            .core
+            .propose_change(MembershipChange::SwitchSite)?
+            .voters;
+        if let Some(node) = standbys.iter().find(|node| !self.peers.is_up(*node)) {
+            return Err(ChangeRefused::Unresponsive(node));
+        }
+        for new in standbys.iter().filter(|_| standbys.len() > 1) {
+            let unmet = self.watch.others.unmet(new);
+            let unmet = unmet.ok_or(ChangeRefused::NotFilled(new))?;
+            if let Some(missing) = standbys.iter().find(|node| unmet.contains(&node.0)) {
+                return Err(ChangeRefused::NotMet { new, missing });
+            }
+        }
+        // Its clock would become the venue's, for example.
+        let peers = self.core.member.status().peers;
+        match standbys.iter().any(|standby| is_fit(&peers, standby)) {
+            true => Ok(()),
+            false => Err(ChangeRefused::NoneFit),
+        }
+    }
+
+    /// Why the group could not move to its standbys now. Only the leader knows.
+    pub(super) fn switch_refused(&self) -> Option<ChangeRefused> {
+        let member = &self.core.member;
+        let has_standby = member.is_leader() && !member.membership().standbys.is_empty();
+        has_standby.then(|| self.check_switch().err()).flatten()
+    }
+}

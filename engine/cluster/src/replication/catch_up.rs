@@ -1,0 +1,257 @@
+//! The worker that reads old batches from the segments for lagging peers, and files for state sync. So neither holds up the log buffer.
+
+use crate::mailbox::{self, Answering, Asking};
+use lockstep_journal::archive::{Archive, LayeredStorage};
+use lockstep_journal::filling::{Offer, Piece, PieceAt};
+use lockstep_journal::folder::JournalMeta;
+use lockstep_journal::reader::{
+    JournalReader, ReadError, ReadOptions, TermAt, oldest_index, terms_before,
+};
+use lockstep_journal::storage::Storage;
+use lockstep_journal::{Checksum, LogTail};
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::event_log::Warnings;
+use lockstep_runtime::helper::{Helper, Turn};
+use std::time::Duration;
+
+/// An answer with at least this number of bytes is complete.
+const ANSWER_BYTES: usize = 1 << 20;
+/// Between two looks whether a new node has given up, while files are open for it.
+const IDLE_PAUSE: Duration = Duration::from_secs(60);
+
+/// A request for the batches `first..=last`, for a peer.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub struct Wanted {
+    pub peer: usize,
+    pub first: u64,
+    pub last: u64,
+}
+
+/// The first ones of the requested batches; none if the disk does not have them (yet).
+#[derive(Clone, PartialEq, Eq, Debug, Default)]
+pub struct Found {
+    pub peer: usize,
+    pub first: u64,
+    pub bytes: Vec<u8>,
+    /// Where each batch ends in `bytes`.
+    pub ends: Vec<usize>,
+    /// The wanted batches are no longer in the journal, which begins with this one.
+    pub oldest: Option<u64>,
+}
+
+impl Found {
+    /// Returns a batch, if the answer contains it.
+    pub fn get(&self, index: u64) -> Option<&[u8]> {
+        let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
+        let begin = match at {
+            0 => 0,
+            _ => *self.ends.get(at - 1)?,
+        };
+        self.bytes.get(begin..*self.ends.get(at)?)
+    }
+}
+
+/// What the helper is asked.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum PastRequest {
+    Batches(Wanted),
+    /// The terms of all batches before this one, also of those in the archive. It is given by index and term.
+    History(TermAt),
+    /// A part of this node's files, for a peer.
+    Piece(usize, PieceAt),
+}
+
+#[derive(Debug)]
+pub enum PastAnswer {
+    Batches(Found),
+    /// The first batch of each term, from the oldest one that can be read. Empty: there are none.
+    History(Vec<TermAt>),
+    Piece(ReadPiece),
+}
+
+/// A part of this node's files for a peer.
+#[derive(Debug)]
+pub struct ReadPiece {
+    pub peer: usize,
+    /// The peer's question.
+    pub asked: PieceAt,
+    /// Without a list: the files are not there any more.
+    pub piece: Piece,
+    /// Of its bytes. The agent's thread has no time for it.
+    pub checksum: u32,
+}
+
+/// Reads the batches that an agent asks for.
+#[derive(Debug)]
+pub struct PastHelper<S: Storage> {
+    storage: S,
+    /// Where removed segments are.
+    archive: Option<S>,
+    meta: JournalMeta,
+    requests: Answering<PastRequest, PastAnswer>,
+    offer: Offer<S>,
+    /// It continues after the last batch that was read.
+    reader: Option<JournalReader<LayeredStorage<S>>>,
+    /// Peers repeat a request for as long as it fails.
+    warnings: Warnings,
+}
+
+impl<S: Storage> PastHelper<S> {
+    pub fn new(
+        storage: S,
+        archive: Option<S>,
+        meta: JournalMeta,
+        offer: Offer<S>,
+    ) -> (Self, Asking<PastRequest, PastAnswer>) {
+        let (asking, requests) = mailbox::create();
+        let helper = Self {
+            storage,
+            archive,
+            meta,
+            requests,
+            offer,
+            reader: None,
+            warnings: Warnings::default(),
+        };
+        (helper, asking)
+    }
+
+    /// The journal together with its archive, as that is now.
+    fn with_archive(&mut self, now_ns: u64) -> LayeredStorage<S> {
+        let opened = self.archive.clone().map(Archive::open);
+        match opened {
+            Some(Ok(archive)) => LayeredStorage::with_archive(self.storage.clone(), archive),
+            Some(Err(error)) => {
+                self.warnings.warn(
+                    now_ns,
+                    format_args!("cluster: the archive cannot be read: {error}"),
+                );
+                LayeredStorage::new(self.storage.clone())
+            }
+            None => LayeredStorage::new(self.storage.clone()),
+        }
+    }
+
+    fn find(&mut self, wanted: &Wanted, now_ns: u64) -> Result<Found, ReadError> {
+        let journal = LayeredStorage::new(self.storage.clone());
+        let mut found = self.read(wanted, journal)?;
+        if found.ends.is_empty() {
+            let oldest = oldest_index(&self.storage, &self.meta)?;
+            if oldest.is_some_and(|oldest| oldest > wanted.first) {
+                let storage = self.with_archive(now_ns);
+                found = self.read(wanted, storage)?;
+                found.oldest = oldest.filter(|_| found.ends.is_empty());
+            }
+        }
+        Ok(found)
+    }
+
+    fn read(&mut self, wanted: &Wanted, storage: LayeredStorage<S>) -> Result<Found, ReadError> {
+        let mut found = Found {
+            peer: wanted.peer,
+            first: wanted.first,
+            ..Found::default()
+        };
+        let continues = |reader: &JournalReader<_>| reader.tail().index + 1 == wanted.first;
+        let mut reader = match self.reader.take().filter(continues) {
+            Some(reader) => reader,
+            None => {
+                let all = ReadOptions {
+                    from: LogTail::EMPTY,
+                    ..ReadOptions::ALL
+                };
+                JournalReader::beside_writer(storage, &self.meta, all).seek_index(wanted.first)?
+            }
+        };
+        while reader.tail().index < wanted.last && found.bytes.len() < ANSWER_BYTES {
+            let next = wanted.first + found.ends.len() as u64;
+            match reader.next_batch()? {
+                Some(batch) if batch.header.index == next => {
+                    found.bytes.extend_from_slice(batch.bytes());
+                    found.ends.push(found.bytes.len());
+                }
+                // Older batches were removed, or this one is not written yet.
+                _ => break,
+            }
+        }
+        // If the reader found nothing, the group may have dropped the batch after which it stands. So it is not used
+        // again.
+        self.reader = Some(reader).filter(|_| !found.ends.is_empty());
+        Ok(found)
+    }
+
+    fn answer(&mut self, request: &PastRequest, now: Now) -> PastAnswer {
+        let now_ns = now.monotonic_ns;
+        match request {
+            PastRequest::Batches(wanted) => {
+                PastAnswer::Batches(self.find(wanted, now_ns).unwrap_or_else(|error| {
+                    let batch = wanted.first;
+                    self.warnings.warn(
+                        now_ns,
+                        format_args!(
+                            "a node that lags cannot be served from batch {batch}: {error}"
+                        ),
+                    );
+                    Found {
+                        peer: wanted.peer,
+                        ..Found::default()
+                    }
+                }))
+            }
+            PastRequest::Piece(peer, at) => {
+                let piece = self.offer.read(*peer, *at, now_ns);
+                let piece = piece.unwrap_or_else(|error| {
+                    self.warnings.warn(
+                        now_ns,
+                        format_args!("cluster: a new node cannot get this node's files: {error}"),
+                    );
+                    None
+                });
+                let piece = piece.unwrap_or_default();
+                PastAnswer::Piece(ReadPiece {
+                    peer: *peer,
+                    asked: *at,
+                    checksum: checksum(&piece.bytes),
+                    piece,
+                })
+            }
+            PastRequest::History(known) => {
+                let terms = terms_before(&self.with_archive(now_ns), &self.meta, *known);
+                PastAnswer::History(terms.unwrap_or_else(|error| {
+                    tracing::warn!(%error, "cluster: the terms of old batches cannot be read");
+                    Vec::new()
+                }))
+            }
+        }
+    }
+}
+
+impl<S: Storage> Helper for PastHelper<S>
+where
+    JournalReader<LayeredStorage<S>>: Send,
+{
+    fn name(&self) -> &'static str {
+        "past"
+    }
+
+    fn begin(&mut self) {
+        self.requests.wake_this_thread();
+    }
+
+    fn do_work(&mut self, now: Now) -> Turn {
+        if let Some(request) = self.requests.take() {
+            let answer = self.answer(&request, now);
+            self.requests.answer(answer);
+        }
+        match self.offer.close_idle(now.monotonic_ns) {
+            true => Turn::After(IDLE_PAUSE),
+            false => Turn::WhenCalled,
+        }
+    }
+}
+
+/// Of the bytes of a piece.
+pub fn checksum(bytes: &[u8]) -> u32 {
+    let [a, b, c, d, ..] = Checksum::of(bytes).0;
+    u32::from_le_bytes([a, b, c, d])
+}

@@ -1,0 +1,494 @@
+//! The replicated log: carries out in the log buffer what the Raft core decides.
+
+use super::catch_up::{PastAnswer, PastRequest, Wanted};
+use super::window::Window;
+use crate::mailbox::Asking;
+use crate::protocol::members::{self, Unreadable};
+use lockstep_journal::filling::PieceAt;
+use lockstep_journal::{
+    BATCH_HEADER_LENGTH, BatchError, BatchHeader, BatchView, FollowError, Follower, Lineage,
+    LogBuffer, LogTail,
+};
+use lockstep_pipeline::consensus::LogEnd;
+use lockstep_raft::message::Body;
+use lockstep_raft::{
+    ChangeRefused, LogEntry, LogIndex, Member, Membership, MembershipChange, Message, NodeId,
+    Refused, Term,
+};
+use std::collections::VecDeque;
+use std::sync::Arc;
+use thiserror::Error;
+
+/// For this number of uncommitted batches, the ends need no new allocation.
+const TAILS_CAPACITY: usize = 4096;
+
+/// The result of handling a peer's message.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Taken {
+    Whole,
+    /// The log buffer has no room for all batches. Handle the same message again when [`Core::room`] says so.
+    LogFull,
+}
+
+/// Whether the log buffer has room for the batch that found none.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub enum Room {
+    Enough,
+    /// The disk or the engine must make room first.
+    Later,
+    /// Only a newer commit index makes room. A later message on the same connection may have it, and that is not read while
+    /// this one waits.
+    AfterCommit,
+}
+
+/// The reason why a peer's message was refused.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
+pub enum MessageRefused {
+    #[error(transparent)]
+    Member(#[from] Refused),
+    #[error("a damaged batch: {0}")]
+    Batch(#[from] BatchError),
+    #[error("a batch that does not continue the log: {0}")]
+    Follow(#[from] FollowError),
+    #[error("batch {index} of term {found}, but the message names term {expected}")]
+    Term {
+        index: u64,
+        expected: Term,
+        found: u64,
+    },
+    #[error(transparent)]
+    Members(#[from] Unreadable),
+}
+
+impl MessageRefused {
+    /// Whether the connection must be closed, because it brings damaged bytes. Otherwise only this message is wrong.
+    pub fn ends_connection(&self) -> bool {
+        !matches!(self, Self::Member(_))
+    }
+}
+
+/// The consensus core, and the log on which it decides.
+#[derive(Debug)]
+pub struct Core {
+    pub member: Member,
+    follower: Follower,
+    /// Whether another node may write to this log, through `follower`.
+    is_following: bool,
+    is_dropping: bool,
+    /// Whether the node stops, so that the journal writes no new batches.
+    takes_no_more: bool,
+    buffer: Arc<LogBuffer>,
+    /// The last batch that found no room.
+    waiting: Option<BatchHeader>,
+    pub window: Window,
+    past: Asking<PastRequest, PastAnswer>,
+    history: History,
+    /// The end of the last committed batch, and of each later one.
+    tails: VecDeque<LogTail>,
+    changes: Changes,
+}
+
+/// Whether this leader knows what the archive has for a node that needs more than the journal.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+enum History {
+    Unknown,
+    Asked,
+    Known,
+}
+
+/// What a node lacks of the log.
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
+pub struct Lag {
+    pub records: u64,
+    /// Time of the first one, in ns since the Unix epoch; 0 = it lacks nothing.
+    pub since: u64,
+}
+
+impl Lag {
+    /// For how long the node has lacked the first of these records.
+    pub fn age_ms(&self, wall_ns: u64) -> u64 {
+        match self.since {
+            0 => 0,
+            since => wall_ns.saturating_sub(since) / 1_000_000,
+        }
+    }
+}
+
+/// Changes of the members on their way through the sequencer into the log.
+#[derive(Debug, Default)]
+struct Changes {
+    /// The sequencer has not been told of it yet.
+    wanted: Option<Membership>,
+    /// The sequencer was told of one, and it is not in the log yet.
+    is_ordered: bool,
+    /// What the last batch in the log buffer brings, and the header of that batch.
+    written: Option<(BatchHeader, Membership)>,
+    /// The change is a forced promotion, which replaces the membership whether or not that is committed.
+    is_forced: bool,
+}
+
+impl Core {
+    /// `follower` must be active. `committed`: the end of the batches that were known to be committed at the start.
+    pub fn new(
+        member: Member,
+        follower: Follower,
+        committed: LogTail,
+        window: Window,
+        past: Asking<PastRequest, PastAnswer>,
+    ) -> Self {
+        let mut tails = VecDeque::with_capacity(TAILS_CAPACITY);
+        tails.push_back(committed);
+        Self {
+            member,
+            buffer: Arc::clone(follower.buffer()),
+            follower,
+            is_following: true,
+            is_dropping: false,
+            takes_no_more: false,
+            waiting: None,
+            window,
+            past,
+            history: History::Unknown,
+            tails,
+            changes: Changes::default(),
+        }
+    }
+
+    /// The members after a change, if it could begin now.
+    pub fn propose_change(&self, change: MembershipChange) -> Result<Membership, ChangeRefused> {
+        match self.is_changing() {
+            true => Err(ChangeRefused::UnderWay),
+            false => self.member.propose_change(change),
+        }
+    }
+
+    /// Begins a change of the members.
+    pub fn change_members(&mut self, change: MembershipChange) -> Result<(), ChangeRefused> {
+        self.changes.wanted = Some(self.propose_change(change)?);
+        Ok(())
+    }
+
+    /// Whether no sequencer of this node writes to the log, and its end stays.
+    pub fn may_go_on_alone(&self) -> bool {
+        self.is_following && !self.is_dropping
+    }
+
+    /// See [`Member::go_on_alone`]. `id`: of the new lineage, for the headers of the batches.
+    pub fn go_on_alone(&mut self, lineage: u64, id: Lineage, term_min: Term) {
+        self.follower.set_lineage(id);
+        self.changes = Changes {
+            wanted: Some(self.member.go_on_alone(lineage, term_min)),
+            is_forced: true,
+            ..Changes::default()
+        };
+    }
+
+    /// How many records a node lacks whose log ends with batch `last`, and the time of the first one. `None`: that batch is too old
+    /// to be known here.
+    pub fn lag_after(&self, last: LogIndex) -> Option<Lag> {
+        let end = self.last_tail();
+        if last.0 >= end.index {
+            return Some(Lag::default());
+        }
+        let first = self.window.get(last.0 + 1)?;
+        let header = BatchHeader::decode(first).ok()?;
+        Some(Lag {
+            records: end.next_sequence.saturating_sub(header.first_sequence),
+            since: header.timestamp,
+        })
+    }
+
+    /// Whether a change is on its way into the log, or this leader has not published the commit of the last one. Until then no
+    /// other change begins, and no command reports that it is done.
+    pub fn is_changing(&self) -> bool {
+        let member = &self.member;
+        let is_published = member.covers_membership(self.published_commit(), member.term());
+        self.changes.is_ordered
+            || self.changes.wanted.is_some()
+            || member.is_leader() && !is_published
+    }
+
+    /// The commit index that the sequencer writes into headers. It lags that of consensus while the hard state is written.
+    #[inline]
+    fn published_commit(&self) -> LogIndex {
+        LogIndex(self.buffer.commit_index())
+    }
+
+    /// Returns a membership that the sequencer must write next.
+    #[inline]
+    pub fn poll_membership(&mut self) -> Option<Membership> {
+        if self.changes.is_ordered {
+            return None;
+        }
+        let wanted = self.changes.wanted.take();
+        let published = self.published_commit();
+        let next = wanted.or_else(|| self.member.poll_membership(published));
+        self.changes.is_ordered = next.is_some();
+        next
+    }
+
+    /// Takes note of a batch in the log buffer, written by the sequencer or by [`Self::handle_message`].
+    pub fn handle_batch(&mut self, batch: &BatchView<'_>) {
+        if self.is_dropping {
+            return; // it will be dropped
+        }
+        self.window.push(batch.header.index, batch.bytes());
+        self.note_end(LogTail::after(&batch.header, batch.position));
+        // What cannot be read was refused before it got into the log.
+        let membership = members::of_batch(batch.header.kind, batch.body());
+        let membership = membership.ok().flatten();
+        self.changes.written = membership.map(|membership| (batch.header, membership));
+    }
+
+    fn note_end(&mut self, tail: LogTail) {
+        if self.tails.back().is_none_or(|last| last.index < tail.index) {
+            self.tails.push_back(tail);
+        }
+    }
+
+    /// Reports a batch to consensus if it does not know it yet.
+    pub fn handle_appended(&mut self, entry: LogEntry) {
+        if self.is_dropping || entry.index <= self.member.last_index() {
+            return;
+        }
+        match self.changes.written.take() {
+            Some((header, next)) if header.index == entry.index.0 => {
+                // Only this node's sequencer gets here, and the batch has not been sent yet.
+                let commit = LogIndex(header.commit_index);
+                assert!(
+                    std::mem::take(&mut self.changes.is_forced)
+                        || self.member.covers_membership(commit, entry.term),
+                    "membership batch {} carries commit index {commit}, which does not cover the previous membership",
+                    entry.index
+                );
+                self.changes.is_ordered = false;
+                self.member.handle_appended_membership(entry, next);
+            }
+            _ => self.member.handle_appended(entry),
+        }
+    }
+
+    /// Returns the term in which the sequencer may append. From then on no other node can write to this log.
+    pub fn poll_leadership(&mut self) -> Option<Term> {
+        let term = self.member.poll_leadership();
+        if term.is_some() && self.is_following {
+            assert!(self.follower.rest(), "a leader's log has no end to drop");
+            self.is_following = false;
+        }
+        term
+    }
+
+    pub fn handle_sequencer_stopped(&mut self) {
+        let resumed = self.follower.resume();
+        resumed.unwrap_or_else(|error| unreachable!("the sequencer rests: {error}"));
+        self.is_following = true;
+        self.changes = Changes::default();
+        self.member.handle_sequencer_stopped();
+    }
+
+    /// Where the log ends, if the last batch did not come from this node's sequencer.
+    pub fn log_end(&self) -> LogEnd {
+        let tail = self.follower.tail();
+        LogEnd {
+            index: LogIndex(tail.index),
+            position: tail.position.0,
+        }
+    }
+
+    /// The end of the last batch in the log buffer.
+    pub fn last_tail(&self) -> LogTail {
+        self.tails.back().copied().unwrap_or(LogTail::EMPTY)
+    }
+
+    /// Up to where the log is in the log buffer, and on the disk.
+    pub fn positions(&self) -> (u64, u64) {
+        let durable = self.buffer.durable_position();
+        (self.buffer.published_position().0, durable.0)
+    }
+
+    /// See [`LogBuffer::set_uncommitted_max`].
+    pub fn limit_uncommitted(&self, bytes: u64) {
+        self.buffer.set_uncommitted_max(bytes);
+    }
+
+    pub fn take_no_more(&mut self) {
+        self.takes_no_more = true;
+    }
+
+    pub fn handle_message(
+        &mut self,
+        from: NodeId,
+        message: &Message,
+        batches: &[u8],
+        now_ns: u64,
+    ) -> Result<Taken, MessageRefused> {
+        if self.takes_no_more && !batches.is_empty() {
+            return Ok(Taken::Whole);
+        }
+        let wanted = self.member.handle_message(from, message, now_ns)?;
+        let (Some(wanted), Body::Append(append)) = (wanted, message.body) else {
+            return Ok(Taken::Whole);
+        };
+        let mut rest = batches;
+        while !rest.is_empty() {
+            let header = BatchHeader::decode(rest)?;
+            let available = rest.len() as u64;
+            let Some((batch, after)) = rest.split_at_checked(header.length() as usize) else {
+                return Err(BatchError::Short { available }.into());
+            };
+            rest = after;
+            if header.index > wanted.last.0 {
+                break;
+            }
+            if header.index < wanted.first.0 {
+                continue;
+            }
+            if header.term != append.batch_term.0 {
+                return Err(MessageRefused::Term {
+                    index: header.index,
+                    expected: append.batch_term,
+                    found: header.term,
+                });
+            }
+            match self.take(&header, batch) {
+                Err(MessageRefused::Follow(FollowError::Full)) => {
+                    self.waiting = Some(header);
+                    return Ok(Taken::LogFull);
+                }
+                taken => taken?,
+            }
+        }
+        Ok(Taken::Whole)
+    }
+
+    pub fn room(&mut self) -> Room {
+        let waits = self.is_following && !self.is_dropping && !self.takes_no_more;
+        let Some(batch) = self.waiting.as_ref().filter(|_| waits) else {
+            return Room::Enough;
+        };
+        if self.follower.has_room(batch) {
+            self.waiting = None;
+            return Room::Enough;
+        }
+        match self.follower.awaits_commit() {
+            true => Room::AfterCommit,
+            false => Room::Later,
+        }
+    }
+
+    /// Asks the helper for old batches from the disk, unless it is busy.
+    pub fn ask_for_past(&mut self, wanted: Wanted) {
+        if !self.past.is_waiting() {
+            self.past.ask(PastRequest::Batches(wanted));
+        }
+    }
+
+    /// Asks the helper for a part of this node's files. Returns false if it is busy.
+    pub fn ask_for_piece(&mut self, peer: usize, at: PieceAt) -> bool {
+        let is_free = !self.past.is_waiting();
+        if is_free {
+            self.past.ask(PastRequest::Piece(peer, at));
+        }
+        is_free
+    }
+
+    /// Whether the helper is busy, or its answer was not fetched yet.
+    pub fn is_asking(&self) -> bool {
+        self.past.is_waiting()
+    }
+
+    /// What was read from disk for a peer.
+    pub fn poll_past(&mut self) -> Option<PastAnswer> {
+        match self.past.poll()? {
+            PastAnswer::History(terms) => {
+                let terms = terms.iter();
+                let terms: Vec<_> = terms.map(|(i, t)| (LogIndex(*i), Term(*t))).collect();
+                self.member.handle_history(&terms);
+                self.history = History::Known;
+                None
+            }
+            found => Some(found),
+        }
+    }
+
+    /// Asks for the terms of archived batches if a node needs them.
+    pub fn look_for_history(&mut self) {
+        let is_due = self.history == History::Unknown && self.member.lacks_history();
+        if is_due && !self.past.is_waiting() {
+            let known = self
+                .tails
+                .front()
+                .map_or((0, 0), |tail| (tail.index, tail.term));
+            self.past.ask(PastRequest::History(known));
+            self.history = History::Asked;
+        }
+    }
+
+    /// Whether this leader has looked for older batches in the archive.
+    pub fn knows_history(&self) -> bool {
+        self.history == History::Known
+    }
+
+    /// Writes a batch of the leader to the log buffer.
+    fn take(&mut self, header: &BatchHeader, batch: &[u8]) -> Result<(), MessageRefused> {
+        let body = batch.get(BATCH_HEADER_LENGTH..);
+        let body = body.and_then(|body| body.get(..header.body_length as usize));
+        let membership = members::of_batch(header.kind, body.unwrap_or_default())?;
+        let published = self.follower.append(batch)?;
+        self.note_end(*self.follower.tail());
+        let entry = LogEntry {
+            index: LogIndex(published.index),
+            term: Term(header.term),
+            position: published.end().0,
+        };
+        match membership {
+            Some(next) => self.member.handle_appended_membership(entry, next),
+            None => self.member.handle_appended(entry),
+        }
+        Ok(())
+    }
+
+    /// Reports what is on disk, and removes batches that the group has dropped. Returns the amount of work.
+    pub fn work(&mut self) -> usize {
+        let mut work = 0;
+        if let Some(after) = self.member.poll_drop() {
+            self.begin_drop(after);
+            work += 1;
+        }
+        if self.is_dropping && self.follower.poll_truncated() {
+            self.is_dropping = false;
+            self.member.handle_dropped();
+            work += 1;
+        }
+        if !self.is_dropping {
+            // This must be read after the removal, because the earlier position counts the removed batches.
+            let stored = self.buffer.durable_position();
+            self.member.handle_stored(stored.0);
+        }
+        work
+    }
+
+    fn begin_drop(&mut self, after: LogIndex) {
+        while self.tails.back().is_some_and(|tail| tail.index > after.0) {
+            self.tails.pop_back();
+        }
+        self.window.truncate(after.0);
+        let Some(end) = self.tails.back().filter(|tail| tail.index == after.0) else {
+            unreachable!("the end of batch {after} is known: it is not committed before");
+        };
+        let begun = self.follower.truncate(end);
+        begun.unwrap_or_else(|error| unreachable!("consensus names an end of the log: {error}"));
+        self.is_dropping = true;
+    }
+
+    pub fn poll_commit(&mut self) -> LogEnd {
+        let committed = self.member.poll_commit();
+        while self.tails.len() > 1 && self.tails[1].index <= committed.index.0 {
+            self.tails.pop_front();
+        }
+        LogEnd {
+            index: committed.index,
+            position: committed.position,
+        }
+    }
+}

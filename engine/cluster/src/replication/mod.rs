@@ -1,0 +1,7 @@
+//! Log replication: carries out in the log buffer, on disk and towards each peer what the Raft core decides.
+
+pub mod catch_up;
+pub mod hard_state;
+pub mod log;
+pub mod outbox;
+pub mod window;

@@ -1,0 +1,513 @@
+//! Derives the initial state of a replica from the configuration, the hard state and the recovered log.
+
+use crate::admin::OperatorRequests;
+use crate::fencing::fenced_nodes::CutOff;
+use crate::fencing::marker;
+use crate::handshake::Identity;
+use crate::health::cluster_time::ClusterTime;
+use crate::mailbox;
+use crate::membership::bootstrap::{configured_membership, may_found, number_before};
+use crate::protocol::members;
+use crate::replica::GroupParts;
+use crate::replication::catch_up::PastHelper;
+use crate::replication::hard_state::HardStateHelper;
+use crate::transport::{LinkCounters, MemberAddress};
+use lockstep_api::config::Config;
+use lockstep_journal::filling::Offer;
+use lockstep_journal::folder::{
+    AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, MemberStart, OWED_UNKNOWN,
+};
+use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
+use lockstep_journal::seal::SealKey;
+use lockstep_journal::storage::{Storage, StorageError, Volatility};
+use lockstep_journal::{ClusterId, Lineage, LogBuffer, LogTail};
+use lockstep_net::Waker;
+use lockstep_pipeline::addresses::NodeAddress;
+use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
+use lockstep_pipeline::logins::SharedLogins;
+use lockstep_pipeline::status::Status;
+use lockstep_raft::{
+    HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, Restriction, TailBatch,
+    Term,
+};
+use lockstep_record::batch::BatchKind;
+use lockstep_record::command::ReportMember;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::helper::Helper;
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_storage::drill::Drill;
+use lockstep_storage::recovery::MemberLog;
+use std::sync::Arc;
+
+/// Share of the log buffer's length that the newest batches take again, for other nodes.
+const WINDOW_SHARE: u64 = 4;
+
+/// Shortest content of `cluster.key_file`.
+const GROUP_KEY_LENGTH_MIN: usize = 32;
+
+/// A replica that is ready to start, and its worker threads.
+#[allow(missing_debug_implementations)]
+pub struct Prepared {
+    pub parts: GroupParts,
+    pub helpers: Vec<Box<dyn Helper>>,
+    pub requests: OperatorRequests,
+}
+
+/// The node's log, as the replica and its worker threads read it.
+#[derive(Debug)]
+pub struct LogFiles<S> {
+    pub buffer: Arc<LogBuffer>,
+    pub storage: S,
+    /// Holds the segments that retention has removed from `storage`.
+    pub archive: Option<S>,
+    /// The stream directories of earlier trading days, which state sync copies.
+    pub streams: Option<S>,
+    pub meta: JournalMeta,
+}
+
+/// What consensus shares with other parts of the node.
+#[derive(Debug)]
+pub struct WithOthers {
+    /// The engine writes them.
+    pub digests: Arc<DigestTrail>,
+    /// The gateway's helpers write and read them.
+    pub logins: Arc<SharedLogins>,
+    /// What this node's program has.
+    pub report: ReportMember,
+    /// Wakes the operator's helper.
+    pub operator: Waker,
+    pub counters: LinkCounters,
+    /// Sets the clock that the whole node uses.
+    pub time: ClusterTime,
+    /// The members according to the recovered state machine.
+    pub logged_members: Vec<NodeId>,
+}
+
+/// The ends of a member's log.
+#[derive(Clone, Copy, Debug)]
+pub struct LogEnds {
+    pub committed: LogTail,
+    pub tail: LogTail,
+}
+
+/// Derives the replica's initial state from the configuration and from what recovery has found.
+pub fn prepare<S: Storage>(
+    config: &Config,
+    status: Arc<Status>,
+    mut member: MemberLog<S>,
+    ends: LogEnds,
+    log: &LogFiles<S>,
+    with_others: WithOthers,
+    (platform, key): (SharedPlatform, SealKey),
+) -> Result<Prepared, Fatal> {
+    let Some(this) = config.cluster.this_member() else {
+        unreachable!("the configuration was checked");
+    };
+    let drill = Drill::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let (cluster_id, key) = match drill.as_ref().map(|drill| drill.key(&key)) {
+        Some(key) => (ids(&key).0, key),
+        None => (log.meta.cluster_id, key),
+    };
+    let stored = *member.hard_state.state();
+    let [id, _] = halves(stored.log_buffer_id.0);
+    let start = MemberStart {
+        generation: member.hard_state.generation(),
+        id,
+    };
+    let logged = &with_others.logged_members;
+    let is_member_in_log = logged.contains(&NodeId(this.node));
+    let mut assumed = configured_membership(config);
+    // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
+    if is_member_in_log && !stored.group.is_group() && member.members.is_none() {
+        member.members = last_membership(ends, log).unwrap_or_else(|error| {
+            tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.members` is used");
+            None
+        });
+        assumed.lineage = last_lineage(ends, log).map_err(|e| read_fatal(&e))?;
+        assumed.highest_node = logged
+            .iter()
+            .copied()
+            .fold(assumed.highest_node, NodeId::max);
+    }
+    let (changed_at, membership) = membership(assumed, &member)?;
+    let lineage = log.meta.lineage.numbered(membership.lineage);
+    let foreign_after = match stored.group.is_group() || is_member_in_log {
+        true => foreign_after(changed_at, lineage, ends, log)?,
+        false => None,
+    };
+    let was = number_before(config);
+    let may_found = may_found(config, was, stored.group.is_group())?;
+    let superseded_by = marker::read(&log.storage)?;
+    // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
+    let was_single = !stored.group.is_group()
+        && logged.is_empty()
+        && stored.members.highest() == 0
+        && ends.tail.index != 0;
+    let is_only_copy = was_single || membership.nodes() == [NodeId(this.node)];
+    let loss_term = resolve_loss(&mut member, ends.tail.term, is_only_copy);
+    let state = log_state((changed_at, membership), &member, ends, log)?;
+    member.follower.set_lineage(lineage);
+    let cut_off = CutOff::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let (votes, to_votes) = HardStateHelper::new(member.hard_state, log.storage.clone(), cut_off);
+    let offer = Offer::new(
+        log.storage.clone(),
+        log.streams.clone(),
+        log.meta,
+        Arc::clone(&log.buffer),
+    );
+    let (past, to_past) =
+        PastHelper::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
+    let (requests, from_operator) = mailbox::create();
+    for member in &config.cluster.members {
+        status.addresses.learn(NodeAddress {
+            node: member.node,
+            link: member.address,
+            clients: member.clients.clone(),
+        });
+    }
+    let parts = GroupParts {
+        config: lockstep_raft::Config {
+            node: NodeId(this.node),
+            heartbeat_ns: config.cluster.heartbeat_ms * 1_000_000,
+            election_timeout_ns: config.cluster.election_timeout_ms * 1_000_000,
+        },
+        identity: Identity {
+            node: NodeId(this.node),
+            cluster_id,
+            journal_id: log.meta.journal_id,
+            segment_data_length: log.meta.segment_data_length,
+            ring_length: log.buffer.identity().ring_length,
+            group: members::to_stored(changed_at, &membership),
+            lineage: members::has_lineage(&stored.group, NodeId(this.node))
+                .then_some(membership.lineage),
+            digits: 0,
+            start,
+            key,
+        },
+        listen: this.address,
+        others: others(config, &membership),
+        hard_state: HardState {
+            term: Term(stored.term),
+            vote: (stored.vote != 0).then_some(NodeId(stored.vote)),
+        },
+        loss_term,
+        journals: stored.members,
+        first_lineage: log.meta.lineage,
+        foreign_after,
+        may_found,
+        is_member_in_log,
+        is_drill: drill.is_some(),
+        was,
+        may_forget: stored.policy != Some(AcknowledgementPolicy::Durable),
+        is_volatile: !config.acknowledge.allow_volatile
+            && matches!(log.storage.volatility(), Ok(Volatility::Volatile(_))),
+        cut_off,
+        group: stored.group,
+        log: state,
+        committed: ends.committed,
+        follower: member.follower,
+        window_bytes: (config.journal.log_buffer_bytes / WINDOW_SHARE) as usize,
+        platform,
+        superseded_by,
+        mark: marker::Mark::new(&log.storage),
+        status: status,
+        time: with_others.time,
+        digests: with_others.digests,
+        logins: with_others.logins,
+        report: with_others.report,
+        operator_waker: with_others.operator,
+        votes: to_votes,
+        past: to_past,
+        operator: from_operator,
+        counters: with_others.counters,
+    };
+    Ok(Prepared {
+        parts,
+        helpers: vec![Box::new(votes), Box::new(past)],
+        requests,
+    })
+}
+
+/// Returns the loss term to start with (decision 0054). After possible data loss, the only copy of a log starts a new timeline. A replica
+/// is restricted instead: it either catches up, or an operator runs `recover` or `promote`, which start a timeline themselves.
+///
+/// The evidence stays in the hard state until consensus replaces it by the result, in one write.
+fn resolve_loss<S: Storage>(member: &mut MemberLog<S>, log_term: u64, is_only_copy: bool) -> u64 {
+    let stored = member.hard_state.state();
+    let has_lost_data = member.owed_index == OWED_UNKNOWN;
+    if is_only_copy && stored.needs_new_loss_term(log_term, has_lost_data) {
+        stored.next_loss_term(log_term)
+    } else if stored.loss_term == LOSS_TERM_NEXT {
+        member.owed_index = OWED_UNKNOWN;
+        0
+    } else {
+        stored.loss_term
+    }
+}
+
+fn halves(id: [u8; 16]) -> [u64; 2] {
+    let number = u128::from_le_bytes(id);
+    [number as u64, (number >> 64) as u64]
+}
+
+/// Who belongs to the group, what it acknowledges by, and the batch that says so. The configuration counts only at the group's
+/// first start. Otherwise two nodes with different files could count two majorities that have no node in common.
+fn membership<S: Storage>(
+    configured: Membership,
+    member: &MemberLog<S>,
+) -> Result<(u64, Membership), Fatal> {
+    let stored = member.hard_state.state().group;
+    let (index, membership) = match (&member.members, members::of_stored(&stored)) {
+        (Some((index, records)), _) if *index > stored.index => {
+            let kind = BatchKind::Membership as u8;
+            (*index, membership_of(kind, records)?)
+        }
+        (_, known) => (stored.index, known),
+    };
+    let Some(membership) = membership else {
+        return Ok((0, configured));
+    };
+    if membership.policy != configured.policy {
+        tracing::warn!(
+            group = ?membership.policy,
+            file = ?configured.policy,
+            "cluster: `acknowledge.policy` differs from what the group acknowledges by. The group's counts; correct the file. \
+             `lockstep cluster policy` changes it"
+        );
+    }
+    if configured.voters != membership.voters {
+        tracing::warn!(
+            voters = ?membership.voters,
+            "cluster: `cluster.members` names other nodes than those that vote. Those that vote count; correct the file. \
+             `lockstep cluster replace` changes them"
+        );
+    }
+    Ok((index, membership))
+}
+
+/// Reads the committed log from batch `first` on.
+fn committed_from<S: Storage>(
+    first: u64,
+    ends: LogEnds,
+    log: &LogFiles<S>,
+) -> Result<JournalReader<S>, ReadError> {
+    let read = ReadOptions {
+        until: Some(ends.committed.position),
+        ..ReadOptions::ALL
+    };
+    JournalReader::new(log.storage.clone(), &log.meta, read).seek_index(first)
+}
+
+/// Index and records of the last committed membership change in the journal.
+fn last_membership<S: Storage>(
+    ends: LogEnds,
+    log: &LogFiles<S>,
+) -> Result<Option<(u64, Vec<u8>)>, ReadError> {
+    let Some(oldest) = oldest_index(&log.storage, &log.meta)? else {
+        return Ok(None);
+    };
+    let (mut reader, mut last) = (committed_from(oldest, ends, log)?, None);
+    while let Some(batch) = reader.next_batch()? {
+        if batch.header.kind == BatchKind::Membership as u8 {
+            last = Some((batch.header.index, batch.body().to_vec()));
+        }
+    }
+    // A later change may lie behind a gap.
+    Ok(last.filter(|_| reader.tail().index == ends.committed.index))
+}
+
+/// The timeline of the last committed batch. A journal that began with a state sync may lack the promotion that started it.
+fn last_lineage<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, ReadError> {
+    let last = committed_from(ends.committed.index, ends, log)?.peek()?;
+    let [first, _] = halves(log.meta.lineage.0);
+    Ok(last.map_or(0, |header| halves(header.lineage.0)[0] ^ first))
+}
+
+/// All members except this node. A node that joins the group learns its members from the log, and knows only those of its
+/// configuration before.
+fn others(config: &Config, membership: &Membership) -> Vec<MemberAddress> {
+    let mut others = membership.nodes();
+    let configured = &config.cluster.members;
+    if !membership.is_member(NodeId(config.cluster.node)) {
+        others.extend(configured.iter().map(|member| NodeId(member.node)));
+    }
+    others.sort_unstable();
+    others.dedup();
+    others.retain(|node| node.0 != config.cluster.node);
+    let address = |node: NodeId| {
+        let member = configured.iter().find(|member| member.node == node.0);
+        member.map(|member| member.address)
+    };
+    let others = others.into_iter().map(|node| MemberAddress {
+        node,
+        address: address(node),
+    });
+    others.collect()
+}
+
+fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> {
+    let found = members::of_batch(kind, records);
+    found.map_err(|e| Fatal::new(ExitCode::JournalDamaged, e.to_string()))
+}
+
+/// What recovery has found, in the words of the consensus core.
+fn log_state<S: Storage>(
+    (changed_at, membership): (u64, Membership),
+    member: &MemberLog<S>,
+    ends: LogEnds,
+    log: &LogFiles<S>,
+) -> Result<LogState, Fatal> {
+    // Nobody else has what a group of one has confirmed, or relies on it. So it goes on with what is there, like a node alone. Standbys
+    // and learners may have more than the only voter.
+    let is_alone = membership.nodes().len() == 1;
+    // A truncated batch that a later one calls committed may have been committed without this node, unless this is the only voter.
+    let has_lost_data = match member.owed_index {
+        0 => false,
+        OWED_UNKNOWN => true,
+        _ => membership.voters.len() == 1,
+    };
+    let restriction = if is_alone {
+        None
+    } else if has_lost_data {
+        Some(Restriction::DataLoss)
+    } else {
+        (member.has_truncated_tail || member.owed_index != 0).then_some(Restriction::TruncatedTail)
+    };
+    let terms = member.terms.iter();
+    let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
+    Ok(LogState {
+        terms: terms
+            .map(|(index, term)| (LogIndex(*index), Term(*term)))
+            .collect(),
+        committed: LogEnd {
+            index: LogIndex(ends.committed.index),
+            position: ends.committed.position.0,
+        },
+        membership,
+        committed_membership,
+        tail,
+        stored_position: ends.tail.position.0,
+        restriction,
+    })
+}
+
+/// The last batch before those that this node wrote when it was to go on alone, if a crash came before that was settled. Nobody else
+/// has them, and with them this node would win elections that it must lose.
+fn foreign_after<S: Storage>(
+    changed_at: u64,
+    lineage: Lineage,
+    ends: LogEnds,
+    log: &LogFiles<S>,
+) -> Result<Option<LogIndex>, Fatal> {
+    let read = ReadOptions {
+        from: ends.committed,
+        until: Some(ends.tail.position),
+        verify: false,
+    };
+    let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
+    while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
+        let header = &batch.header;
+        // Older releases did not write the lineage of a group.
+        let is_known = header.lineage != Lineage::ZERO;
+        if is_known && header.lineage != lineage && header.index > changed_at {
+            return Ok(Some(LogIndex(header.index - 1)));
+        }
+    }
+    Ok(None)
+}
+
+/// The batches of which only the group knows whether they are committed. `changed_at`: the batch with the present members. What
+/// earlier ones say of the members is outdated.
+///
+/// Also returns [`LogState::committed_membership`]. Recovery's commit index can be behind it: the hard state has a membership
+/// before its commit is published, and recovery stops before a poison record.
+fn tail<S: Storage>(
+    (changed_at, present): (u64, Membership),
+    ends: LogEnds,
+    log: &LogFiles<S>,
+) -> Result<(Vec<TailBatch>, LogIndex), Fatal> {
+    let read = ReadOptions {
+        from: ends.committed,
+        until: Some(ends.tail.position),
+        verify: false,
+    };
+    let mut reader = JournalReader::new(log.storage.clone(), &log.meta, read);
+    let mut tail = Vec::new();
+    let (mut last_membership, mut committed) = (0, 0);
+    while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
+        let header = &batch.header;
+        let membership = membership_of(header.kind, batch.body())?;
+        if header.commit_index >= last_membership {
+            committed = last_membership;
+        }
+        if membership.is_some() {
+            last_membership = header.index;
+        }
+        if header.index == changed_at && membership == Some(present) {
+            committed = changed_at;
+        }
+        tail.push(TailBatch {
+            entry: LogEntry {
+                index: LogIndex(header.index),
+                term: Term(header.term),
+                position: batch.end().0,
+            },
+            membership: membership.filter(|_| header.index > changed_at),
+        });
+    }
+    Ok((tail, LogIndex(committed)))
+}
+
+/// Of the group with this key. So its journals belong together, wherever and whenever they are made.
+pub fn ids(key: &SealKey) -> (ClusterId, Lineage) {
+    let id = |what: &[u8]| {
+        let mut id = [0; 16];
+        id.copy_from_slice(&key.mac(what)[..16]);
+        id
+    };
+    (
+        ClusterId(id(b"id of the cluster")),
+        Lineage(id(b"first lineage")),
+    )
+}
+
+/// The key by which the nodes of the group know each other; `None`: this node runs alone.
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the key file is not part of the node's data"
+)]
+pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
+    let Some(path) = config
+        .cluster
+        .key_file
+        .as_ref()
+        .filter(|_| config.cluster.is_group())
+    else {
+        return Ok(None);
+    };
+    let hint = "make it once (`head -c 32 /dev/urandom > FILE`) and copy it to all nodes";
+    let bytes = std::fs::read(path)
+        .map(zeroize::Zeroizing::new)
+        .map_err(|e| {
+            let error = StorageError::from_io("read", path, &e);
+            Fatal::new(
+                storage_code(&error),
+                format!("cluster.key_file: {error}; {hint}"),
+            )
+        })?;
+    // Who connects, or answers in the place of a node, can try keys against a proof on machines of his own. No one can try all of 32
+    // random bytes.
+    if bytes.len() < GROUP_KEY_LENGTH_MIN {
+        let what = format!(
+            "cluster.key_file: {} has {} bytes, and the key of a group needs {GROUP_KEY_LENGTH_MIN}, chosen at random: {hint}",
+            path.display(),
+            bytes.len()
+        );
+        return Err(Fatal::new(ExitCode::Configuration, what));
+    }
+    let key = SealKey::new(&bytes);
+    let key =
+        key.map_err(|e| Fatal::new(ExitCode::Configuration, format!("cluster.key_file: {e}")))?;
+    Ok(Some(key))
+}

@@ -1,0 +1,362 @@
+//! State sync: before its first start, a new node copies the newest snapshot and segments of a peer (see
+//! [`lockstep_journal::filling`]), so that it need not replay the whole log.
+//!
+//! This only saves time. If no peer can help, the node starts with an empty journal and replicates the log from its beginning.
+#![expect(
+    clippy::disallowed_methods,
+    reason = "state sync runs before the node starts, on its own sockets and threads"
+)]
+
+mod link;
+
+use crate::handshake::Identity;
+use crate::membership::bootstrap::{configured_membership, refuse_old_number};
+use crate::protocol::control::SentPiece;
+use crate::protocol::members;
+use crate::replication::outbox::PIECES_AHEAD_MAX;
+use link::{Caller, Link, Refusal, SharedCopied};
+use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
+use lockstep_journal::filling::{Filling, Piece, PieceAt, is_begun};
+use lockstep_journal::folder::{LOCK_NAME, MemberStart, read_meta};
+use lockstep_journal::seal::SealKey;
+use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
+use lockstep_pipeline::journal::storage_fatal;
+use lockstep_raft::NodeId;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_storage::drill::Drill;
+use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, PoisonError};
+use std::time::{Duration, Instant};
+
+/// After a transfer has failed so often without any progress, the node gets the log from its beginning.
+const ATTEMPTS: u32 = 5;
+/// The same for a node that has a part of the copy, which may be the work of hours.
+const ATTEMPTS_WITH_FILES: u32 = 60;
+const PAUSE: Duration = Duration::from_millis(200);
+/// As [`PAUSE`], for a node that has a part of the copy.
+const PAUSE_WITH_FILES: Duration = Duration::from_secs(1);
+/// The same for a node whose group has no place for it yet. Each try is a line in the log of another node.
+const PAUSE_WITHOUT_PLACE: Duration = Duration::from_secs(2);
+/// Between two lines that say how far the copy is.
+const REPORT_PERIOD: Duration = Duration::from_secs(5);
+/// Between two lines that say what a node without a place in its group waits for.
+const REMINDER_PERIOD: Duration = Duration::from_secs(60);
+
+/// The other nodes that the configuration names.
+type Others = [(NodeId, SocketAddr)];
+
+/// Fills the journal, if it is empty and another node has what is needed.
+pub fn fill(
+    config: &Config,
+    data: &DirectStorage,
+    key: &SealKey,
+    platform: &SharedPlatform,
+    report: fn(&str),
+) -> Result<(), Fatal> {
+    let node = config.cluster.node;
+    let others = config.cluster.members.iter();
+    let others = others.filter(|member| member.node != node);
+    let mut others: Vec<_> = others
+        .map(|member| (NodeId(member.node), member.address))
+        .collect();
+    let journal = data.open_folder(JOURNAL_FOLDER).ok();
+    // Recovery reports what is wrong with the folder.
+    let journal = journal.and_then(|journal| Some((read_meta(&journal).ok()?, journal)));
+    let Some((meta, journal)) = journal.filter(|_| !others.is_empty()) else {
+        return Ok(());
+    };
+    if Drill::read(&journal)
+        .map_err(|e| storage_fatal(&e))?
+        .is_some()
+    {
+        return Ok(());
+    }
+    let _lock = match journal.lock(LOCK_NAME) {
+        Err(StorageError::Locked { .. }) => return Ok(()),
+        locked => locked.map_err(|e| storage_fatal(&e))?,
+    };
+    let streams = data.create_folder(STREAM_FOLDER);
+    let streams = streams.map_err(|e| storage_fatal(&e))?;
+    let caller = Caller {
+        identity: Identity {
+            node: NodeId(node),
+            cluster_id: meta.cluster_id,
+            journal_id: meta.journal_id,
+            segment_data_length: meta.segment_data_length,
+            // It takes no batches yet.
+            ring_length: 0,
+            group: members::to_stored(0, &configured_membership(config)),
+            lineage: None,
+            digits: 0,
+            start: MemberStart::default(),
+            key: key.clone(),
+        },
+        platform: Arc::clone(platform),
+        copied: SharedCopied::default(),
+    };
+    let (mut attempt, mut most_done, mut has_told) = (0, 0, false);
+    let mut reminded = None::<Instant>;
+    loop {
+        // Only a journal that never had a batch is filled, or one whose filling was interrupted.
+        let mut filling = match Filling::begin(&journal, &streams, &meta) {
+            Ok(Some(filling)) => filling,
+            Ok(None) => return Ok(()),
+            Err(why) => {
+                report(&format!("cluster: this journal cannot be filled: {why}"));
+                return Ok(());
+            }
+        };
+        refuse_old_number(config)?;
+        let filled = fill_once(&mut filling, &caller, &others, report);
+        let done = filling.copied().done;
+        let has_files = filling.was_begun() || done > 0;
+        let mut tries = 1;
+        let why = match filled {
+            Ok(Filled::Wholly) => match filling.finish() {
+                Ok(_) => return Ok(()),
+                Err(why) => {
+                    // A whole copy was in vain. It is not repeated as often as a try that ended early.
+                    tries = ATTEMPTS_WITH_FILES / ATTEMPTS;
+                    Some(why.to_string())
+                }
+            },
+            Ok(Filled::NothingOffered) => break,
+            Ok(Filled::Nobody) => None,
+            // It could start with an empty journal. But the group may have removed the first batches by the time it has a place.
+            Err(Refusal::NoPlace) => {
+                if reminded.is_none_or(|at| at.elapsed() > REMINDER_PERIOD) {
+                    reminded = Some(Instant::now());
+                    report(&format!(
+                        "cluster: the group has no place for node {node} yet, so this node waits. Give `lockstep cluster add {node}` to the \
+                         leader, with `--standby` if this node is to stay without a vote. If that command refuses the number, `lockstep \
+                         cluster add` names one for `cluster.node` here"
+                    ));
+                }
+                std::thread::sleep(PAUSE_WITHOUT_PLACE);
+                if platform.must_stop() {
+                    return Err(stopped());
+                }
+                continue;
+            }
+            Err(Refusal::Other(why)) => {
+                filling.pause().map_err(|e| storage_fatal(&e))?;
+                Some(why)
+            }
+        };
+        if platform.must_stop() {
+            return Err(stopped());
+        }
+        if let Some(why) = why {
+            attempt = if done > most_done { 0 } else { attempt } + tries;
+            most_done = most_done.max(done);
+            report(&format!("cluster: {why} (attempt {attempt})"));
+            // Another node may do better.
+            others.rotate_left(1);
+        } else if !std::mem::replace(&mut has_told, true) {
+            report(
+                "cluster: this new node has a part of the log, and no other node answers: it waits for one",
+            );
+        }
+        let (attempts, pause) = match has_files {
+            true => (ATTEMPTS_WITH_FILES, PAUSE_WITH_FILES),
+            false => (ATTEMPTS, PAUSE),
+        };
+        if attempt >= attempts {
+            break;
+        }
+        std::thread::sleep(pause);
+        if platform.must_stop() {
+            return Err(stopped());
+        }
+    }
+    let begun = Filling::begin(&journal, &streams, &meta);
+    let emptied = begun.and_then(|begun| Ok(begun.map_or(Ok(()), |begun| begun.clear())?));
+    emptied.map_err(|why| {
+        let what = format!("cluster: the journal cannot be emptied: {why}");
+        Fatal::new(ExitCode::Io, what)
+    })
+}
+
+/// Refuses to start with a part of another node's files, which nobody completes because the configuration has no other nodes any more.
+pub fn refuse_part(data: &DirectStorage) -> Result<(), Fatal> {
+    // Recovery reports what cannot be read.
+    let journal = data.open_folder(JOURNAL_FOLDER);
+    match journal.and_then(|journal| is_begun(&journal)) {
+        Ok(true) => Err(Fatal::new(
+            ExitCode::Configuration,
+            "this journal is a part of a copy of another node's. Put the section `[cluster]` with the other nodes back into the \
+             configuration, and the start completes the copy; or delete the data folder, which has nothing of its own, and format it again",
+        )),
+        _ => Ok(()),
+    }
+}
+
+fn stopped() -> Fatal {
+    Fatal::stop(
+        "stopped while this new node copied the log of another one; the next start goes on with what is here",
+    )
+}
+
+/// What an attempt has brought.
+enum Filled {
+    /// All files are there.
+    Wholly,
+    /// Nobody has a log that is worth it, or nobody answers a node without files.
+    NothingOffered,
+    /// Nobody answers, and an interrupted transfer has left files.
+    Nobody,
+}
+
+/// A node that offers files, and the beginning of its list.
+struct Source {
+    node: NodeId,
+    link: Link,
+    said: SentPiece,
+    list: Vec<u8>,
+}
+
+/// An error: it may work next time.
+fn fill_once(
+    filling: &mut Filling<DirectStorage>,
+    caller: &Caller,
+    others: &Others,
+    report: fn(&str),
+) -> Result<Filled, Refusal> {
+    let (mut leader, mut chosen, mut refusal) = (None, None, None);
+    let (mut is_alone, mut has_place) = (true, true);
+    for (node, address) in others {
+        let Some(opened) = Link::open(caller, *node, *address) else {
+            continue; // It is down, or the group starts for the first time.
+        };
+        is_alone = false;
+        let asked = opened.and_then(|mut link| {
+            link.ask(PieceAt::default())?;
+            let (said, list) = link.next_piece()?;
+            Ok(Source {
+                node: *node,
+                link,
+                said,
+                list,
+            })
+        });
+        match asked {
+            Ok(source) if source.said.list_length == 0 => {}
+            // The leader has enough to do.
+            Ok(source) if source.said.leads => leader = Some(source),
+            Ok(source) => {
+                chosen = Some(source);
+                break;
+            }
+            Err(Refusal::NoPlace) => has_place = false,
+            Err(why) => {
+                refusal = Some(format!("node {node} does not help to fill this one: {why}"))
+            }
+        }
+    }
+    let Some(source) = chosen.or(leader) else {
+        return match refusal {
+            // Another node may not know yet that it has one, or may be new itself.
+            _ if !has_place => Err(Refusal::NoPlace),
+            Some(refusal) => Err(refusal.into()),
+            None if is_alone && filling.was_begun() => Ok(Filled::Nobody),
+            // Such a node was offered files before. Those that answer now may be new too, or cannot read their disks.
+            None if filling.was_begun() => Err("no node offers its files now".to_owned().into()),
+            None => {
+                if is_alone {
+                    report(
+                        "cluster: no other node answers. At the first start of a new group this is as it should be. If this node joins \
+                         a group that has traded, start it again when it reaches the others: it then copies the newest part of the \
+                         log, and need not get all of it",
+                    );
+                }
+                Ok(Filled::NothingOffered)
+            }
+        };
+    };
+    let is_over = &AtomicBool::new(false);
+    std::thread::scope(|scope| {
+        for other in others.iter().filter(|(node, _)| *node != source.node) {
+            scope.spawn(move || tell(caller, *other, is_over));
+        }
+        let copied = copy(filling, source, caller, report);
+        is_over.store(true, Ordering::Release);
+        copied
+    })?;
+    Ok(Filled::Wholly)
+}
+
+/// Tells another node how far the copy is, until it is over. So `cluster add` on the leader can show it, whoever sends the files.
+fn tell(caller: &Caller, (node, address): (NodeId, SocketAddr), is_over: &AtomicBool) {
+    let is_over = || is_over.load(Ordering::Acquire) || caller.platform.must_stop();
+    while !is_over() {
+        // The link tells it by itself.
+        if let Some(Ok(mut link)) = Link::open(caller, node, address) {
+            while !is_over() && link.rest().is_ok() {}
+        }
+        if !is_over() {
+            std::thread::sleep(PAUSE);
+        }
+    }
+}
+
+/// Copies all files of `source`. Several pieces are on their way at any time, so that the distance does not slow it down.
+fn copy(
+    filling: &mut Filling<DirectStorage>,
+    source: Source,
+    caller: &Caller,
+    report: fn(&str),
+) -> Result<(), Refusal> {
+    let Source {
+        node,
+        mut link,
+        said,
+        list,
+    } = source;
+    let take = |filling: &mut Filling<_>, said: &SentPiece, bytes| {
+        let piece = Piece {
+            at: said.at,
+            length: said.list_length,
+            bytes,
+        };
+        let taken = filling.take(&piece);
+        taken.map_err(|why| Refusal::Other(format!("node {node}: {why}")))
+    };
+    take(filling, &said, list)?;
+    let begun = Instant::now();
+    let (mut bytes_taken, mut told) = (0, begun);
+    let (mut next, mut asked) = (filling.wanted(), 0);
+    while filling.wanted().is_some() {
+        while asked < PIECES_AHEAD_MAX
+            && let Some(at) = next
+        {
+            link.ask(at)?;
+            (next, asked) = (filling.wanted_after(at), asked + 1);
+        }
+        let (said, bytes) = link.next_piece()?;
+        asked -= 1;
+        bytes_taken += bytes.len() as u64;
+        take(filling, &said, bytes)?;
+        if asked == 0 {
+            // The last piece of the list says which files there are.
+            next = filling.wanted();
+        }
+        let copied = filling.copied();
+        *caller.copied.lock().unwrap_or_else(PoisonError::into_inner) = copied;
+        if told.elapsed() > REPORT_PERIOD {
+            told = Instant::now();
+            let (done, all) = (copied.done >> 20, copied.all >> 20);
+            report(&format!(
+                "cluster: this new node copies the log: {done} of {all} MiB are here"
+            ));
+        }
+    }
+    report(&format!(
+        "cluster: this new node got {} files with {} MiB from node {node} in {} ms, and needs only the rest of the log",
+        filling.file_count(),
+        bytes_taken >> 20,
+        begun.elapsed().as_millis()
+    ));
+    Ok(())
+}

@@ -1,0 +1,67 @@
+//! Wires a cluster replica into the node: gives it its network driver, and makes it the consensus agent.
+
+use crate::path::LogShare;
+use crate::stage::MakeAgent;
+use lockstep_api::config::Config;
+use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, WithOthers};
+use lockstep_cluster::{GroupConsensus, OperatorRequests};
+use lockstep_journal::seal::SealKey;
+use lockstep_journal::storage::Storage;
+use lockstep_order_entry::Network;
+use lockstep_pipeline::consensus_agent::ConsensusParts;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::fatal::{ExitCode, Fatal};
+use lockstep_runtime::helper::Helper;
+use lockstep_runtime::platform::SharedPlatform;
+use lockstep_storage::recovery::MemberLog;
+use std::sync::Arc;
+
+/// The consensus agent of a replica, and its worker threads.
+#[allow(missing_debug_implementations)]
+pub struct ReplicaAgent {
+    pub agent: MakeAgent,
+    pub helpers: Vec<Box<dyn Helper>>,
+    /// Carries admin requests to the agent.
+    pub requests: OperatorRequests,
+}
+
+pub fn build<S: Storage, N: Network + 'static>(
+    config: &Config,
+    consensus: ConsensusParts,
+    recovered: MemberLog<S>,
+    ends: LogEnds,
+    log: &LogShare<S>,
+    shared: WithOthers,
+    (platform, mut network, key): (SharedPlatform, N, SealKey),
+) -> Result<ReplicaAgent, Fatal> {
+    let files = LogFiles {
+        buffer: Arc::clone(&log.buffer),
+        storage: log.storage.clone(),
+        archive: log.archive.clone(),
+        streams: log.streams.clone(),
+        meta: log.meta,
+    };
+    let (status, host) = (Arc::clone(&consensus.status), (Arc::clone(&platform), key));
+    let Prepared {
+        parts,
+        helpers,
+        requests,
+    } = startup::prepare(config, status, recovered, ends, &files, shared, host)?;
+    let limits = lockstep_cluster::limits(parts.others.len());
+    let agent: MakeAgent = Box::new(move || {
+        let driver = network.driver(&limits);
+        let driver =
+            driver.map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
+        let now = Now {
+            monotonic_ns: platform.monotonic_ns(),
+        };
+        Ok(Box::new(
+            consensus.into_agent(GroupConsensus::new(parts, driver, now)?),
+        ))
+    });
+    Ok(ReplicaAgent {
+        agent,
+        helpers,
+        requests,
+    })
+}

@@ -4,7 +4,7 @@ use crate::harness::Ends;
 use anyhow::{Result, anyhow, bail};
 use lockstep_api::config::{Config, JOURNAL_FOLDER};
 use lockstep_cluster::protocol::capabilities;
-use lockstep_cluster::startup::{LogEnds, WithOthers};
+use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_cluster::{ClusterTime, LinkCounters, OperatorRequests};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::folder::{FormatOptions, format};
@@ -113,7 +113,7 @@ impl<S: Storage> Node<S> {
         let Some((log, digests)) = path.member else {
             bail!("the configuration has no [cluster] section");
         };
-        let with_others = WithOthers {
+        let with_others = SharedParts {
             logged_members: Vec::new(),
             digests,
             time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),

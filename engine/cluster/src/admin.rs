@@ -2,7 +2,7 @@
 
 use crate::fencing::fenced_nodes::CutOffNode;
 use crate::health::peer_reports::Other;
-use crate::mailbox::Asking;
+use crate::mailbox::Requester;
 use crate::membership::change::{Joining, Progress, SwitchProgress, SwitchRequest};
 use crate::membership::loss::{LossRefused, Outlook};
 use crate::membership::promotion::{Demand, PromotionRefused};
@@ -16,7 +16,7 @@ use lockstep_runtime::task::Steps;
 use std::time::Duration;
 
 /// A question without an answer is given up after this time.
-const PATIENCE: Duration = Duration::from_secs(2);
+const TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two looks for the answer.
 const PAUSE: Duration = Duration::from_micros(50);
 
@@ -111,7 +111,7 @@ impl GroupStatus {
 }
 
 /// Where operators ask consensus.
-pub type OperatorRequests = Asking<Question, Answer>;
+pub type OperatorRequests = Requester<Question, Answer>;
 
 /// The operator's side.
 #[derive(Debug)]
@@ -132,16 +132,16 @@ impl GroupQueries {
 
     /// `None`: consensus does not answer in time.
     pub async fn ask(&mut self, question: Question) -> Option<Answer> {
-        let until_ns = self.steps.now_ns() + PATIENCE.as_nanos() as u64;
+        let until_ns = self.steps.now_ns() + TIMEOUT.as_nanos() as u64;
         // An earlier question may have been given up. Its answer comes first.
         if self.requests.is_waiting() {
-            self.next_answer(until_ns).await?;
+            self.next_response(until_ns).await?;
         }
         self.requests.ask(question);
-        self.next_answer(until_ns).await
+        self.next_response(until_ns).await
     }
 
-    async fn next_answer(&mut self, until_ns: u64) -> Option<Answer> {
+    async fn next_response(&mut self, until_ns: u64) -> Option<Answer> {
         let (steps, requests) = (&self.steps, &mut self.requests);
         steps.wait_until(until_ns, PAUSE, || requests.poll()).await
     }

@@ -8,7 +8,7 @@
 //! Each hello has a new random number and each proof is an HMAC over both, so an old greeting proves nothing. A node that refuses the
 //! other one sends a hello with nothing but the reason. The layout is normative in `docs/cluster-protocol.md`.
 
-use crate::fencing::timeline::History;
+use crate::fencing::timeline::TimelineRank;
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::members;
 use lockstep_journal::folder::{Acknowledged, GroupMembers, MemberStart, NodeNumbers};
@@ -22,13 +22,13 @@ const MAGIC: [u8; 8] = *b"LKSGROUP";
 pub const LINK_VERSION: u8 = 0;
 const LINK_VERSION_OLDEST: u8 = 0;
 pub const HELLO_LENGTH: usize = 216;
-pub const PROOF_LENGTH: usize = 32;
+pub const MAC_LENGTH: usize = 32;
 /// Unit for the length of a log buffer.
 const BLOCK_LENGTH: u64 = 4096;
 
 /// Why a node refuses another one. Its number is sent to the other one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum GreetingRefused {
+pub enum HandshakeError {
     #[error("it does not speak the protocol between nodes")]
     NotANode,
     #[error(
@@ -49,13 +49,13 @@ pub enum GreetingRefused {
     )]
     NotAMember(NodeId),
     #[error("it is configured as node {0}, like this one")]
-    SameNumber(NodeId),
+    SameNodeId(NodeId),
     #[error("it wants to reach node {0}, but this is another node")]
-    OtherNode(NodeId),
+    WrongNode(NodeId),
     #[error("it has another group key")]
     OtherKey,
     #[error("node {0} is already connected: two nodes have the same number")]
-    Twice(NodeId),
+    DuplicateNodeId(NodeId),
     #[error(
         "node {0} comes with another journal than it had: bring it in under a new number (`lockstep cluster replace {0}`)"
     )]
@@ -74,26 +74,26 @@ pub enum GreetingRefused {
         "an operator has forced a node to go on alone, and since then its group and ours are two: what one of them lacks, `lockstep \
          cluster loss` lists (docs/disaster.md)"
     )]
-    OtherLineage,
+    OtherTimeline,
     /// Its sender lives on, although an operator has said that it was cut off.
     #[error(
         "IT IS ALIVE, and an operator has said that it was cut off: if it serves clients, both sites acknowledge orders. It ends when it \
          hears of this node; make sure that it does (docs/disaster.md)"
     )]
-    OlderLineage,
+    OlderTimeline,
     /// A member has proven that the group has gone on without this node.
     #[error(
         "the group has gone on without this node, because an operator has forced a node to go on alone"
     )]
-    Superseded(History),
+    Superseded(TimelineRank),
     #[error("it refused this node: {}; its log says more", reason(*.0))]
     ByPeer(u8),
     /// The sender has proven that it belongs to the group. The number is the batch that changed the members last, as it knows.
     #[error("it refused this node: {}", reason(5))]
-    Dismissed(u64),
+    Removed(u64),
 }
 
-impl GreetingRefused {
+impl HandshakeError {
     pub fn number(&self) -> u8 {
         match self {
             Self::NotANode => 1,
@@ -101,17 +101,17 @@ impl GreetingRefused {
             Self::OtherCluster => 3,
             Self::SegmentLength { .. } => 4,
             Self::NotAMember(_) => 5,
-            Self::SameNumber(_) => 6,
-            Self::OtherNode(_) => 7,
+            Self::SameNodeId(_) => 6,
+            Self::WrongNode(_) => 7,
             Self::OtherKey => 8,
-            Self::Twice(_) => 9,
+            Self::DuplicateNodeId(_) => 9,
             Self::OtherJournal(_) => 10,
             Self::OtherPolicy => 11,
             Self::OtherMembers(_) => 12,
-            Self::OtherLineage => 14,
-            Self::OlderLineage | Self::Superseded(_) => 13,
+            Self::OtherTimeline => 14,
+            Self::OlderTimeline | Self::Superseded(_) => 13,
             Self::ByPeer(number) => *number,
-            Self::Dismissed(_) => 5,
+            Self::Removed(_) => 5,
         }
     }
 }
@@ -155,8 +155,8 @@ pub struct Identity {
     pub group: GroupMembers,
     /// Which history of the group this node has; `None`: it has never been part of a group.
     pub lineage: Option<u64>,
-    /// See [`History::digits`].
-    pub digits: u8,
+    /// See [`TimelineRank::records_log2`].
+    pub records_log2: u8,
     /// Of this process.
     pub start: MemberStart,
     pub key: SealKey,
@@ -187,7 +187,7 @@ pub struct Hello {
     /// How far the sender has seen the receiver acknowledge the log.
     pub acknowledged: Acknowledged,
     lineage: Option<u64>,
-    digits: u8,
+    records_log2: u8,
 }
 
 impl Hello {
@@ -195,7 +195,7 @@ impl Hello {
         let mut bytes = [0; HELLO_LENGTH];
         bytes[..8].copy_from_slice(&MAGIC);
         (bytes[8], bytes[9]) = (LINK_VERSION, LINK_VERSION_OLDEST);
-        (bytes[10], bytes[11], bytes[62]) = (self.refusal, self.policy, self.digits);
+        (bytes[10], bytes[11], bytes[62]) = (self.refusal, self.policy, self.records_log2);
         bytes[12..16].copy_from_slice(&self.ring_blocks.to_le_bytes());
         bytes[16..24].copy_from_slice(&self.from.0.to_le_bytes());
         bytes[24..32].copy_from_slice(&self.to.0.to_le_bytes());
@@ -218,9 +218,9 @@ impl Hello {
         bytes
     }
 
-    pub fn decode(bytes: &[u8; HELLO_LENGTH]) -> Result<Self, GreetingRefused> {
+    pub fn decode(bytes: &[u8; HELLO_LENGTH]) -> Result<Self, HandshakeError> {
         if bytes[..8] != MAGIC {
-            return Err(GreetingRefused::NotANode);
+            return Err(HandshakeError::NotANode);
         }
         let number = |at: usize| {
             let slot = bytes[at..at + 8].try_into().expect("eight bytes");
@@ -229,7 +229,7 @@ impl Hello {
         let (newest, oldest) = (bytes[8], bytes[9]);
         // This program still speaks every version that was ever released.
         if oldest > LINK_VERSION {
-            return Err(GreetingRefused::Version { newest, oldest });
+            return Err(HandshakeError::Version { newest, oldest });
         }
         Ok(Self {
             refusal: bytes[10],
@@ -259,7 +259,7 @@ impl Hello {
                 term: number(200),
                 index: number(208),
             },
-            digits: bytes[62],
+            records_log2: bytes[62],
         })
     }
 }
@@ -267,18 +267,21 @@ impl Hello {
 /// Tells a node why it is refused. Only a node that is no member also hears which change of the members the sender knows: then
 /// it can tell whether it was removed. A node of an older history hears which one goes on. Nothing else may be in it, because the receiver may
 /// be a stranger.
-pub fn refusal(why: &GreetingRefused, identity: &Identity) -> [u8; HELLO_LENGTH] {
+pub fn refusal(why: &HandshakeError, identity: &Identity) -> [u8; HELLO_LENGTH] {
     let mut bytes = [0; HELLO_LENGTH];
     bytes[..8].copy_from_slice(&MAGIC);
     (bytes[8], bytes[9]) = (LINK_VERSION, LINK_VERSION_OLDEST);
     bytes[10] = why.number();
     match why {
-        GreetingRefused::NotAMember(_) => {
+        HandshakeError::NotAMember(_) => {
             bytes[96..104].copy_from_slice(&identity.group.index.to_le_bytes());
         }
-        GreetingRefused::OlderLineage => {
-            let History { lineage, digits } = identity.history();
-            bytes[62] = digits;
+        HandshakeError::OlderTimeline => {
+            let TimelineRank {
+                lineage,
+                records_log2,
+            } = identity.timeline_rank();
+            bytes[62] = records_log2;
             bytes[192..200].copy_from_slice(&lineage.saturating_add(1).to_le_bytes());
         }
         _ => {}
@@ -298,28 +301,30 @@ impl Hello {
         bytes: &[u8],
         ours: &Self,
         identity: &Identity,
-    ) -> Option<GreetingRefused> {
+    ) -> Option<HandshakeError> {
         if ![5, 13].contains(&self.refusal) {
-            return Some(GreetingRefused::ByPeer(self.refusal));
+            return Some(HandshakeError::ByPeer(self.refusal));
         }
         let (refusal, rest) = bytes.split_first_chunk::<HELLO_LENGTH>()?;
-        let proof = rest.get(..PROOF_LENGTH)?;
-        let expected = identity.proof_of_refusal(refusal, ours);
-        Some(match are_equal(&expected, proof) {
+        let mac = rest.get(..MAC_LENGTH)?;
+        let expected = identity.refusal_mac(refusal, ours);
+        Some(match are_equal(&expected, mac) {
             // Both numbers are those of this connection, so both sides come to the same result.
-            true if self.refusal == 13 && self.history().goes_on(&ours.history()) => {
-                GreetingRefused::Superseded(self.history())
+            true if self.refusal == 13
+                && self.timeline_rank().supersedes(&ours.timeline_rank()) =>
+            {
+                HandshakeError::Superseded(self.timeline_rank())
             }
-            true if self.refusal == 13 => GreetingRefused::ByPeer(13),
-            true => GreetingRefused::Dismissed(self.group_index),
-            false => GreetingRefused::ByPeer(self.refusal),
+            true if self.refusal == 13 => HandshakeError::ByPeer(13),
+            true => HandshakeError::Removed(self.group_index),
+            false => HandshakeError::ByPeer(self.refusal),
         })
     }
 
-    pub fn history(&self) -> History {
-        History {
+    pub fn timeline_rank(&self) -> TimelineRank {
+        TimelineRank {
             lineage: self.lineage.unwrap_or_default(),
-            digits: self.digits,
+            records_log2: self.records_log2,
         }
     }
 
@@ -348,67 +353,71 @@ impl Identity {
             known_start,
             acknowledged: Acknowledged::default(),
             lineage: self.lineage,
-            digits: self.digits,
+            records_log2: self.records_log2,
         }
     }
 
     /// The history that this node has.
-    pub fn history(&self) -> History {
-        History {
+    pub fn timeline_rank(&self) -> TimelineRank {
+        TimelineRank {
             lineage: self.lineage.unwrap_or_default(),
-            digits: self.digits,
+            records_log2: self.records_log2,
         }
     }
 
-    /// Whether the sender of `hello` may belong to this group. Its key is checked by [`Self::check_proof`].
-    pub fn check(&self, hello: &Hello) -> Result<(), GreetingRefused> {
-        self.check_answer(&self.history(), hello)
+    /// Whether the sender of `hello` may belong to this group. Its key is checked by [`Self::verify_mac`].
+    pub fn check(&self, hello: &Hello) -> Result<(), HandshakeError> {
+        self.check_answer(&self.timeline_rank(), hello)
     }
 
-    /// The same for the answer to a hello in which this node has named `said`.
-    pub fn check_answer(&self, said: &History, hello: &Hello) -> Result<(), GreetingRefused> {
+    /// The same for the answer to a hello in which this node has named `claimed`.
+    pub fn check_answer(
+        &self,
+        claimed: &TimelineRank,
+        hello: &Hello,
+    ) -> Result<(), HandshakeError> {
         let ours = self.segment_data_length;
         let found = hello.segment_data_length;
         if hello.refusal != 0 {
-            Err(GreetingRefused::ByPeer(hello.refusal))
+            Err(HandshakeError::ByPeer(hello.refusal))
         } else if hello.cluster_id != self.cluster_id {
-            Err(GreetingRefused::OtherCluster)
+            Err(HandshakeError::OtherCluster)
         } else if found != ours {
-            Err(GreetingRefused::SegmentLength { ours, found })
+            Err(HandshakeError::SegmentLength { ours, found })
         } else if let (Some(ours), Some(theirs)) = (self.lineage, hello.lineage)
             && ours != theirs
         {
             // Before numbers and members are compared: since the group was split, both sides may have used the same ones.
-            match said.goes_on(&hello.history()) {
-                true => Err(GreetingRefused::OlderLineage),
-                // The other node refuses this one, and must prove that it may. See [`Self::has_lineage_of`].
+            match claimed.supersedes(&hello.timeline_rank()) {
+                true => Err(HandshakeError::OlderTimeline),
+                // The other node refuses this one, and must prove that it may. See [`Self::has_timeline_of`].
                 false => Ok(()),
             }
         } else if hello.from == self.node {
-            Err(GreetingRefused::SameNumber(hello.from))
+            Err(HandshakeError::SameNodeId(hello.from))
         } else if self.lineage.is_some()
             && hello.lineage.is_none()
             && !self.admits(hello.from, hello.group_index)
         {
             // A new node comes to a group that has traded, and names itself as a member because its file does.
-            Err(GreetingRefused::NotAMember(hello.from))
+            Err(HandshakeError::NotAMember(hello.from))
         } else if hello.group_index == self.group.index && hello.voters != self.group.voters {
-            Err(GreetingRefused::OtherMembers(members::set(&hello.voters)))
+            Err(HandshakeError::OtherMembers(members::set(&hello.voters)))
         } else if hello.group_index == self.group.index
             && hello.policy != policy_number(&self.group)
         {
-            Err(GreetingRefused::OtherPolicy)
+            Err(HandshakeError::OtherPolicy)
         } else if !self.admits(hello.from, hello.group_index) {
-            Err(GreetingRefused::NotAMember(hello.from))
+            Err(HandshakeError::NotAMember(hello.from))
         } else if hello.to != self.node {
-            Err(GreetingRefused::OtherNode(hello.to))
+            Err(HandshakeError::WrongNode(hello.to))
         } else {
             Ok(())
         }
     }
 
     /// Whether both have the same history, or one of them has none yet.
-    pub fn has_lineage_of(&self, hello: &Hello) -> bool {
+    pub fn has_timeline_of(&self, hello: &Hello) -> bool {
         let both = self.lineage.zip(hello.lineage);
         both.is_none_or(|(ours, theirs)| ours == theirs)
     }
@@ -419,16 +428,12 @@ impl Identity {
     }
 
     /// Proves that this node has the key. `connecting` and `listening`: the hellos of both sides.
-    pub fn proof(&self, side: Side, connecting: &Hello, listening: &Hello) -> [u8; PROOF_LENGTH] {
+    pub fn mac(&self, side: Side, connecting: &Hello, listening: &Hello) -> [u8; MAC_LENGTH] {
         self.sign(side, &connecting.encode(), &listening.encode())
     }
 
     /// Proves that a refusal comes from a member. `refused`: the hello that it answers.
-    pub fn proof_of_refusal(
-        &self,
-        refusal: &[u8; HELLO_LENGTH],
-        refused: &Hello,
-    ) -> [u8; PROOF_LENGTH] {
+    pub fn refusal_mac(&self, refusal: &[u8; HELLO_LENGTH], refused: &Hello) -> [u8; MAC_LENGTH] {
         self.sign(Side::Refusing, refusal, &refused.encode())
     }
 
@@ -437,7 +442,7 @@ impl Identity {
         &self,
         refusal: &[u8; HELLO_LENGTH],
         refused: &Hello,
-    ) -> [u8; PROOF_LENGTH] {
+    ) -> [u8; MAC_LENGTH] {
         self.sign(Side::Acknowledging, refusal, &refused.encode())
     }
 
@@ -446,32 +451,32 @@ impl Identity {
         side: Side,
         first: &[u8; HELLO_LENGTH],
         second: &[u8; HELLO_LENGTH],
-    ) -> [u8; PROOF_LENGTH] {
-        let mut said = [0; 1 + 2 * HELLO_LENGTH];
-        said[0] = side as u8;
-        said[1..=HELLO_LENGTH].copy_from_slice(first);
-        said[1 + HELLO_LENGTH..].copy_from_slice(second);
-        self.key.mac(&said)
+    ) -> [u8; MAC_LENGTH] {
+        let mut claimed = [0; 1 + 2 * HELLO_LENGTH];
+        claimed[0] = side as u8;
+        claimed[1..=HELLO_LENGTH].copy_from_slice(first);
+        claimed[1 + HELLO_LENGTH..].copy_from_slice(second);
+        self.key.mac(&claimed)
     }
 
-    pub fn check_proof(
+    pub fn verify_mac(
         &self,
         side: Side,
         connecting: &Hello,
         listening: &Hello,
-        proof: &[u8],
-    ) -> Result<(), GreetingRefused> {
-        let expected = self.proof(side, connecting, listening);
-        match are_equal(&expected, proof) {
+        mac: &[u8],
+    ) -> Result<(), HandshakeError> {
+        let expected = self.mac(side, connecting, listening);
+        match are_equal(&expected, mac) {
             true => Ok(()),
-            false => Err(GreetingRefused::OtherKey),
+            false => Err(HandshakeError::OtherKey),
         }
     }
 }
 
 /// Always takes the same time, so that nobody can guess a proof byte by byte.
-pub fn are_equal(expected: &[u8; PROOF_LENGTH], proof: &[u8]) -> bool {
-    subtle::ConstantTimeEq::ct_eq(&expected[..], proof).into()
+pub fn are_equal(expected: &[u8; MAC_LENGTH], mac: &[u8]) -> bool {
+    subtle::ConstantTimeEq::ct_eq(&expected[..], mac).into()
 }
 
 fn policy_number(group: &GroupMembers) -> u8 {
@@ -495,7 +500,7 @@ pub enum Side {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::fencing::timeline::next_lineage;
+    use crate::fencing::timeline::next_timeline;
 
     fn identity(node: u64) -> Identity {
         Identity {
@@ -509,7 +514,7 @@ mod tests {
                 ..GroupMembers::default()
             },
             lineage: Some(0),
-            digits: 0,
+            records_log2: 0,
             start: MemberStart {
                 generation: 3,
                 id: node,
@@ -519,7 +524,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hello_is_its_bytes() {
+    fn a_hello_round_trips() {
         let mut hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
         hello.acknowledged = Acknowledged { term: 8, index: 9 };
         assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
@@ -539,24 +544,24 @@ mod tests {
     }
 
     #[test]
-    fn each_stranger_is_refused_with_his_reason() {
+    fn each_foreign_node_is_refused_with_its_reason() {
         let check = |change: fn(&mut Hello), refused| {
             let mut hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
             change(&mut hello);
             assert_eq!(identity(2).check(&hello), Err(refused));
         };
-        check(|h| h.cluster_id.0[3] = 1, GreetingRefused::OtherCluster);
+        check(|h| h.cluster_id.0[3] = 1, HandshakeError::OtherCluster);
         let (ours, found) = (1 << 20, 4096);
-        let refused = GreetingRefused::SegmentLength { ours, found };
+        let refused = HandshakeError::SegmentLength { ours, found };
         check(|h| h.segment_data_length = 4096, refused);
-        check(|h| h.from.0 = 2, GreetingRefused::SameNumber(NodeId(2)));
-        check(|h| h.from.0 = 4, GreetingRefused::NotAMember(NodeId(4)));
-        check(|h| h.to.0 = 3, GreetingRefused::OtherNode(NodeId(3)));
-        check(|h| h.refusal = 9, GreetingRefused::ByPeer(9));
-        check(|h| h.policy = 2, GreetingRefused::OtherPolicy);
-        check(|h| h.lineage = Some(7), GreetingRefused::OlderLineage);
+        check(|h| h.from.0 = 2, HandshakeError::SameNodeId(NodeId(2)));
+        check(|h| h.from.0 = 4, HandshakeError::NotAMember(NodeId(4)));
+        check(|h| h.to.0 = 3, HandshakeError::WrongNode(NodeId(3)));
+        check(|h| h.refusal = 9, HandshakeError::ByPeer(9));
+        check(|h| h.policy = 2, HandshakeError::OtherPolicy);
+        check(|h| h.lineage = Some(7), HandshakeError::OlderTimeline);
         let others = NodeSet::new(&[1, 2, 3, 4, 5].map(NodeId)).unwrap();
-        let refused = GreetingRefused::OtherMembers(others);
+        let refused = HandshakeError::OtherMembers(others);
         check(|h| h.voters = [1, 2, 3, 4, 5, 0, 0], refused);
 
         let mut bytes = identity(1)
@@ -567,17 +572,17 @@ mod tests {
         assert_eq!(Hello::decode(&bytes).map(|hello| hello.from), Ok(NodeId(1)));
         bytes[9] = 2;
         let (newest, oldest) = (3, 2);
-        let refused = GreetingRefused::Version { newest, oldest };
+        let refused = HandshakeError::Version { newest, oldest };
         assert_eq!(Hello::decode(&bytes), Err(refused));
         bytes[0] = b'G';
-        assert_eq!(Hello::decode(&bytes), Err(GreetingRefused::NotANode));
+        assert_eq!(Hello::decode(&bytes), Err(HandshakeError::NotANode));
     }
 
     /// Story: a lost site had brought in a node 5 of its own. The site that went on also had a node 5, which came to tell the old site that it
     /// must end. It was refused, because "two nodes have the same number", and both sites traded.
     #[test]
     fn a_site_that_went_on_is_heard_although_both_have_used_the_same_numbers() {
-        let lineage = Some(next_lineage(0, 0, 7));
+        let lineage = Some(next_timeline(0, 0, 7));
         let newer = Identity {
             lineage,
             ..identity(1)
@@ -586,34 +591,33 @@ mod tests {
         for to in [1, 2, 9].map(NodeId) {
             let hello = newer.hello(to, [5; 16], MemberStart::default());
             assert_eq!(old.check(&hello), Ok(()));
-            assert!(!old.has_lineage_of(&hello));
+            assert!(!old.has_timeline_of(&hello));
             let answer = old.hello(NodeId(1), [6; 16], MemberStart::default());
-            assert_eq!(newer.check(&answer), Err(GreetingRefused::OlderLineage));
+            assert_eq!(newer.check(&answer), Err(HandshakeError::OlderTimeline));
         }
     }
 
     /// An attacker repeats an earlier greeting. This must fail, because the other side has a new random number.
     #[test]
-    fn a_proof_counts_for_one_greeting_one_key_and_one_side() {
+    fn a_mac_is_valid_for_one_handshake_one_key_and_one_side() {
         let (one, two) = (identity(1), identity(2));
         let connecting = one.hello(NodeId(2), [5; 16], MemberStart::default());
         let listening = two.hello(NodeId(1), [6; 16], MemberStart::default());
-        let proof = one.proof(Side::Connecting, &connecting, &listening);
-        let check = |side, listening: &Hello, proof: &[u8]| {
-            two.check_proof(side, &connecting, listening, proof)
-        };
-        assert_eq!(check(Side::Connecting, &listening, &proof), Ok(()));
-        let refused = Err(GreetingRefused::OtherKey);
+        let mac = one.mac(Side::Connecting, &connecting, &listening);
+        let check =
+            |side, listening: &Hello, mac: &[u8]| two.verify_mac(side, &connecting, listening, mac);
+        assert_eq!(check(Side::Connecting, &listening, &mac), Ok(()));
+        let refused = Err(HandshakeError::OtherKey);
         let later = two.hello(NodeId(1), [7; 16], MemberStart::default());
-        assert_eq!(check(Side::Connecting, &later, &proof), refused);
-        assert_eq!(check(Side::Listening, &listening, &proof), refused);
-        assert_eq!(check(Side::Connecting, &listening, &proof[..31]), refused);
+        assert_eq!(check(Side::Connecting, &later, &mac), refused);
+        assert_eq!(check(Side::Listening, &listening, &mac), refused);
+        assert_eq!(check(Side::Connecting, &listening, &mac[..31]), refused);
         let other = Identity {
             key: SealKey::new(b"a key of another group").unwrap(),
             ..identity(1)
         };
-        let proof = other.proof(Side::Connecting, &connecting, &listening);
-        assert_eq!(check(Side::Connecting, &listening, &proof), refused);
+        let mac = other.mac(Side::Connecting, &connecting, &listening);
+        assert_eq!(check(Side::Connecting, &listening, &mac), refused);
     }
 
     /// Story: a stranger said hello, and the refusal named the cluster, the journal and all members.
@@ -622,22 +626,22 @@ mod tests {
         let (one, mut two) = (identity(1), identity(2));
         let hello = one.hello(NodeId(2), [5; 16], MemberStart::default());
         two.group.index = 77;
-        for why in [GreetingRefused::OtherCluster, GreetingRefused::OtherKey] {
+        for why in [HandshakeError::OtherCluster, HandshakeError::OtherKey] {
             let bytes = refusal(&why, &two);
-            let said = bytes[11..].iter().filter(|byte| **byte != 0).count();
-            assert_eq!((bytes[10], said), (why.number(), 0));
+            let claimed = bytes[11..].iter().filter(|byte| **byte != 0).count();
+            assert_eq!((bytes[10], claimed), (why.number(), 0));
         }
-        let why = GreetingRefused::NotAMember(NodeId(1));
+        let why = HandshakeError::NotAMember(NodeId(1));
         let bytes = refusal(&why, &two);
         let told = Hello::decode(&bytes).unwrap();
-        let read = |proof: &[u8], ours| told.read_refusal(&[&bytes, proof].concat(), ours, &one);
-        let proof = two.proof_of_refusal(&bytes, &hello);
-        assert_eq!(read(&proof, &hello), Some(GreetingRefused::Dismissed(77)));
-        assert_eq!(read(&proof[..31], &hello), None, "more bytes are needed");
+        let read = |mac: &[u8], ours| told.read_refusal(&[&bytes, mac].concat(), ours, &one);
+        let mac = two.refusal_mac(&bytes, &hello);
+        assert_eq!(read(&mac, &hello), Some(HandshakeError::Removed(77)));
+        assert_eq!(read(&mac[..31], &hello), None, "more bytes are needed");
         // Nobody else can end a node with it: not without the key, and not with an old refusal.
-        let by_stranger = Some(GreetingRefused::ByPeer(5));
-        assert_eq!(read(&[0; 32], &hello), by_stranger);
+        let unauthenticated = Some(HandshakeError::ByPeer(5));
+        assert_eq!(read(&[0; 32], &hello), unauthenticated);
         let later = one.hello(NodeId(2), [6; 16], MemberStart::default());
-        assert_eq!(read(&proof, &later), by_stranger);
+        assert_eq!(read(&mac, &later), unauthenticated);
     }
 }

@@ -42,5 +42,5 @@ pub use membership::loss::{LossRefused, Outlook};
 pub use membership::promotion::{Demand as PromotionDemand, PromotionRefused};
 pub use protocol::capabilities::BuildVersion;
 pub use protocol::control::Place;
-pub use replica::{GroupConsensus, GroupParts};
+pub use replica::{Replica, ReplicaParts};
 pub use transport::{LinkCounters, LinkStatus, limits};

@@ -7,11 +7,11 @@ use std::thread::Thread;
 
 #[derive(Debug)]
 enum State<Q, A> {
-    Nothing,
-    Asked(Q),
+    Empty,
+    Pending(Q),
     /// The helper works on the request.
     Taken,
-    Answered(A),
+    Done(A),
 }
 
 #[derive(Debug)]
@@ -20,9 +20,9 @@ struct Slot<Q, A> {
     /// There is a request to take. Whoever looks often needs no lock.
     has_request: AtomicBool,
     /// Woken when there is a request.
-    helper: OnceLock<Thread>,
+    worker: OnceLock<Thread>,
     /// Wakes the asking side when there is an answer.
-    asker: OnceLock<Waker>,
+    requester: OnceLock<Waker>,
 }
 
 impl<Q, A> Slot<Q, A> {
@@ -33,30 +33,30 @@ impl<Q, A> Slot<Q, A> {
 
 /// The side that asks.
 #[derive(Debug)]
-pub struct Asking<Q, A> {
+pub struct Requester<Q, A> {
     requests: Arc<Slot<Q, A>>,
     is_waiting: bool,
 }
 
 /// The side that answers.
 #[derive(Debug)]
-pub struct Answering<Q, A>(Arc<Slot<Q, A>>);
+pub struct Responder<Q, A>(Arc<Slot<Q, A>>);
 
-pub fn create<Q, A>() -> (Asking<Q, A>, Answering<Q, A>) {
+pub fn create<Q, A>() -> (Requester<Q, A>, Responder<Q, A>) {
     let requests = Arc::new(Slot {
-        state: Mutex::new(State::Nothing),
+        state: Mutex::new(State::Empty),
         has_request: AtomicBool::new(false),
-        helper: OnceLock::new(),
-        asker: OnceLock::new(),
+        worker: OnceLock::new(),
+        requester: OnceLock::new(),
     });
-    let asking = Asking {
+    let requester = Requester {
         requests: Arc::clone(&requests),
         is_waiting: false,
     };
-    (asking, Answering(requests))
+    (requester, Responder(requests))
 }
 
-impl<Q, A> Asking<Q, A> {
+impl<Q, A> Requester<Q, A> {
     /// Whether there is a request whose answer was not fetched yet.
     pub fn is_waiting(&self) -> bool {
         self.is_waiting
@@ -64,19 +64,19 @@ impl<Q, A> Asking<Q, A> {
 
     /// The answering side calls `waker` after each answer.
     pub fn set_waker(&self, waker: &Waker) {
-        let _ = self.requests.asker.set(waker.clone());
+        let _ = self.requests.requester.set(waker.clone());
     }
 
     /// Call it only if [`Self::is_waiting`] is false.
     pub fn ask(&mut self, request: Q) {
         assert!(!self.is_waiting, "one request at a time");
         self.is_waiting = true;
-        *self.requests.state() = State::Asked(request);
+        *self.requests.state() = State::Pending(request);
         self.requests.has_request.store(true, Ordering::Release);
         // Either the helper sees the request before it sleeps for the first time, or it is seen here.
         fence(Ordering::SeqCst);
-        if let Some(helper) = self.requests.helper.get() {
-            helper.unpark();
+        if let Some(worker) = self.requests.worker.get() {
+            worker.unpark();
         }
     }
 
@@ -85,21 +85,21 @@ impl<Q, A> Asking<Q, A> {
             return None;
         }
         let mut state = self.requests.state();
-        if !matches!(*state, State::Answered(_)) {
+        if !matches!(*state, State::Done(_)) {
             return None;
         }
         self.is_waiting = false;
-        match std::mem::replace(&mut *state, State::Nothing) {
-            State::Answered(answer) => Some(answer),
+        match std::mem::replace(&mut *state, State::Empty) {
+            State::Done(answer) => Some(answer),
             _ => None,
         }
     }
 }
 
-impl<Q, A> Answering<Q, A> {
+impl<Q, A> Responder<Q, A> {
     /// Makes the current thread the one that is woken for a request.
     pub fn wake_this_thread(&self) {
-        let _ = self.0.helper.set(std::thread::current());
+        let _ = self.0.worker.set(std::thread::current());
         fence(Ordering::SeqCst);
     }
 
@@ -110,18 +110,18 @@ impl<Q, A> Answering<Q, A> {
         }
         self.0.has_request.store(false, Ordering::Relaxed);
         let mut state = self.0.state();
-        if !matches!(*state, State::Asked(_)) {
+        if !matches!(*state, State::Pending(_)) {
             return None;
         }
         match std::mem::replace(&mut *state, State::Taken) {
-            State::Asked(request) => Some(request),
+            State::Pending(request) => Some(request),
             _ => None,
         }
     }
 
     pub fn answer(&self, answer: A) {
-        *self.0.state() = State::Answered(answer);
-        if let Some(waker) = self.0.asker.get() {
+        *self.0.state() = State::Done(answer);
+        if let Some(waker) = self.0.requester.get() {
             waker.wake();
         }
     }
@@ -133,16 +133,16 @@ mod tests {
 
     #[test]
     fn each_request_has_one_answer() {
-        let (mut asking, answering) = create::<u32, u32>();
+        let (mut requester, responder) = create::<u32, u32>();
         for request in 0..3 {
-            assert!(answering.take().is_none() && asking.poll().is_none());
-            asking.ask(request);
-            assert_eq!(answering.take(), Some(request));
-            assert!(answering.take().is_none() && asking.poll().is_none());
-            assert!(asking.is_waiting());
-            answering.answer(request + 10);
-            assert_eq!(asking.poll(), Some(request + 10));
-            assert!(!asking.is_waiting());
+            assert!(responder.take().is_none() && requester.poll().is_none());
+            requester.ask(request);
+            assert_eq!(responder.take(), Some(request));
+            assert!(responder.take().is_none() && requester.poll().is_none());
+            assert!(requester.is_waiting());
+            responder.answer(request + 10);
+            assert_eq!(requester.poll(), Some(request + 10));
+            assert!(!requester.is_waiting());
         }
     }
 }

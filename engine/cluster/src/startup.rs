@@ -1,17 +1,17 @@
 //! Derives the initial state of a replica from the configuration, the hard state and the recovered log.
 
 use crate::admin::OperatorRequests;
-use crate::fencing::fenced_nodes::CutOff;
+use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker;
 use crate::handshake::Identity;
 use crate::health::cluster_time::ClusterTime;
 use crate::mailbox;
-use crate::membership::bootstrap::{configured_membership, may_found, number_before};
+use crate::membership::bootstrap::{configured_membership, may_bootstrap, previous_node_id};
 use crate::protocol::members;
-use crate::replica::GroupParts;
-use crate::replication::catch_up::PastHelper;
-use crate::replication::hard_state::HardStateHelper;
-use crate::transport::{LinkCounters, MemberAddress};
+use crate::replica::ReplicaParts;
+use crate::replication::catch_up::CatchUpReader;
+use crate::replication::hard_state::HardStateWriter;
+use crate::transport::{LinkCounters, PeerEndpoint};
 use lockstep_api::config::Config;
 use lockstep_journal::filling::Offer;
 use lockstep_journal::folder::{
@@ -49,7 +49,7 @@ const GROUP_KEY_LENGTH_MIN: usize = 32;
 /// A replica that is ready to start, and its worker threads.
 #[allow(missing_debug_implementations)]
 pub struct Prepared {
-    pub parts: GroupParts,
+    pub parts: ReplicaParts,
     pub helpers: Vec<Box<dyn Helper>>,
     pub requests: OperatorRequests,
 }
@@ -68,7 +68,7 @@ pub struct LogFiles<S> {
 
 /// What consensus shares with other parts of the node.
 #[derive(Debug)]
-pub struct WithOthers {
+pub struct SharedParts {
     /// The engine writes them.
     pub digests: Arc<DigestTrail>,
     /// The gateway's helpers write and read them.
@@ -95,10 +95,10 @@ pub struct LogEnds {
 pub fn prepare<S: Storage>(
     config: &Config,
     status: Arc<Status>,
-    mut member: MemberLog<S>,
+    mut recovered: MemberLog<S>,
     ends: LogEnds,
     log: &LogFiles<S>,
-    with_others: WithOthers,
+    shared: SharedParts,
     (platform, key): (SharedPlatform, SealKey),
 ) -> Result<Prepared, Fatal> {
     let Some(this) = config.cluster.this_member() else {
@@ -109,35 +109,35 @@ pub fn prepare<S: Storage>(
         Some(key) => (ids(&key).0, key),
         None => (log.meta.cluster_id, key),
     };
-    let stored = *member.hard_state.state();
+    let stored = *recovered.hard_state.state();
     let [id, _] = halves(stored.log_buffer_id.0);
     let start = MemberStart {
-        generation: member.hard_state.generation(),
+        generation: recovered.hard_state.generation(),
         id,
     };
-    let logged = &with_others.logged_members;
+    let logged = &shared.logged_members;
     let is_member_in_log = logged.contains(&NodeId(this.node));
     let mut assumed = configured_membership(config);
     // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
-    if is_member_in_log && !stored.group.is_group() && member.members.is_none() {
-        member.members = last_membership(ends, log).unwrap_or_else(|error| {
+    if is_member_in_log && !stored.group.is_group() && recovered.members.is_none() {
+        recovered.members = last_membership(ends, log).unwrap_or_else(|error| {
             tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.members` is used");
             None
         });
-        assumed.lineage = last_lineage(ends, log).map_err(|e| read_fatal(&e))?;
+        assumed.lineage = last_timeline(ends, log).map_err(|e| read_fatal(&e))?;
         assumed.highest_node = logged
             .iter()
             .copied()
             .fold(assumed.highest_node, NodeId::max);
     }
-    let (changed_at, membership) = membership(assumed, &member)?;
+    let (changed_at, membership) = membership(assumed, &recovered)?;
     let lineage = log.meta.lineage.numbered(membership.lineage);
-    let foreign_after = match stored.group.is_group() || is_member_in_log {
-        true => foreign_after(changed_at, lineage, ends, log)?,
+    let truncate_after = match stored.group.is_group() || is_member_in_log {
+        true => truncate_after(changed_at, lineage, ends, log)?,
         false => None,
     };
-    let was = number_before(config);
-    let may_found = may_found(config, was, stored.group.is_group())?;
+    let was = previous_node_id(config);
+    let may_bootstrap = may_bootstrap(config, was, stored.group.is_group())?;
     let superseded_by = marker::read(&log.storage)?;
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
     let was_single = !stored.group.is_group()
@@ -145,28 +145,29 @@ pub fn prepare<S: Storage>(
         && stored.members.highest() == 0
         && ends.tail.index != 0;
     let is_only_copy = was_single || membership.nodes() == [NodeId(this.node)];
-    let loss_term = resolve_loss(&mut member, ends.tail.term, is_only_copy);
-    let state = log_state((changed_at, membership), &member, ends, log)?;
-    member.follower.set_lineage(lineage);
-    let cut_off = CutOff::read(&log.storage).map_err(|e| storage_fatal(&e))?;
-    let (votes, to_votes) = HardStateHelper::new(member.hard_state, log.storage.clone(), cut_off);
+    let loss_term = resolve_loss(&mut recovered, ends.tail.term, is_only_copy);
+    let state = log_state((changed_at, membership), &recovered, ends, log)?;
+    recovered.follower.set_lineage(lineage);
+    let cut_off = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let (votes, to_writer) =
+        HardStateWriter::new(recovered.hard_state, log.storage.clone(), cut_off);
     let offer = Offer::new(
         log.storage.clone(),
         log.streams.clone(),
         log.meta,
         Arc::clone(&log.buffer),
     );
-    let (past, to_past) =
-        PastHelper::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
-    let (requests, from_operator) = mailbox::create();
-    for member in &config.cluster.members {
+    let (past, to_catch_up) =
+        CatchUpReader::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
+    let (requests, from_admin) = mailbox::create();
+    for peer in &config.cluster.members {
         status.addresses.learn(NodeAddress {
-            node: member.node,
-            link: member.address,
-            clients: member.clients.clone(),
+            node: peer.node,
+            link: peer.address,
+            clients: peer.clients.clone(),
         });
     }
-    let parts = GroupParts {
+    let parts = ReplicaParts {
         config: lockstep_raft::Config {
             node: NodeId(this.node),
             heartbeat_ns: config.cluster.heartbeat_ms * 1_000_000,
@@ -179,9 +180,9 @@ pub fn prepare<S: Storage>(
             segment_data_length: log.meta.segment_data_length,
             ring_length: log.buffer.identity().ring_length,
             group: members::to_stored(changed_at, &membership),
-            lineage: members::has_lineage(&stored.group, NodeId(this.node))
+            lineage: members::has_timeline(&stored.group, NodeId(this.node))
                 .then_some(membership.lineage),
-            digits: 0,
+            records_log2: 0,
             start,
             key,
         },
@@ -193,34 +194,34 @@ pub fn prepare<S: Storage>(
         },
         loss_term,
         journals: stored.members,
-        first_lineage: log.meta.lineage,
-        foreign_after,
-        may_found,
+        first_timeline: log.meta.lineage,
+        truncate_after,
+        may_bootstrap,
         is_member_in_log,
         is_drill: drill.is_some(),
         was,
-        may_forget: stored.policy != Some(AcknowledgementPolicy::Durable),
+        has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
         is_volatile: !config.acknowledge.allow_volatile
             && matches!(log.storage.volatility(), Ok(Volatility::Volatile(_))),
         cut_off,
         group: stored.group,
         log: state,
         committed: ends.committed,
-        follower: member.follower,
+        follower: recovered.follower,
         window_bytes: (config.journal.log_buffer_bytes / WINDOW_SHARE) as usize,
         platform,
         superseded_by,
-        mark: marker::Mark::new(&log.storage),
-        status: status,
-        time: with_others.time,
-        digests: with_others.digests,
-        logins: with_others.logins,
-        report: with_others.report,
-        operator_waker: with_others.operator,
-        votes: to_votes,
-        past: to_past,
-        operator: from_operator,
-        counters: with_others.counters,
+        marker: marker::Marker::new(&log.storage),
+        status,
+        time: shared.time,
+        digests: shared.digests,
+        logins: shared.logins,
+        report: shared.report,
+        operator_waker: shared.operator,
+        votes: to_writer,
+        past: to_catch_up,
+        operator: from_admin,
+        counters: shared.counters,
     };
     Ok(Prepared {
         parts,
@@ -233,13 +234,17 @@ pub fn prepare<S: Storage>(
 /// is restricted instead: it either catches up, or an operator runs `recover` or `promote`, which start a timeline themselves.
 ///
 /// The evidence stays in the hard state until consensus replaces it by the result, in one write.
-fn resolve_loss<S: Storage>(member: &mut MemberLog<S>, log_term: u64, is_only_copy: bool) -> u64 {
-    let stored = member.hard_state.state();
-    let has_lost_data = member.owed_index == OWED_UNKNOWN;
+fn resolve_loss<S: Storage>(
+    recovered: &mut MemberLog<S>,
+    log_term: u64,
+    is_only_copy: bool,
+) -> u64 {
+    let stored = recovered.hard_state.state();
+    let has_lost_data = recovered.owed_index == OWED_UNKNOWN;
     if is_only_copy && stored.needs_new_loss_term(log_term, has_lost_data) {
         stored.next_loss_term(log_term)
     } else if stored.loss_term == LOSS_TERM_NEXT {
-        member.owed_index = OWED_UNKNOWN;
+        recovered.owed_index = OWED_UNKNOWN;
         0
     } else {
         stored.loss_term
@@ -255,10 +260,10 @@ fn halves(id: [u8; 16]) -> [u64; 2] {
 /// first start. Otherwise two nodes with different files could count two majorities that have no node in common.
 fn membership<S: Storage>(
     configured: Membership,
-    member: &MemberLog<S>,
+    recovered: &MemberLog<S>,
 ) -> Result<(u64, Membership), Fatal> {
-    let stored = member.hard_state.state().group;
-    let (index, membership) = match (&member.members, members::of_stored(&stored)) {
+    let stored = recovered.hard_state.state().group;
+    let (index, membership) = match (&recovered.members, members::of_stored(&stored)) {
         (Some((index, records)), _) if *index > stored.index => {
             let kind = BatchKind::Membership as u8;
             (*index, membership_of(kind, records)?)
@@ -318,7 +323,7 @@ fn last_membership<S: Storage>(
 }
 
 /// The timeline of the last committed batch. A journal that began with a state sync may lack the promotion that started it.
-fn last_lineage<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, ReadError> {
+fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, ReadError> {
     let last = committed_from(ends.committed.index, ends, log)?.peek()?;
     let [first, _] = halves(log.meta.lineage.0);
     Ok(last.map_or(0, |header| halves(header.lineage.0)[0] ^ first))
@@ -326,20 +331,20 @@ fn last_lineage<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, Rea
 
 /// All members except this node. A node that joins the group learns its members from the log, and knows only those of its
 /// configuration before.
-fn others(config: &Config, membership: &Membership) -> Vec<MemberAddress> {
+fn others(config: &Config, membership: &Membership) -> Vec<PeerEndpoint> {
     let mut others = membership.nodes();
     let configured = &config.cluster.members;
     if !membership.is_member(NodeId(config.cluster.node)) {
-        others.extend(configured.iter().map(|member| NodeId(member.node)));
+        others.extend(configured.iter().map(|peer| NodeId(peer.node)));
     }
     others.sort_unstable();
     others.dedup();
     others.retain(|node| node.0 != config.cluster.node);
     let address = |node: NodeId| {
-        let member = configured.iter().find(|member| member.node == node.0);
-        member.map(|member| member.address)
+        let recovered = configured.iter().find(|peer| peer.node == node.0);
+        recovered.map(|peer| peer.address)
     };
-    let others = others.into_iter().map(|node| MemberAddress {
+    let others = others.into_iter().map(|node| PeerEndpoint {
         node,
         address: address(node),
     });
@@ -354,7 +359,7 @@ fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> 
 /// What recovery has found, in the words of the consensus core.
 fn log_state<S: Storage>(
     (changed_at, membership): (u64, Membership),
-    member: &MemberLog<S>,
+    recovered: &MemberLog<S>,
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<LogState, Fatal> {
@@ -362,7 +367,7 @@ fn log_state<S: Storage>(
     // and learners may have more than the only voter.
     let is_alone = membership.nodes().len() == 1;
     // A truncated batch that a later one calls committed may have been committed without this node, unless this is the only voter.
-    let has_lost_data = match member.owed_index {
+    let has_lost_data = match recovered.owed_index {
         0 => false,
         OWED_UNKNOWN => true,
         _ => membership.voters.len() == 1,
@@ -372,9 +377,10 @@ fn log_state<S: Storage>(
     } else if has_lost_data {
         Some(Restriction::DataLoss)
     } else {
-        (member.has_truncated_tail || member.owed_index != 0).then_some(Restriction::TruncatedTail)
+        (recovered.has_truncated_tail || recovered.owed_index != 0)
+            .then_some(Restriction::TruncatedTail)
     };
-    let terms = member.terms.iter();
+    let terms = recovered.terms.iter();
     let (tail, committed_membership) = tail((changed_at, membership), ends, log)?;
     Ok(LogState {
         terms: terms
@@ -394,7 +400,7 @@ fn log_state<S: Storage>(
 
 /// The last batch before those that this node wrote when it was to go on alone, if a crash came before that was settled. Nobody else
 /// has them, and with them this node would win elections that it must lose.
-fn foreign_after<S: Storage>(
+fn truncate_after<S: Storage>(
     changed_at: u64,
     lineage: Lineage,
     ends: LogEnds,

@@ -198,9 +198,9 @@ impl Node {
         };
         let data = DirectStorage::at(&config.data.directory);
         if let Some(key) = &parts.cluster_key {
-            lockstep_cluster::state_sync::fill(config, &data, key, &platform, report)?;
+            lockstep_cluster::state_sync::run(config, &data, key, &platform, report)?;
         }
-        lockstep_cluster::state_sync::refuse_part(&data)?;
+        lockstep_cluster::state_sync::refuse_incomplete(&data)?;
         let mut recovered = parts.recover(config, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
         let are_helpers_apart = keep_helpers_off_pinned_cores(config);

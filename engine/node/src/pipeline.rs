@@ -17,7 +17,7 @@ use lockstep_api::config::{AgentName, Config, Idle};
 use lockstep_cluster::ClusterTime;
 use lockstep_cluster::LinkCounters;
 use lockstep_cluster::protocol::capabilities;
-use lockstep_cluster::startup::{LogEnds, WithOthers};
+use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_control::run::{Commands, Skips};
 use lockstep_journal::archive::{ArchiveError, note_archive};
 use lockstep_journal::storage::{DirectStorage, Storage};
@@ -117,7 +117,7 @@ impl<S: Storage> Pipeline<S> {
                 None
             }
             Some(((member, digests), time)) => {
-                let shared = WithOthers {
+                let shared = SharedParts {
                     digests,
                     time,
                     logins: venue.logins,

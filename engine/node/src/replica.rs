@@ -3,8 +3,8 @@
 use crate::path::LogShare;
 use crate::stage::MakeAgent;
 use lockstep_api::config::Config;
-use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, WithOthers};
-use lockstep_cluster::{GroupConsensus, OperatorRequests};
+use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, SharedParts};
+use lockstep_cluster::{OperatorRequests, Replica};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_order_entry::Network;
@@ -31,7 +31,7 @@ pub fn build<S: Storage, N: Network + 'static>(
     recovered: MemberLog<S>,
     ends: LogEnds,
     log: &LogShare<S>,
-    shared: WithOthers,
+    shared: SharedParts,
     (platform, mut network, key): (SharedPlatform, N, SealKey),
 ) -> Result<ReplicaAgent, Fatal> {
     let files = LogFiles {
@@ -56,7 +56,7 @@ pub fn build<S: Storage, N: Network + 'static>(
             monotonic_ns: platform.monotonic_ns(),
         };
         Ok(Box::new(
-            consensus.into_agent(GroupConsensus::new(parts, driver, now)?),
+            consensus.into_agent(Replica::new(parts, driver, now)?),
         ))
     });
     Ok(ReplicaAgent {

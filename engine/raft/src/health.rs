@@ -20,7 +20,7 @@ pub struct Health {
 }
 
 impl Health {
-    pub fn is_fit(&self) -> bool {
+    pub fn is_healthy(&self) -> bool {
         *self == Self::default()
     }
 

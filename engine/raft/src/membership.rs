@@ -137,7 +137,7 @@ pub enum ChangeRefused {
     )]
     NotLearner(NodeId),
     #[error("node {0} does not have the whole log yet")]
-    NotFilled(NodeId),
+    NotCaughtUp(NodeId),
     #[error(
         "node id {node} is taken or was removed, and ids are never reused: a new node needs an id above {highest}"
     )]
@@ -171,7 +171,7 @@ pub enum ChangeRefused {
          {missing} runs, that each of the two has the other's address in `cluster.members`, and that no firewall separates them. If node \
          {missing} is lost, remove or replace it first"
     )]
-    NotMet { new: NodeId, missing: NodeId },
+    NotReached { new: NodeId, missing: NodeId },
     #[error(
         "node {0} is neither a standby nor a voter: `lockstep cluster status` shows the standbys"
     )]
@@ -185,7 +185,7 @@ pub enum ChangeRefused {
     )]
     QuorumOfOne,
     #[error("no standby is fit to lead, `lockstep cluster status` says why: correct that first")]
-    NoneFit,
+    NoneHealthy,
     #[error("the group has this policy already")]
     HasPolicy,
     #[error("a group has at most {VOTERS_MAX} voters and as many learners")]
@@ -253,7 +253,7 @@ impl Membership {
     }
 
     /// The membership of a node that goes on alone, in a new lineage.
-    pub fn alone(self, node: NodeId, lineage: u64) -> Self {
+    pub fn with_sole_voter(self, node: NodeId, lineage: u64) -> Self {
         let mut voters = NodeSet::EMPTY;
         let has_room = voters.insert(node);
         debug_assert!(has_room, "node 0");

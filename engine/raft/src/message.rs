@@ -113,7 +113,7 @@ pub struct AppendReply {
     /// All batches up to here are on stable storage.
     pub stored: LogIndex,
     pub commit: LogIndex,
-    pub state: MemberState,
+    pub state: NodeState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -124,7 +124,7 @@ pub struct Mismatch {
     pub hint: LogIndex,
     pub hint_term: Term,
     pub commit: LogIndex,
-    pub state: MemberState,
+    pub state: NodeState,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -141,12 +141,12 @@ pub struct HeartbeatReply {
     pub commit: LogIndex,
     /// A random number of the sender's process, never 0. It distinguishes the present start from earlier ones.
     pub start: u64,
-    pub state: MemberState,
+    pub state: NodeState,
 }
 
 /// The state of a member, sent with every answer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct MemberState {
+pub struct NodeState {
     pub health: Health,
     /// The member may have forgotten what it confirmed, and does not count until it has caught up.
     pub is_recovering: bool,
@@ -180,7 +180,7 @@ const PRELIMINARY: u8 = 1;
 const RECOVERING: u8 = 1;
 const MEMORY_COUNTS: u8 = 2;
 const VOLATILE: u8 = 4;
-/// Flags of the messages that contain a [`MemberState`].
+/// Flags of the messages that contain a [`NodeState`].
 const STATE_FLAGS: u8 = RECOVERING | MEMORY_COUNTS | VOLATILE;
 
 /// A message as on the wire, without the version.
@@ -277,7 +277,7 @@ impl Body {
             health: 0,
             numbers,
         };
-        let of_member = |kind, state: MemberState, numbers| Raw {
+        let of_member = |kind, state: NodeState, numbers| Raw {
             kind,
             flags: (u8::from(state.is_recovering) * RECOVERING)
                 | (u8::from(state.memory_counts) * MEMORY_COUNTS)
@@ -353,7 +353,7 @@ impl Body {
         }
         let index = |i: usize| LogIndex(numbers[i]);
         let term = |i: usize| Term(numbers[i]);
-        let state = MemberState {
+        let state = NodeState {
             health,
             is_recovering: raw.flags & RECOVERING != 0,
             memory_counts: raw.flags & MEMORY_COUNTS != 0,

@@ -1,4 +1,4 @@
-//! The log in the form that the crate `raft` demands. `raft` never gets entries to send: [`crate::Member`] sends them
+//! The log in the form that the crate `raft` demands. `raft` never gets entries to send: [`crate::RaftNode`] sends them
 //! itself.
 
 use crate::Membership;

@@ -5,15 +5,15 @@
 
 use lockstep_raft::message::Body;
 use lockstep_raft::{
-    AcknowledgePolicy, Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Member, Membership,
-    Message, NodeId, Outgoing, Term,
+    AcknowledgePolicy, Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Membership,
+    Message, NodeId, Outgoing, RaftNode, Term,
 };
 use lockstep_testkit_alloc::thread_allocations;
 
 const MS: u64 = 1_000_000;
 
 struct Trio {
-    members: Vec<Member>,
+    members: Vec<RaftNode>,
     last: u64,
     term: u64,
 }
@@ -49,8 +49,8 @@ impl Trio {
                 heartbeat_ns: 10 * MS,
                 election_timeout_ns: 80 * MS,
             };
-            let mut member = Member::new(config, HardState::default(), &log, at as u64 + 1, 0);
-            member.set_memory_counts(member.may_forget());
+            let mut member = RaftNode::new(config, HardState::default(), &log, at as u64 + 1, 0);
+            member.set_memory_counts(member.has_unsynced_acks());
             member
         };
         let mut trio = Self {
@@ -125,7 +125,7 @@ impl Trio {
 
 /// The steps of the leader. [`instructions`] refers to their names.
 #[inline(never)]
-fn append(leader: &mut Member, batch: LogEntry, sent: &mut [Option<[u8; 64]>; 2]) {
+fn append(leader: &mut RaftNode, batch: LogEntry, sent: &mut [Option<[u8; 64]>; 2]) {
     leader.handle_appended(batch);
     for slot in sent {
         *slot = leader.poll_message().map(|out| out.message.encode());
@@ -135,14 +135,14 @@ fn append(leader: &mut Member, batch: LogEntry, sent: &mut [Option<[u8; 64]>; 2]
 }
 
 #[inline(never)]
-fn confirm(leader: &mut Member, from: NodeId, bytes: &[u8; 64]) {
+fn confirm(leader: &mut RaftNode, from: NodeId, bytes: &[u8; 64]) {
     let message = Message::decode(bytes).unwrap();
     leader.handle_message(from, &message, 0).unwrap();
     assert!(leader.poll_message().is_none());
 }
 
 #[inline(never)]
-fn commit(leader: &mut Member) -> LogEnd {
+fn commit(leader: &mut RaftNode) -> LogEnd {
     leader.poll_leadership();
     leader.poll_commit()
 }

@@ -5,7 +5,7 @@
 pub mod member_link {
     use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
     use lockstep_cluster::handshake::{HELLO_LENGTH, Hello};
-    use lockstep_cluster::protocol::control::{Notice};
+    use lockstep_cluster::protocol::control::{ControlMessage};
     use lockstep_journal::Checksum;
     use lockstep_raft::Message;
     use lockstep_raft::message::MESSAGE_LENGTH;
@@ -46,10 +46,10 @@ pub mod member_link {
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
             }
             // Only a piece of a snapshot has bytes after it.
-            Content::Notice(notice) => {
-                assert_eq!(notice.encode(), content[..MESSAGE_LENGTH]);
+            Content::Control(control) => {
+                assert_eq!(control.encode(), content[..MESSAGE_LENGTH]);
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
-                assert!(found.batches.is_empty() || matches!(notice, Notice::Piece(_)));
+                assert!(found.batches.is_empty() || matches!(control, ControlMessage::Piece(_)));
             }
         }
         for length in 0..frame.len() {
@@ -66,9 +66,9 @@ pub mod member_link {
         let _ = frame::decode(data, 1, FRAME_LENGTH_MAX);
         check_frame(&framed(data));
         if let Some(bytes) = data.first_chunk::<MESSAGE_LENGTH>()
-            && let Ok(notice) = Notice::decode(bytes)
+            && let Ok(control) = ControlMessage::decode(bytes)
         {
-            assert_eq!(notice.encode(), *bytes);
+            assert_eq!(control.encode(), *bytes);
         }
     }
 

@@ -16,7 +16,7 @@ use std::net::{Ipv4Addr, SocketAddr};
 /// The file in the journal folder.
 pub const NAME: &str = "cut.off";
 /// So many nodes are remembered.
-pub const CUT_OFF_MAX: usize = 32;
+pub const FENCED_NODES_MAX: usize = 32;
 
 const HEADING: &str = "# Nodes that an operator has cut off: number, address, history, state, the last record before it (docs/disaster.md). `lockstep cluster status` shows them.\n";
 
@@ -62,13 +62,13 @@ pub struct CutOffNode {
 
 /// See the module.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct CutOff {
-    nodes: [Option<CutOffNode>; CUT_OFF_MAX],
+pub struct FencedNodes {
+    nodes: [Option<CutOffNode>; FENCED_NODES_MAX],
 }
 
-impl CutOff {
+impl FencedNodes {
     /// All others of a group whose node `this` goes on alone after the record `since`. `address`: where a node is.
-    pub fn add_group(
+    pub fn add_membership(
         &mut self,
         group: &Membership,
         this: NodeId,
@@ -100,7 +100,7 @@ impl CutOff {
     }
 
     /// Forgets what a promotion has left that was cut off by a crash. `lineage`: the present one.
-    pub fn forget_invalid(&mut self, lineage: u64) {
+    pub fn remove_invalid(&mut self, lineage: u64) {
         let mut valid = Self::default();
         for (slot, known) in valid.nodes.iter_mut().zip(self.valid(lineage)) {
             *slot = Some(*known);
@@ -115,36 +115,36 @@ impl CutOff {
     }
 
     /// Takes note of what another member knows of a node. Returns whether it was news.
-    pub fn learn(&mut self, told: CutOffNode) -> bool {
+    pub fn learn(&mut self, received: CutOffNode) -> bool {
         let mut known = self.nodes.iter_mut().flatten();
-        if let Some(known) = known.find(|known| known.node == told.node) {
+        if let Some(known) = known.find(|known| known.node == received.node) {
             // A promotion may be repeated after a crash. The later one counts.
             let order = |known: &CutOffNode| (known.lineage, known.knows);
-            let mut next = match order(&told) > order(known) {
-                true => told,
+            let mut next = match order(&received) > order(known) {
+                true => received,
                 false => *known,
             };
             if known.address.port() != 0 {
                 next.address = known.address;
-            } else if told.address.port() != 0 {
-                next.address = told.address;
+            } else if received.address.port() != 0 {
+                next.address = received.address;
             }
             return std::mem::replace(known, next) != next;
         }
         let free = self.nodes.iter().position(Option::is_none);
         // There is always room for those that know nothing, unless there are too many of them.
-        let settled = || self.place_of(Knows::Settled);
-        let at = free.or_else(settled).or_else(|| self.place_of(Knows::Told));
+        let settled = || self.slot_of(Knows::Settled);
+        let at = free.or_else(settled).or_else(|| self.slot_of(Knows::Told));
         match at {
-            Some(at) if free.is_some() || told.knows == Knows::Nothing => {
-                self.nodes[at] = Some(told);
+            Some(at) if free.is_some() || received.knows == Knows::Nothing => {
+                self.nodes[at] = Some(received);
                 true
             }
             _ => false,
         }
     }
 
-    fn place_of(&self, knows: Knows) -> Option<usize> {
+    fn slot_of(&self, knows: Knows) -> Option<usize> {
         let mut nodes = self.nodes.iter();
         nodes.position(|known| known.is_some_and(|known| known.knows == knows))
     }
@@ -234,8 +234,8 @@ mod tests {
     #[test]
     fn the_file_has_the_list_and_a_damaged_line_costs_only_itself() {
         let storage = MemoryStorage::new();
-        assert_eq!(CutOff::read(&storage), Ok(CutOff::default()));
-        let mut all = CutOff::default();
+        assert_eq!(FencedNodes::read(&storage), Ok(FencedNodes::default()));
+        let mut all = FencedNodes::default();
         let nodes = [
             cut_off(1, 1 << 60, Knows::Nothing),
             cut_off(2, 7, Knows::Told),
@@ -245,40 +245,40 @@ mod tests {
             assert!(all.learn(node) && !all.learn(node));
         }
         all.write(&storage).unwrap();
-        assert_eq!(CutOff::read(&storage), Ok(all));
+        assert_eq!(FencedNodes::read(&storage), Ok(all));
         let text = all.encode().replace(" told", " t0ld");
         replace_file(&storage, NAME, text.as_bytes()).unwrap();
-        let read = CutOff::read(&storage).unwrap();
+        let read = FencedNodes::read(&storage).unwrap();
         assert!(read.iter().eq([&nodes[0], &nodes[2]]));
     }
 
     /// Whatever comes first, all members have the same list at the end.
     #[test]
     fn what_a_node_knows_goes_only_forward() {
-        let news = [
+        let update = [
             cut_off(1, 7, Knows::Nothing),
             cut_off(1, 7, Knows::Settled),
             cut_off(1, 7, Knows::Told),
         ];
         for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
-            let mut all = CutOff::default();
+            let mut all = FencedNodes::default();
             for at in order {
-                all.learn(news[at]);
+                all.learn(update[at]);
             }
-            assert!(all.iter().eq([&news[1]]), "{order:?}");
+            assert!(all.iter().eq([&update[1]]), "{order:?}");
         }
-        let mut all = CutOff::default();
+        let mut all = FencedNodes::default();
         assert_eq!(all.note(NodeId(1), Knows::Told), None, "it is not known");
-        all.learn(news[0]);
-        assert_eq!(all.note(NodeId(1), Knows::Told), Some(news[2]));
+        all.learn(update[0]);
+        assert_eq!(all.note(NodeId(1), Knows::Told), Some(update[2]));
         assert_eq!(all.note(NodeId(1), Knows::Told), None, "it is no news");
     }
 
     /// A list that is full forgets first what needs no work.
     #[test]
     fn nodes_that_know_nothing_are_forgotten_last() {
-        let mut all = CutOff::default();
-        for node in 1..=CUT_OFF_MAX as u64 {
+        let mut all = FencedNodes::default();
+        for node in 1..=FENCED_NODES_MAX as u64 {
             let knows = match node {
                 5 => Knows::Settled,
                 3 => Knows::Told,
@@ -287,7 +287,7 @@ mod tests {
             assert!(all.learn(cut_off(node, 7, knows)));
         }
         assert!(!all.learn(cut_off(98, 7, Knows::Told)));
-        let has = |all: &CutOff, node| all.iter().any(|known| known.node == NodeId(node));
+        let has = |all: &FencedNodes, node| all.iter().any(|known| known.node == NodeId(node));
         assert!(all.learn(cut_off(99, 7, Knows::Nothing)) && !has(&all, 5));
         assert!(all.learn(cut_off(100, 7, Knows::Nothing)) && !has(&all, 3));
         assert!(!all.learn(cut_off(101, 7, Knows::Nothing)));

@@ -16,7 +16,7 @@ pub fn generation(lineage: u64) -> u64 {
 }
 
 /// The lineage that begins when a node goes on alone.
-pub fn next_lineage(before: u64, wall_ns: u64, random: u64) -> u64 {
+pub fn next_timeline(before: u64, wall_ns: u64, random: u64) -> u64 {
     let generation = (generation(before) + 1).min(GENERATION_MAX);
     let time_ms = (wall_ns / NS_PER_MS) & TIME_MASK;
     let random = random & ((1 << TIME_SHIFT) - 1);
@@ -25,25 +25,28 @@ pub fn next_lineage(before: u64, wall_ns: u64, random: u64) -> u64 {
 
 /// One history of the group, as nodes with another one see it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct History {
+pub struct TimelineRank {
     pub lineage: u64,
     /// How many records it has of its own, as the number of their binary digits. Both groups may trade when they meet. With the exact number, the
     /// first two nodes that meet could come to another result than the next two a moment later, and all would end.
-    pub digits: u8,
+    pub records_log2: u8,
 }
 
-impl History {
+impl TimelineRank {
     /// `records`: since the last promotion.
     pub fn new(lineage: u64, records: u64) -> Self {
-        let digits = (u64::BITS - records.leading_zeros()) as u8;
-        Self { lineage, digits }
+        let records_log2 = (u64::BITS - records.leading_zeros()) as u8;
+        Self {
+            lineage,
+            records_log2,
+        }
     }
 
     /// Whether the nodes of this history go on and those of the other one end, if they meet. The one with more promotions goes on, then the one in
     /// which more was done, then the one that began earlier.
-    pub fn goes_on(&self, other: &Self) -> bool {
+    pub fn supersedes(&self, other: &Self) -> bool {
         let order = generation(self.lineage).cmp(&generation(other.lineage));
-        let order = order.then(self.digits.cmp(&other.digits));
+        let order = order.then(self.records_log2.cmp(&other.records_log2));
         order.then(other.lineage.cmp(&self.lineage)) == Ordering::Greater
     }
 }
@@ -57,19 +60,20 @@ mod tests {
     #[test]
     fn of_two_promotions_the_one_that_has_done_more_goes_on() {
         let at = |ms: u64, random, records| {
-            History::new(next_lineage(0, ms * NS_PER_MS, random), records)
+            TimelineRank::new(next_timeline(0, ms * NS_PER_MS, random), records)
         };
-        let again = |before: History| History::new(next_lineage(before.lineage, 0, 4), 1);
-        for (goes_on, ends) in [
+        let again =
+            |before: TimelineRank| TimelineRank::new(next_timeline(before.lineage, 0, 4), 1);
+        for (supersedes, ends) in [
             (at(8, 4, 5_000_000), at(7, 5, 60)),
             (at(7, 5, 1_000), at(8, 4, 1_001)),
             (at(7, 4, 9), at(7, 5, 9)),
             (again(at(7, 4, 1)), at(7, 5, 5_000_000)),
-            (at(7, 4, 0), History::new(0, 5_000_000)),
+            (at(7, 4, 0), TimelineRank::new(0, 5_000_000)),
         ] {
             assert!(
-                goes_on.goes_on(&ends) && !ends.goes_on(&goes_on),
-                "{goes_on:x?} {ends:x?}"
+                supersedes.supersedes(&ends) && !ends.supersedes(&supersedes),
+                "{supersedes:x?} {ends:x?}"
             );
         }
     }

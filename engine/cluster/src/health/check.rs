@@ -20,7 +20,7 @@ const DISK_TRUST_NS: u64 = 10_000_000_000;
 
 /// What a checkup looks at.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Seen {
+pub struct Sample {
     pub now_ns: u64,
     /// Indices of batches.
     pub committed: u64,
@@ -49,7 +49,7 @@ pub struct Seen {
 
 /// See the module.
 #[derive(Debug)]
-pub struct Checkup {
+pub struct HealthCheck {
     period_ns: u64,
     /// What a peer had applied at the begin of this period. The engine has to reach it until the next one.
     target: u64,
@@ -60,13 +60,13 @@ pub struct Checkup {
     engine: (u64, u64),
     engine_stalled_ns: u64,
     durable: u64,
-    looked_ns: u64,
+    checked_ns: u64,
     /// How long the log has waited for the disk while the durable position did not move; `None`: nothing waits.
     waited_ns: Option<u64>,
     stalled_ns: Option<u64>,
 }
 
-impl Checkup {
+impl HealthCheck {
     /// `election_timeout_ns`: how long the group is ready to wait for a leader.
     pub fn new(election_timeout_ns: u64, now_ns: u64) -> Self {
         Self {
@@ -77,7 +77,7 @@ impl Checkup {
             engine: (0, 0),
             engine_stalled_ns: 0,
             durable: 0,
-            looked_ns: now_ns,
+            checked_ns: now_ns,
             waited_ns: None,
             stalled_ns: None,
         }
@@ -85,55 +85,57 @@ impl Checkup {
 
     /// Whether the engine hangs or is slower than a peer's. Being behind the commit index is not enough: every node has to apply a
     /// long batch, so another leader would not help.
-    fn engine_lags(&mut self, seen: &Seen, passed_ns: u64) -> bool {
-        let engine = (seen.applied, seen.engine_progress);
-        if std::mem::replace(&mut self.engine, engine) == engine && seen.applied < seen.committed {
+    fn engine_lags(&mut self, sample: &Sample, passed_ns: u64) -> bool {
+        let engine = (sample.applied, sample.engine_progress);
+        if std::mem::replace(&mut self.engine, engine) == engine
+            && sample.applied < sample.committed
+        {
             self.engine_stalled_ns += passed_ns.min(BLAMED_NS_MAX);
         } else {
             self.engine_stalled_ns = 0;
         }
-        if seen.now_ns.saturating_sub(self.since_ns) >= self.period_ns {
-            if seen.applied < self.target {
+        if sample.now_ns.saturating_sub(self.since_ns) >= self.period_ns {
+            if sample.applied < self.target {
                 self.trailing_periods += 1;
             } else {
                 self.trailing_periods = 0;
             }
-            self.target = seen.committed.min(seen.applied_by_peer);
-            self.since_ns = seen.now_ns;
+            self.target = sample.committed.min(sample.applied_by_peer);
+            self.since_ns = sample.now_ns;
         }
-        let role = usize::from(seen.leads);
+        let role = usize::from(sample.leads);
         self.engine_stalled_ns > ENGINE_STALL_TIMEOUTS[role] * self.period_ns
             || self.trailing_periods >= ENGINE_TRAILING_TIMEOUTS[role]
     }
 
-    pub fn look(&mut self, seen: &Seen) -> Health {
-        let passed_ns = seen.now_ns.saturating_sub(self.looked_ns);
-        self.looked_ns = seen.now_ns;
-        let has_moved = seen.durable != self.durable;
-        self.durable = seen.durable;
+    pub fn check(&mut self, sample: &Sample) -> Health {
+        let passed_ns = sample.now_ns.saturating_sub(self.checked_ns);
+        self.checked_ns = sample.now_ns;
+        let has_moved = sample.durable != self.durable;
+        self.durable = sample.durable;
         self.waited_ns = match self.waited_ns {
-            _ if seen.durable >= seen.published => None,
+            _ if sample.durable >= sample.published => None,
             Some(waited_ns) if !has_moved => Some(waited_ns + passed_ns.min(BLAMED_NS_MAX)),
             _ => Some(0),
         };
         let stall_ns = (DISK_STALL_TIMEOUTS * self.period_ns).max(DISK_STALL_NS_MIN);
-        let (stall_ns, trust_ns) = match seen.leads {
+        let (stall_ns, trust_ns) = match sample.leads {
             true => (stall_ns + stall_ns / 3, DISK_TRUST_NS / 2),
             false => (stall_ns, DISK_TRUST_NS),
         };
         if self.waited_ns.is_some_and(|waited_ns| waited_ns > stall_ns) {
-            self.stalled_ns = Some(seen.now_ns);
+            self.stalled_ns = Some(sample.now_ns);
         }
         // What was forgiven stays so when this node stops leading.
         self.stalled_ns
-            .take_if(|at| seen.now_ns.saturating_sub(*at) >= trust_ns);
+            .take_if(|at| sample.now_ns.saturating_sub(*at) >= trust_ns);
         Health {
-            engine_lags: self.engine_lags(seen, passed_ns),
-            disk_fails: seen.disk_is_full || self.stalled_ns.is_some(),
-            clock_is_wrong: seen.clock_is_wrong,
-            lacks_cluster_time: seen.lacks_cluster_time,
-            is_being_filled: seen.is_being_filled,
-            is_new: seen.is_new,
+            engine_lags: self.engine_lags(sample, passed_ns),
+            disk_fails: sample.disk_is_full || self.stalled_ns.is_some(),
+            clock_is_wrong: sample.clock_is_wrong,
+            lacks_cluster_time: sample.lacks_cluster_time,
+            is_being_filled: sample.is_being_filled,
+            is_new: sample.is_new,
         }
     }
 }
@@ -144,24 +146,24 @@ mod tests {
 
     const MS: u64 = 1_000_000;
 
-    fn at(ms: u64) -> Seen {
-        Seen {
+    fn at(ms: u64) -> Sample {
+        Sample {
             now_ns: ms * MS,
-            ..Seen::default()
+            ..Sample::default()
         }
     }
 
     #[test]
     fn a_follower_that_is_an_election_timeout_behind_a_peer_lags() {
-        let mut checkup = Checkup::new(100 * MS, 0);
+        let mut health_check = HealthCheck::new(100 * MS, 0);
         let mut lags = |ms, committed, applied| {
-            let seen = Seen {
+            let sample = Sample {
                 committed,
                 applied,
                 applied_by_peer: committed,
                 ..at(ms)
             };
-            checkup.look(&seen).engine_lags
+            health_check.check(&sample).engine_lags
         };
         assert!(!lags(100, 50, 0));
         assert!(!lags(199, 90, 10), "it has time until the next look");
@@ -176,16 +178,16 @@ mod tests {
     fn a_long_batch_is_no_lag_while_it_makes_progress_and_no_peer_is_far_ahead() {
         // When the engine is first found to lag, if it stops at `hangs_ms` and a peer completes the batch at `peer_ms`.
         let lags_at = |leads, hangs_ms: u64, peer_ms| {
-            let mut checkup = Checkup::new(100 * MS, 0);
+            let mut health_check = HealthCheck::new(100 * MS, 0);
             (1..60_000).find(|ms| {
-                let seen = Seen {
+                let sample = Sample {
                     committed: 1,
                     applied_by_peer: u64::from(*ms >= peer_ms),
                     engine_progress: hangs_ms.min(*ms),
                     leads,
                     ..at(*ms)
                 };
-                checkup.look(&seen).engine_lags
+                health_check.check(&sample).engine_lags
             })
         };
         let both = |hangs_ms, peer_ms| [false, true].map(|leads| lags_at(leads, hangs_ms, peer_ms));
@@ -197,20 +199,20 @@ mod tests {
     /// S13: the leader's disk hung while its heartbeats went on, and confirmations hung with it.
     #[test]
     fn a_disk_that_hangs_is_found_and_not_trusted_at_once_afterwards() {
-        let mut checkup = Checkup::new(100 * MS, 0);
-        let mut last = Seen::default();
+        let mut health_check = HealthCheck::new(100 * MS, 0);
+        let mut last = Sample::default();
         let mut fails = |ms, published, durable| {
             // It looks every millisecond.
             for between in last.now_ns / MS + 1..ms {
                 last.now_ns = between * MS;
-                checkup.look(&last);
+                health_check.check(&last);
             }
-            last = Seen {
+            last = Sample {
                 published,
                 durable,
                 ..at(ms)
             };
-            checkup.look(&last).disk_fails
+            health_check.check(&last).disk_fails
         };
         assert!(!fails(1_000, 64, 64));
         assert!(!fails(1_010, 128, 64));
@@ -225,14 +227,14 @@ mod tests {
     /// time, and the node blamed the disk.
     #[test]
     fn a_disk_is_not_blamed_while_the_node_itself_stands_still() {
-        let mut checkup = Checkup::new(100 * MS, 0);
+        let mut health_check = HealthCheck::new(100 * MS, 0);
         for ms in [1_000, 1_001, 2_300, 2_301, 3_600] {
-            let seen = Seen {
+            let sample = Sample {
                 published: 128,
                 durable: 64,
                 ..at(ms)
             };
-            assert!(!checkup.look(&seen).disk_fails, "at {ms} ms");
+            assert!(!health_check.check(&sample).disk_fails, "at {ms} ms");
         }
     }
 
@@ -242,19 +244,19 @@ mod tests {
     fn when_all_disks_hang_no_follower_looks_better_than_the_leader() {
         // When each disk begins to hang and recovers, in ms after the first one. Node 0 leads.
         for late_ms in [[0, 20, 50], [50, 20, 0]] {
-            let mut checkups = [(); 3].map(|()| Checkup::new(100 * MS, 0));
+            let mut health_checks = [(); 3].map(|()| HealthCheck::new(100 * MS, 0));
             let mut has_failed = false;
             for ms in (1_000..30_000).step_by(10) {
                 let fails = [0, 1, 2].map(|node| {
                     let hang_ms = 2_000 + late_ms[node];
                     let hangs = (hang_ms..hang_ms + 2_000).contains(&ms);
-                    let seen = Seen {
+                    let sample = Sample {
                         published: ms,
                         durable: if hangs { hang_ms } else { ms - 10 },
                         leads: node == 0,
                         ..at(ms)
                     };
-                    checkups[node].look(&seen).disk_fails
+                    health_checks[node].check(&sample).disk_fails
                 });
                 has_failed |= fails[0];
                 assert!(!fails[0] || fails == [true; 3], "{fails:?} at {ms} ms");

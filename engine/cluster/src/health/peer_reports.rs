@@ -3,7 +3,7 @@
 //! Every node sends its digests to every other one. A digest covers all events since the beginning of the log, so two
 //! states that differ once stay different. A node that differs from a majority halts.
 
-use crate::protocol::control::{Notice, Place, State};
+use crate::protocol::control::{ControlMessage, Place, StateDigest};
 use lockstep_journal::filling::Copied;
 use lockstep_journal::folder::NodeNumbers;
 use lockstep_pipeline::digests::DigestTrail;
@@ -18,13 +18,13 @@ pub struct Other {
     pub node: NodeId,
     pub place: Option<Place>,
     /// The voters that it has never reached, if it has no vote; `None`: it has not said so yet.
-    unmet: Option<NodeNumbers>,
+    unreached: Option<NodeNumbers>,
     /// How far it has copied the files of another node, before it starts; `None`: it copies nothing.
     pub copied: Option<Copied>,
     /// A digest of a batch that this node has not applied yet.
-    pending: Option<State>,
+    pending: Option<StateDigest>,
     /// The newest batch that it has applied, as it says.
-    pub state: Option<State>,
+    pub state: Option<StateDigest>,
     /// The last batch after which both had the same digest, and the first after which they had not; 0 = none.
     pub same_index: u64,
     pub other_index: u64,
@@ -46,7 +46,7 @@ pub enum Verdict {
 
 /// See the module.
 #[derive(Debug)]
-pub struct Others {
+pub struct PeerReports {
     others: Vec<Other>,
 }
 
@@ -55,7 +55,7 @@ impl Other {
         Self {
             node,
             place: None,
-            unmet: None,
+            unreached: None,
             copied: None,
             pending: None,
             state: None,
@@ -93,7 +93,7 @@ impl Other {
     }
 }
 
-impl Others {
+impl PeerReports {
     pub fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
         Self {
             others: nodes.map(Other::new).collect(),
@@ -128,15 +128,15 @@ impl Others {
         }
     }
 
-    pub fn handle_place(&mut self, from: NodeId, place: Place) {
+    pub fn handle_position(&mut self, from: NodeId, place: Place) {
         if let Some(other) = self.find(from) {
             other.place = Some(place);
         }
     }
 
-    pub fn handle_unmet(&mut self, from: NodeId, nodes: NodeNumbers) {
+    pub fn handle_unreached(&mut self, from: NodeId, nodes: NodeNumbers) {
         if let Some(other) = self.find(from) {
-            other.unmet = Some(nodes);
+            other.unreached = Some(nodes);
         }
     }
 
@@ -153,12 +153,12 @@ impl Others {
     }
 
     /// The voters that a node without a vote has never reached, if it has said so.
-    pub fn unmet(&self, node: NodeId) -> Option<NodeNumbers> {
+    pub fn unreached(&self, node: NodeId) -> Option<NodeNumbers> {
         let other = self.others.iter().find(|other| other.node == node);
-        other?.unmet
+        other?.unreached
     }
 
-    pub fn handle_state(&mut self, from: NodeId, state: State) {
+    pub fn handle_state(&mut self, from: NodeId, state: StateDigest) {
         if let Some(other) = self.find(from) {
             other.note_same(state.same_index);
             other.note_other(state.other_index);
@@ -178,7 +178,12 @@ impl Others {
     }
 
     /// What to tell `node` of this node's state: the newest digest, or one that helps to find where the states parted.
-    pub fn state_for(&mut self, node: NodeId, trail: &DigestTrail, applied: u64) -> Option<Notice> {
+    pub fn state_for(
+        &mut self,
+        node: NodeId,
+        trail: &DigestTrail,
+        applied: u64,
+    ) -> Option<ControlMessage> {
         let other = self.find(node)?;
         let mut index = applied;
         if other.is_searching() {
@@ -188,7 +193,7 @@ impl Others {
                 index = applied;
             }
         }
-        Some(Notice::State(State {
+        Some(ControlMessage::State(StateDigest {
             index,
             digest: trail.get(index)?,
             same_index: other.same_index,
@@ -260,7 +265,7 @@ impl Others {
 
     /// The two batches between which the states parted: the last one that was the same everywhere, and the first one that
     /// was not.
-    pub fn parted(&self) -> Option<(u64, u64)> {
+    pub fn diverged(&self) -> Option<(u64, u64)> {
         let differing = self.others.iter().filter(|other| other.other_index != 0);
         let first = differing.min_by_key(|other| other.other_index)?;
         Some((first.same_index, first.other_index))
@@ -289,23 +294,23 @@ mod tests {
 
     const VOTERS: [NodeId; 3] = [NodeId(1), NodeId(2), NodeId(3)];
 
-    /// A state machine as far as others see it: the digest after a batch, another one from `parted` on.
+    /// A state machine as far as others see it: the digest after a batch, another one from `diverged` on.
     struct Machine {
-        others: Others,
+        others: PeerReports,
         trail: DigestTrail,
         applied: u64,
     }
 
     impl Machine {
-        fn new(node: u64, applied: u64, parted: u64) -> Self {
+        fn new(node: u64, applied: u64, diverged: u64) -> Self {
             let trail = DigestTrail::default();
             for index in 1..=applied {
-                let digest = index * 10 + u64::from(index >= parted);
+                let digest = index * 10 + u64::from(index >= diverged);
                 trail.note(index, digest);
             }
             let others = VOTERS.into_iter().filter(|other| other.0 != node);
             Self {
-                others: Others::new(others),
+                others: PeerReports::new(others),
                 trail,
                 applied,
             }
@@ -317,14 +322,14 @@ mod tests {
     }
 
     /// All nodes whose numbers are in `up` talk with each other for some rounds.
-    fn talk(machines: &mut [Machine; 3], up: &[usize]) {
+    fn exchange(machines: &mut [Machine; 3], up: &[usize]) {
         for _ in 0..20 {
             for from in up {
                 for to in up.iter().filter(|to| *to != from) {
                     let sender = &mut machines[*from];
                     let node = VOTERS[*to];
-                    let said = sender.others.state_for(node, &sender.trail, sender.applied);
-                    if let Some(Notice::State(state)) = said {
+                    let message = sender.others.state_for(node, &sender.trail, sender.applied);
+                    if let Some(ControlMessage::State(state)) = message {
                         let receiver = &mut machines[*to];
                         receiver.others.handle_state(VOTERS[*from], state);
                         receiver.others.compare(&receiver.trail, receiver.applied);
@@ -343,7 +348,7 @@ mod tests {
             Machine::new(2, 90, 37),
             Machine::new(3, 95, NEVER),
         ];
-        talk(&mut all, &[0, 1, 2]);
+        exchange(&mut all, &[0, 1, 2]);
         let verdicts = all.each_ref().map(Machine::verdict);
         let expected = [
             Verdict::InMajority,
@@ -351,7 +356,7 @@ mod tests {
             Verdict::InMajority,
         ];
         assert_eq!(verdicts, expected);
-        assert_eq!(all[1].others.parted(), Some((36, 37)));
+        assert_eq!(all[1].others.diverged(), Some((36, 37)));
         assert!(all.iter().all(|machine| !machine.others.is_searching()));
     }
 
@@ -363,10 +368,10 @@ mod tests {
             Machine::new(2, 100, NEVER),
             Machine::new(3, 100, NEVER),
         ];
-        talk(&mut all, &[0, 1]);
+        exchange(&mut all, &[0, 1]);
         assert_eq!(all[0].verdict(), Verdict::Undecided);
         assert_eq!(all[1].verdict(), Verdict::Undecided);
-        talk(&mut all, &[0, 1, 2]);
+        exchange(&mut all, &[0, 1, 2]);
         assert_eq!(all[0].verdict(), Verdict::InMinority);
         assert_eq!(all[1].verdict(), Verdict::InMajority);
     }
@@ -376,9 +381,9 @@ mod tests {
         let mut all = [100, 60, 80].map(|applied| Machine::new(1, applied, NEVER));
         for (machine, node) in all.iter_mut().zip(VOTERS) {
             let others = VOTERS.into_iter().filter(|other| *other != node);
-            machine.others = Others::new(others);
+            machine.others = PeerReports::new(others);
         }
-        talk(&mut all, &[0, 1, 2]);
+        exchange(&mut all, &[0, 1, 2]);
         assert_eq!(all[0].verdict(), Verdict::Same);
         assert_eq!(all[0].others.confirmed_index(&VOTERS, 100), 80);
         all[0].others.forget(NodeId(3));

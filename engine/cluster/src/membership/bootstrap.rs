@@ -50,20 +50,24 @@ pub fn refuse_to_run_alone<S: Storage>(data: &S) -> Result<(), Fatal> {
     clippy::disallowed_methods,
     reason = "`cluster rejoin` writes this marker while the node is stopped"
 )]
-pub fn number_before(config: &Config) -> Option<NodeId> {
+pub fn previous_node_id(config: &Config) -> Option<NodeId> {
     let old = std::fs::read_to_string(config.data.directory.join(REJOINED_NAME)).ok()?;
     // Whatever it says, the machine was a node of a lost site.
     Some(NodeId(old.trim().parse().unwrap_or_default()))
 }
 
 /// Refuses to fill the empty journal of a node that still has the number of a lost site.
-pub fn refuse_old_number(config: &Config) -> Result<(), Fatal> {
-    may_found(config, number_before(config), false).map(drop)
+pub fn refuse_previous_node_id(config: &Config) -> Result<(), Fatal> {
+    may_bootstrap(config, previous_node_id(config), false).map(drop)
 }
 
 /// Whether this node may begin a new group. One of a lost site may only join the group that has gone on, and under a new number:
 /// otherwise the nodes of that site would begin a second, empty venue.
-pub fn may_found(config: &Config, was: Option<NodeId>, knows_group: bool) -> Result<bool, Fatal> {
+pub fn may_bootstrap(
+    config: &Config,
+    was: Option<NodeId>,
+    knows_group: bool,
+) -> Result<bool, Fatal> {
     let node = config.cluster.node;
     match was {
         None => Ok(true),

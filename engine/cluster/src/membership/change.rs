@@ -5,8 +5,8 @@
 //!
 //! **Invariant:** a request changes the membership only for a node that it names, so a repeated request never adds a second node.
 
-use crate::health::peer_reports::Others;
-use crate::replication::log::Core;
+use crate::health::peer_reports::PeerReports;
+use crate::replication::log::ReplicatedLog;
 use lockstep_journal::filling::Copied;
 use lockstep_raft::{
     AcknowledgePolicy, ChangeRefused, LogIndex, MembershipChange, NodeId, NodeSet, PeerStatus,
@@ -76,23 +76,23 @@ pub enum SwitchProgress {
 /// Takes the next step to remove a node from the group. `this`: the node that is asked. `highest_known`: of all nodes that were ever
 /// members.
 pub fn remove(
-    core: &mut Core,
+    log: &mut ReplicatedLog,
     this: NodeId,
     node: NodeId,
     highest_known: NodeId,
 ) -> Result<Progress, ChangeRefused> {
-    let members = *core.member.membership();
-    if core.is_changing() || members.is_joint() {
+    let members = *log.raft.membership();
+    if log.is_changing() || members.is_joint() {
         return Ok(Progress::Changing);
     }
-    if node == this && core.member.is_leader() {
+    if node == this && log.raft.is_leader() {
         return Err(ChangeRefused::Leads(node));
     }
     let change = match members.learners.contains(node) {
         true => MembershipChange::RemoveLearner(node),
         false => MembershipChange::RemoveVoter(node),
     };
-    match core.change_members(change) {
+    match log.change_members(change) {
         Err(ChangeRefused::UnderWay) => Ok(Progress::Changing),
         Err(ChangeRefused::NotVoter(_)) if node > highest_known => {
             Err(ChangeRefused::Unknown(node))
@@ -106,25 +106,25 @@ pub fn remove(
 /// Refuses to replace a node that leads, or that is well. Such a node is not lost, and would be so for good. `since`: as for
 /// [`advance`].
 pub fn check_lost(
-    core: &Core,
+    log: &ReplicatedLog,
     old: NodeId,
     is_connected: bool,
     (now_ns, silence_ns): (u64, u64),
 ) -> Result<(), ChangeRefused> {
-    let status = core.member.status();
+    let status = log.raft.status();
     // A change that is on its way into the log was checked before.
-    if core.is_changing() || !status.membership.voters.contains(old) {
+    if log.is_changing() || !status.membership.voters.contains(old) {
         return Ok(());
     }
-    if old == status.node && core.member.is_leader() {
+    if old == status.node && log.raft.is_leader() {
         return Err(ChangeRefused::Leads(old));
     }
-    let is_well = |peer: &PeerStatus| {
-        let is_heard = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
-        peer.health.is_fit() && !peer.is_recovering && peer.heard_ns.is_some_and(is_heard)
+    let is_healthy = |peer: &PeerStatus| {
+        let is_recent = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
+        peer.health.is_healthy() && !peer.is_recovering && peer.heard_ns.is_some_and(is_recent)
     };
     let peer = status.peers.iter().find(|peer| peer.node == old);
-    match is_connected && peer.is_some_and(is_well) {
+    match is_connected && peer.is_some_and(is_healthy) {
         true => Err(ChangeRefused::Alive(old)),
         false => Ok(()),
     }
@@ -135,30 +135,30 @@ pub fn check_lost(
 /// `others`: what the nodes say of themselves. `since`: the present time, and the longest silence of a node
 /// that is alive.
 pub fn advance(
-    core: &mut Core,
+    log: &mut ReplicatedLog,
     asked: Joining,
     highest: NodeId,
-    others: &Others,
+    others: &PeerReports,
     (now_ns, silence_ns): (u64, u64),
 ) -> Result<(NodeId, Progress), ChangeRefused> {
-    let members = *core.member.membership();
+    let members = *log.raft.membership();
     // One that is to stay without a vote gets none by mistake, but an operator may name it.
     let is_expected = |node: &NodeId| members.standbys.contains(*node) == asked.is_standby;
     let learner = members.learners.iter().filter(is_expected);
     let learner = learner
-        .filter(|node| !asked.is_standby || !core.member.has_filled(*node))
+        .filter(|node| !asked.is_standby || !log.raft.is_caught_up(*node))
         .max();
     let next_free = NodeId(highest.0.saturating_add(1));
     let new = asked.new.or(learner).unwrap_or(next_free);
     let left = asked.old.filter(|old| !members.voters.contains(*old));
-    if core.is_changing() || members.is_joint() {
+    if log.is_changing() || members.is_joint() {
         return Ok((new, Progress::Changing));
     }
     if asked.new.is_none() && left.is_none() {
         return Ok((new, Progress::Proposed));
     }
     if asked.is_standby {
-        return add_standby(core, new, highest, others, (now_ns, silence_ns));
+        return add_standby(log, new, highest, others, (now_ns, silence_ns));
     }
     if members.voters.contains(new) && left == asked.old {
         return Ok((new, Progress::Done));
@@ -174,7 +174,7 @@ pub fn advance(
         if new <= highest {
             return Err(ChangeRefused::Used { node: new, highest });
         }
-        return begin(core, new, MembershipChange::AddLearner(new));
+        return begin(log, new, MembershipChange::AddLearner(new));
     }
     let change = match asked.old {
         Some(old) => MembershipChange::Replace { old, new },
@@ -182,25 +182,29 @@ pub fn advance(
     };
     // With a vote, a node counts only when it has reached each other voter once. Until then the group would have one voter more to
     // outvote, and none more to count on.
-    if let Ok(next) = core.member.propose_change(change) {
-        let Some(unmet) = others.unmet(new) else {
-            return Ok((new, filling(core, new, others, (now_ns, silence_ns))));
+    if let Ok(next) = log.raft.propose_change(change) {
+        let Some(unreached) = others.unreached(new) else {
+            return Ok((new, sync_progress(log, new, others, (now_ns, silence_ns))));
         };
-        if let Some(missing) = next.voters.iter().find(|voter| unmet.contains(&voter.0)) {
-            let status = core.member.status();
+        if let Some(missing) = next
+            .voters
+            .iter()
+            .find(|voter| unreached.contains(&voter.0))
+        {
+            let status = log.raft.status();
             let peer = status.peers.iter().find(|peer| peer.node == missing);
             let heard_ns = peer.and_then(|peer| peer.heard_ns);
             let is_up = heard_ns.is_some_and(|at| now_ns.saturating_sub(at) <= silence_ns);
             return match is_up || missing == status.node {
                 true => Ok((new, Progress::Apart)),
-                false => Err(ChangeRefused::NotMet { new, missing }),
+                false => Err(ChangeRefused::NotReached { new, missing }),
             };
         }
     }
-    match core.change_members(change) {
+    match log.change_members(change) {
         Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
-        Err(ChangeRefused::NotFilled(_)) => {
-            Ok((new, filling(core, new, others, (now_ns, silence_ns))))
+        Err(ChangeRefused::NotCaughtUp(_)) => {
+            Ok((new, sync_progress(log, new, others, (now_ns, silence_ns))))
         }
         Err(refused) => Err(refused),
     }
@@ -208,17 +212,17 @@ pub fn advance(
 
 /// Takes the next step to bring in a node that stays without a vote. It has the whole log at the end.
 fn add_standby(
-    core: &mut Core,
+    log: &mut ReplicatedLog,
     new: NodeId,
     highest: NodeId,
-    others: &Others,
+    others: &PeerReports,
     since: (u64, u64),
 ) -> Result<(NodeId, Progress), ChangeRefused> {
-    let members = *core.member.membership();
+    let members = *log.raft.membership();
     if members.standbys.contains(new) {
-        let progress = match core.member.has_filled(new) {
+        let progress = match log.raft.is_caught_up(new) {
             true => Progress::Done,
-            false => filling(core, new, others, since),
+            false => sync_progress(log, new, others, since),
         };
         return Ok((new, progress));
     }
@@ -228,35 +232,35 @@ fn add_standby(
             false => ChangeRefused::Used { node: new, highest },
         });
     }
-    begin(core, new, MembershipChange::AddStandby(new))
+    begin(log, new, MembershipChange::AddStandby(new))
 }
 
 /// Begins a change, or waits for the one that is in the log and not committed yet. It may be this one.
 fn begin(
-    core: &mut Core,
+    log: &mut ReplicatedLog,
     new: NodeId,
     change: MembershipChange,
 ) -> Result<(NodeId, Progress), ChangeRefused> {
-    match core.change_members(change) {
+    match log.change_members(change) {
         Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
         Err(refused) => Err(refused),
     }
 }
 
-fn filling(
-    core: &Core,
+fn sync_progress(
+    log: &ReplicatedLog,
     new: NodeId,
-    others: &Others,
+    others: &PeerReports,
     (now_ns, silence_ns): (u64, u64),
 ) -> Progress {
     if let Some(copied) = others.copied(new) {
         return Progress::Copying(copied);
     }
-    let status = core.member.status();
+    let status = log.raft.status();
     let peer = status.peers.iter().find(|peer| peer.node == new);
     let is_up = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
     match peer {
-        Some(peer) if peer.must_be_filled && core.knows_history() => Progress::Stuck,
+        Some(peer) if peer.must_be_filled && log.knows_archived_terms() => Progress::Stuck,
         Some(peer) if peer.heard_ns.is_some_and(is_up) => Progress::Filling {
             lacks: status.last.0.saturating_sub(peer.buffered.0),
         },
@@ -264,7 +268,7 @@ fn filling(
     }
 }
 
-pub fn is_fit(peers: &[PeerStatus], node: NodeId) -> bool {
+pub fn is_healthy(peers: &[PeerStatus], node: NodeId) -> bool {
     let mut peers = peers.iter();
-    peers.any(|peer| peer.node == node && peer.health.is_fit())
+    peers.any(|peer| peer.node == node && peer.health.is_healthy())
 }

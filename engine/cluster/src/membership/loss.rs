@@ -1,11 +1,11 @@
 //! How many records a forced recovery loses, and whether the operator has accepted that (decision 0059).
 
 use crate::health::cluster_time::TimeStep;
-use crate::health::monitor::Watch;
+use crate::health::monitor::HealthMonitor;
 use crate::protocol::control::Place;
-use crate::replication::log::Core;
+use crate::replication::log::ReplicatedLog;
 use lockstep_api::admin::protocol::AcceptedLoss;
-use lockstep_raft::{Member, NodeId, NodeSet};
+use lockstep_raft::{NodeId, NodeSet, RaftNode};
 use thiserror::Error;
 
 /// What a promotion of this node would mean now.
@@ -90,10 +90,10 @@ impl LossExceeded {
 
 /// Whether every acknowledged record is on this node or a connected one. That is so only if each quorum contains one of them with an
 /// intact log. What a lost voter has last reported is no limit: it may have served clients for any time after that.
-pub fn is_known(member: &Member, connected: &[(NodeId, Place)]) -> bool {
+pub fn is_known(raft: &RaftNode, connected: &[(NodeId, Place)]) -> bool {
     let is_intact = |node: NodeId| {
-        if node == member.node() {
-            return !member.is_recovering() && member.health().counts();
+        if node == raft.node() {
+            return !raft.is_recovering() && raft.health().counts();
         }
         let mut others = connected.iter();
         others.any(|(other, place)| *other == node && place.restriction.is_none())
@@ -101,24 +101,24 @@ pub fn is_known(member: &Member, connected: &[(NodeId, Place)]) -> bool {
     let meets_every_quorum = |voters: NodeSet| {
         voters.iter().filter(|node| !is_intact(*node)).count() <= voters.len() / 2
     };
-    let membership = member.membership();
+    let membership = raft.membership();
     // After a membership change, quorums may have existed that this node does not know.
     !membership.is_joint()
-        && member.pending_membership().is_none()
+        && raft.pending_membership().is_none()
         && meets_every_quorum(membership.voters)
 }
 
 /// Whether an operator may accept the loss of what the nodes may have forgotten: only if nothing else helps, and where
 /// the least is lost.
-pub fn check_recovery(watch: &Watch, core: &Core) -> Result<(), LossRefused> {
-    if let Some(leader) = core.member.leader() {
+pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(), LossRefused> {
+    if let Some(leader) = log.raft.leader() {
         return Err(LossRefused::HasLeader(leader));
     }
-    let voters = core.member.membership().voters;
-    if !voters.contains(core.member.node()) {
+    let voters = log.raft.membership().voters;
+    if !voters.contains(log.raft.node()) {
         return Err(LossRefused::NoVote);
     }
-    let heard = watch.others.iter();
+    let heard = health.others.iter();
     let heard: Vec<_> = heard
         .filter_map(|other| Some((other.node, other.place?)))
         .collect();
@@ -128,7 +128,7 @@ pub fn check_recovery(watch: &Watch, core: &Core) -> Result<(), LossRefused> {
         let voters = count;
         return Err(LossRefused::NoMajority { reached, voters });
     }
-    let own = watch.place(core);
+    let own = health.place(log);
     let mut places = voting.map(|(_, place)| place).chain([&own]);
     if places.all(|place| place.restriction.is_none()) {
         return Err(LossRefused::NothingForgotten);

@@ -6,10 +6,10 @@
 
 use super::loss::{self, LossExceeded, Outlook};
 use crate::health::cluster_time::TimeStep;
-use crate::health::monitor::Watch;
+use crate::health::monitor::HealthMonitor;
 use crate::protocol::control::Place;
 use crate::protocol::members;
-use crate::replication::log::Core;
+use crate::replication::log::ReplicatedLog;
 use crate::transport::probe::Contact;
 use lockstep_api::admin::protocol::AcceptedLoss;
 use lockstep_raft::{Membership, NodeId, NodeSet};
@@ -20,7 +20,7 @@ use std::fmt;
 use thiserror::Error;
 
 /// Longest text that says how the old site was cut off.
-pub const CUT_OFF_LENGTH_MAX: usize = 200;
+pub const FENCING_NOTE_LENGTH_MAX: usize = 200;
 
 /// What an operator demands.
 #[derive(Clone, PartialEq, Eq, Debug)]
@@ -79,14 +79,14 @@ pub enum PromotionRefused {
         "this node is still being filled: its clients' streams do not reach back to the day's first message, so what they were sent \
          today would be lost to them. Promote another node"
     )]
-    NotFilled,
+    NotCaughtUp,
     #[error(
         "say how the other nodes were cut off (`--fenced-by \"…\"`). If one of them still serves clients, both sites acknowledge orders, \
          and those of one site are lost"
     )]
     NoFence,
     #[error(
-        "the text that says how the other nodes were cut off is longer than {CUT_OFF_LENGTH_MAX} bytes"
+        "the text that says how the other nodes were cut off is longer than {FENCING_NOTE_LENGTH_MAX} bytes"
     )]
     LongFence,
     #[error("{0}{1}")]
@@ -141,13 +141,13 @@ pub struct Promotion {
 
 /// What is known of the other nodes.
 #[derive(Clone, Debug)]
-pub struct Known {
+pub struct ClusterState {
     pub own: Place,
     pub time_step: TimeStep,
     /// The furthest end of a log that a peer has reported.
     pub furthest: Option<Place>,
     /// When another voter has last told where its log ends.
-    pub voter_heard_ns: Option<u64>,
+    pub voter_report_ns: Option<u64>,
     /// The other voters that are not connected.
     pub away: NodeSet,
     /// The other nodes that are connected, and where their logs end.
@@ -159,41 +159,40 @@ pub struct Known {
     pub now_ns: u64,
 }
 
-impl Known {
+impl ClusterState {
     /// What this node knows when an operator wants it to go on alone.
     /// `is_member`: stable storage says that it belongs to the group.
     pub fn new(
-        watch: &Watch,
-        core: &Core,
+        health: &HealthMonitor,
+        log: &ReplicatedLog,
         now: Now,
         is_member: bool,
         is_up: impl Fn(NodeId) -> bool,
     ) -> Self {
-        let connected = watch.others.iter().filter(|other| is_up(other.node));
+        let connected = health.others.iter().filter(|other| is_up(other.node));
         let connected = connected.filter_map(|other| Some((other.node, other.place?)));
         let connected: Vec<_> = connected.collect();
-        let committed = watch.status.commit_index().0;
-        let own = watch.place(core);
-        let voters = core.member.membership().voters;
+        let committed = health.status.commit_index().0;
+        let own = health.place(log);
+        let voters = log.raft.membership().voters;
         let mut away = voters;
         for node in voters
             .iter()
-            .filter(|node| *node == core.member.node() || is_up(*node))
+            .filter(|node| *node == log.raft.node() || is_up(*node))
         {
             away.remove(node);
         }
         Self {
             own,
-            furthest: watch.furthest,
-            voter_heard_ns: watch.voter_heard_ns,
+            furthest: health.furthest,
+            voter_report_ns: health.voter_report_ns,
             away,
-            is_loss_known: loss::is_known(&core.member, &connected),
+            is_loss_known: loss::is_known(&log.raft, &connected),
             connected,
-            time_step: watch.time.step(own.timestamp),
-            unapplied: committed.saturating_sub(watch.status.applied_index().0),
+            time_step: health.time.step(own.timestamp),
+            unapplied: committed.saturating_sub(health.status.applied_index().0),
             is_filled: is_member && own.sequence > 0,
-            becomes_durable: core.member.policy_after_promotion()
-                != core.member.membership().policy,
+            becomes_durable: log.raft.policy_after_promotion() != log.raft.membership().policy,
             now_ns: now.monotonic_ns,
         }
     }
@@ -210,7 +209,7 @@ impl Known {
             lacks: lacks(|place| place.sequence),
             lacks_ns: lacks(|place| place.timestamp),
             is_loss_known: self.is_loss_known,
-            silent_ns: self.voter_heard_ns.map(silent),
+            silent_ns: self.voter_report_ns.map(silent),
             away: self.away,
             unapplied: self.unapplied,
             is_filled: self.is_filled,
@@ -245,21 +244,21 @@ impl Known {
     }
 
     /// Whether the node may go on alone. `contacts`: the probes of the other members.
-    pub fn judge(
+    pub fn check(
         &self,
-        core: &Core,
+        log: &ReplicatedLog,
         demand: &Demand,
         contacts: &[(NodeId, Contact)],
     ) -> Result<Outlook, PromotionRefused> {
-        let member = &core.member;
-        if member.is_leader() {
+        let raft = &log.raft;
+        if raft.is_leader() {
             return Err(PromotionRefused::Leads);
         }
-        if let Some(leader) = member.leader() {
+        if let Some(leader) = raft.leader() {
             return Err(PromotionRefused::HasLeader(leader));
         }
-        let group = member.membership();
-        let this = member.node();
+        let group = raft.membership();
+        let this = raft.node();
         let is_here =
             |node: NodeId| node == this || self.connected.iter().any(|(other, _)| *other == node);
         // While voters change, both majorities are needed.
@@ -272,8 +271,8 @@ impl Known {
             return Err(PromotionRefused::HasMajority { reached, voters });
         }
         self.check_contacts(contacts)?;
-        if !self.is_filled || member.health().is_being_filled {
-            return Err(PromotionRefused::NotFilled);
+        if !self.is_filled || raft.health().is_being_filled {
+            return Err(PromotionRefused::NotCaughtUp);
         }
         let longest = self.connected.iter().max_by_key(|(_, place)| place.order());
         if let Some((node, place)) = longest.filter(|(_, p)| p.order() > self.own.order()) {
@@ -292,7 +291,7 @@ impl Known {
         if demand.cut_off.trim().is_empty() {
             return Err(PromotionRefused::NoFence);
         }
-        if demand.cut_off.len() > CUT_OFF_LENGTH_MAX {
+        if demand.cut_off.len() > FENCING_NOTE_LENGTH_MAX {
             return Err(PromotionRefused::LongFence);
         }
         if let Some(limit_ns) = self.time_step.exceeded_limit_ns()
@@ -301,7 +300,7 @@ impl Known {
             let step_ns = self.time_step.step_ns;
             return Err(PromotionRefused::TimeStep { step_ns, limit_ns });
         }
-        if !core.may_go_on_alone() {
+        if !log.may_force_promote() {
             return Err(PromotionRefused::Busy);
         }
         Ok(outlook)

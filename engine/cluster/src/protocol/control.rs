@@ -4,7 +4,7 @@
 
 use super::capabilities;
 use crate::fencing::fenced_nodes::{CutOffNode, Knows};
-use crate::fencing::timeline::History;
+use crate::fencing::timeline::TimelineRank;
 use lockstep_journal::filling::{Copied, PieceAt};
 use lockstep_journal::folder::{Acknowledged, NodeNumbers};
 use lockstep_pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
@@ -26,10 +26,10 @@ const WORDS: usize = 7;
     clippy::large_enum_variant,
     reason = "only the report of a member is large, and it is rare; a box could not be copied"
 )]
-pub enum Notice {
+pub enum ControlMessage {
     Place(Place),
     Clock(ClockReport),
-    State(State),
+    State(StateDigest),
     Proof(Proof),
     /// What the sender's program has. Its node is 0: the connection says it.
     Report(ReportMember),
@@ -46,34 +46,34 @@ pub enum Notice {
     /// The answer to it. The bytes follow the notice.
     Piece(SentPiece),
     /// Where a member of the group is.
-    Address(ToldAddress),
+    Address(GossipAddress),
     /// The voters that the sender, which has no vote, has never reached. With a vote it would not count before it has.
-    Unmet(NodeNumbers),
+    Unreached(NodeNumbers),
     /// How far the sender, a new node, has copied the files of another one.
     Copied(Copied),
     /// A node that a promotion has cut off.
-    CutOff(CutOffNode),
+    Fenced(CutOffNode),
     /// Who gave the command that `AcceptLoss` announces. It precedes that notice.
     Audit(Fragment),
     /// The sender has heard that the group has gone on without it, and so without the receiver.
-    Superseded(History),
+    Superseded(TimelineRank),
     /// Requests a [`Place`] and then a [`Self::Pong`] with the same number.
     Ping(u64),
     Pong(u64),
-    /// See [`lockstep_raft::Member::acknowledged`].
+    /// See [`lockstep_raft::RaftNode::acknowledged`].
     Acknowledged(Acknowledged),
 }
 
 /// An address as nodes tell it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ToldAddress {
+pub struct GossipAddress {
     pub node: u64,
     pub link: SocketAddr,
     /// Text, then zeros.
     pub clients: [u8; CLIENTS_LENGTH_MAX],
 }
 
-impl From<&NodeAddress> for ToldAddress {
+impl From<&NodeAddress> for GossipAddress {
     fn from(known: &NodeAddress) -> Self {
         let mut clients = [0; CLIENTS_LENGTH_MAX];
         if let Some(place) = clients.get_mut(..known.clients.len()) {
@@ -87,13 +87,13 @@ impl From<&NodeAddress> for ToldAddress {
     }
 }
 
-impl From<ToldAddress> for NodeAddress {
-    fn from(told: ToldAddress) -> Self {
-        let clients = told.clients.split(|byte| *byte == 0).next();
+impl From<GossipAddress> for NodeAddress {
+    fn from(gossip: GossipAddress) -> Self {
+        let clients = gossip.clients.split(|byte| *byte == 0).next();
         let clients = String::from_utf8_lossy(clients.unwrap_or_default());
         Self {
-            node: told.node,
-            link: told.link,
+            node: gossip.node,
+            link: gossip.link,
             clients: clients.into_owned(),
         }
     }
@@ -132,7 +132,7 @@ pub struct Place {
     pub sequence: u64,
     /// The node that leads, as far as the sender knows; 0 = nobody.
     pub leader: u64,
-    /// See [`lockstep_raft::Member::restriction`].
+    /// See [`lockstep_raft::RaftNode::restriction`].
     pub restriction: Option<Restriction>,
     /// The random number of the receiver's start that the sender has on stable storage; 0 = none.
     pub known_start: u64,
@@ -147,7 +147,7 @@ impl Place {
 
 /// The sender's state machine, and what it thinks of the receiver's.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct State {
+pub struct StateDigest {
     /// The last applied batch, and the digest after it.
     pub index: u64,
     pub digest: u64,
@@ -159,7 +159,7 @@ pub struct State {
 
 /// Why bytes are no notice.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
-pub enum NoticeError {
+pub enum ControlError {
     #[error("version {found} of the notices between nodes; this build knows {VERSION}")]
     Version { found: u16 },
     #[error("unknown kind of notice {found}")]
@@ -168,7 +168,7 @@ pub enum NoticeError {
     Reserved,
 }
 
-impl Notice {
+impl ControlMessage {
     /// | offset | length | field |
     /// |--:|--:|---|
     /// | 0 | 2 | version |
@@ -223,20 +223,20 @@ impl Notice {
             Self::Ping(number) => (150, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
             Self::Pong(number) => (151, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
             Self::Acknowledged(a) => (141, 0, 0, [a.term, a.index, 0, 0, 0, 0, 0]),
-            Self::Unmet(nodes) => (137, 0, 0, *nodes),
+            Self::Unreached(nodes) => (137, 0, 0, *nodes),
             Self::Copied(Copied { done, all }) => (138, 0, 0, [*done, *all, 0, 0, 0, 0, 0]),
-            Self::Address(told) => {
+            Self::Address(gossip) => {
                 let mut words = [0; WORDS];
-                let numbers = octets(told.link.ip()).into_iter().chain(told.clients);
+                let numbers = octets(gossip.link.ip()).into_iter().chain(gossip.clients);
                 let numbers: Vec<_> = numbers.collect();
                 let slots = [1, 2, 4, 5, 6];
                 for (slot, bytes) in slots.into_iter().zip(numbers.chunks_exact(8)) {
                     words[slot] = word_of(bytes);
                 }
-                (words[0], words[3]) = (told.node, u64::from(told.link.port()));
+                (words[0], words[3]) = (gossip.node, u64::from(gossip.link.port()));
                 (136, 0, 0, words)
             }
-            Self::CutOff(known) => {
+            Self::Fenced(known) => {
                 let [first, second] = words_of(octets(known.address.ip()));
                 let port = u64::from(known.address.port());
                 let words = [
@@ -255,7 +255,7 @@ impl Notice {
                 (155, fragment.index, fragment.last_term, words)
             }
             Self::Superseded(by) => {
-                let words = [by.lineage, by.digits.into(), 0, 0, 0, 0, 0];
+                let words = [by.lineage, by.records_log2.into(), 0, 0, 0, 0, 0];
                 (140, 0, 0, words)
             }
             Self::Piece(piece) => {
@@ -275,17 +275,17 @@ impl Notice {
     }
 
     /// Never panics, whatever the bytes are.
-    pub fn decode(bytes: &[u8; MESSAGE_LENGTH]) -> Result<Self, NoticeError> {
+    pub fn decode(bytes: &[u8; MESSAGE_LENGTH]) -> Result<Self, ControlError> {
         let found = u16::from_le_bytes([bytes[0], bytes[1]]);
         if found != VERSION {
-            return Err(NoticeError::Version { found });
+            return Err(ControlError::Version { found });
         }
         let session = u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]);
         let mut words = [0; WORDS];
         for (word, bytes) in words.iter_mut().zip(bytes[8..].chunks_exact(8)) {
             *word = word_of(bytes);
         }
-        let notice = match bytes[2] {
+        let control = match bytes[2] {
             128 => Self::Place(Place {
                 term: words[0],
                 last: words[1],
@@ -305,7 +305,7 @@ impl Notice {
                 cluster_ns: Some(words[1]).filter(|ns| *ns != 0),
                 leads: bytes[3] == 1,
             }),
-            129 => Self::State(State {
+            129 => Self::State(StateDigest {
                 index: words[0],
                 digest: words[1],
                 same_index: words[2],
@@ -324,7 +324,7 @@ impl Notice {
             131 => Self::OtherJournal,
             132 => Self::AcceptLoss,
             145 => Self::LossTerm(words[0]),
-            137 => Self::Unmet(words),
+            137 => Self::Unreached(words),
             150 => Self::Ping(words[0]),
             151 => Self::Pong(words[0]),
             138 => Self::Copied(Copied {
@@ -335,27 +335,27 @@ impl Notice {
                 let mut clients = [0; CLIENTS_LENGTH_MAX];
                 clients.copy_from_slice(&bytes[40..]);
                 let port = u16::from_le_bytes([bytes[32], bytes[33]]);
-                Self::Address(ToldAddress {
+                Self::Address(GossipAddress {
                     node: words[0],
                     link: address(bytes, port),
                     clients,
                 })
             }
-            139 => Self::CutOff(CutOffNode {
+            139 => Self::Fenced(CutOffNode {
                 node: NodeId(words[0]),
                 address: address(bytes, words[3] as u16),
                 lineage: words[4],
                 since: words[5],
-                knows: Knows::of_number(bytes[3]).ok_or(NoticeError::Reserved)?,
+                knows: Knows::of_number(bytes[3]).ok_or(ControlError::Reserved)?,
             }),
             155 => Self::Audit(Fragment {
                 index: bytes[3],
                 last_term: session,
                 bytes: std::array::from_fn(|at| bytes[8 + at]),
             }),
-            140 => Self::Superseded(History {
+            140 => Self::Superseded(TimelineRank {
                 lineage: words[0],
-                digits: words[1] as u8,
+                records_log2: words[1] as u8,
             }),
             141 => Self::Acknowledged(Acknowledged {
                 term: words[0],
@@ -380,12 +380,12 @@ impl Notice {
             135 => Self::Report(capabilities::decode(
                 bytes[8..].first_chunk().expect("seven words"),
             )),
-            found => return Err(NoticeError::Kind { found }),
+            found => return Err(ControlError::Kind { found }),
         };
         // Whatever a later version puts into other places is refused, not ignored.
-        match notice.encode() == *bytes {
-            true => Ok(notice),
-            false => Err(NoticeError::Reserved),
+        match control.encode() == *bytes {
+            true => Ok(control),
+            false => Err(ControlError::Reserved),
         }
     }
 }
@@ -416,19 +416,19 @@ fn word_of(bytes: &[u8]) -> u64 {
 mod tests {
     use super::*;
 
-    fn notices() -> [Notice; 21] {
+    fn messages() -> [ControlMessage; 21] {
         let address = |link: &str| {
             let known = NodeAddress {
                 node: 4,
                 link: link.parse().unwrap(),
                 clients: "venue.example:9001".to_owned(),
             };
-            let told = ToldAddress::from(&known);
-            assert_eq!(NodeAddress::from(told), known);
-            Notice::Address(told)
+            let gossip = GossipAddress::from(&known);
+            assert_eq!(NodeAddress::from(gossip), known);
+            ControlMessage::Address(gossip)
         };
         let cut_off = |address: &str, knows| {
-            Notice::CutOff(CutOffNode {
+            ControlMessage::Fenced(CutOffNode {
                 node: NodeId(1),
                 address: address.parse().unwrap(),
                 lineage: 2,
@@ -442,7 +442,7 @@ mod tests {
             offset: 3,
         };
         [
-            Notice::Place(Place {
+            ControlMessage::Place(Place {
                 term: 1,
                 last: 2,
                 last_term: 3,
@@ -452,53 +452,53 @@ mod tests {
                 restriction: Some(Restriction::TruncatedTail),
                 known_start: 7,
             }),
-            Notice::State(State {
+            ControlMessage::State(StateDigest {
                 index: 1,
                 digest: u64::MAX,
                 same_index: 3,
                 other_index: 4,
             }),
-            Notice::Proof(Proof {
+            ControlMessage::Proof(Proof {
                 session: 7,
                 mac: std::array::from_fn(|i| i as u8),
                 network: 8,
                 used_s: 9,
             }),
-            Notice::Report(ReportMember {
+            ControlMessage::Report(ReportMember {
                 node: 0,
                 program: std::array::from_fn(|i| i as u8),
                 features: std::array::from_fn(|i| if i < 32 { 8 } else { 0 }),
                 release: [1, 2, 3],
                 image_version: 4,
             }),
-            Notice::Clock(ClockReport {
+            ControlMessage::Clock(ClockReport {
                 host_ns: 1,
                 cluster_ns: Some(2),
                 leads: true,
             }),
-            Notice::Unmet([1, 2, 3, 4, 5, 6, 7]),
-            Notice::Copied(Copied { done: 1, all: 2 }),
-            Notice::Ping(1),
-            Notice::Pong(2),
-            Notice::Acknowledged(Acknowledged { term: 1, index: 2 }),
-            Notice::OtherJournal,
-            Notice::AcceptLoss,
-            Notice::LossTerm(9),
+            ControlMessage::Unreached([1, 2, 3, 4, 5, 6, 7]),
+            ControlMessage::Copied(Copied { done: 1, all: 2 }),
+            ControlMessage::Ping(1),
+            ControlMessage::Pong(2),
+            ControlMessage::Acknowledged(Acknowledged { term: 1, index: 2 }),
+            ControlMessage::OtherJournal,
+            ControlMessage::AcceptLoss,
+            ControlMessage::LossTerm(9),
             address("10.0.0.4:9100"),
             address("[2001:db8::4]:9100"),
             cut_off("10.0.0.4:9100", Knows::Told),
             cut_off("[2001:db8::4]:9100", Knows::Nothing),
-            Notice::Audit(Fragment {
+            ControlMessage::Audit(Fragment {
                 index: 2,
                 last_term: 3,
                 bytes: std::array::from_fn(|at| at as u8),
             }),
-            Notice::Superseded(History {
+            ControlMessage::Superseded(TimelineRank {
                 lineage: 1,
-                digits: 2,
+                records_log2: 2,
             }),
-            Notice::WantPiece(at),
-            Notice::Piece(SentPiece {
+            ControlMessage::WantPiece(at),
+            ControlMessage::Piece(SentPiece {
                 at,
                 list_length: 4,
                 checksum: 5,
@@ -508,15 +508,15 @@ mod tests {
     }
 
     #[test]
-    fn a_notice_is_its_bytes() {
-        for notice in notices() {
-            let bytes = notice.encode();
-            assert_eq!(Notice::decode(&bytes), Ok(notice));
+    fn control_messages_round_trip() {
+        for control in messages() {
+            let bytes = control.encode();
+            assert_eq!(ControlMessage::decode(&bytes), Ok(control));
             for at in 0..bytes.len() {
                 let mut changed = bytes;
                 changed[at] ^= 1;
                 // Another notice, or none: no byte is ignored.
-                assert_ne!(Notice::decode(&changed), Ok(notice), "{at}");
+                assert_ne!(ControlMessage::decode(&changed), Ok(control), "{at}");
             }
         }
     }

@@ -4,7 +4,7 @@
 //! The header's checksum covers header and message. Each batch has checksums of its own, which the log buffer verifies
 //! before it takes the batch.
 
-use super::control::{self, Notice, NoticeError};
+use super::control::{self, ControlError, ControlMessage};
 use lockstep_journal::{BATCH_LENGTH_MAX, Checksum};
 use lockstep_raft::Message;
 use lockstep_raft::message::{DecodeError, MESSAGE_LENGTH};
@@ -28,9 +28,9 @@ pub enum FrameError {
     #[error("a message that makes no sense: {0}")]
     Message(#[from] DecodeError),
     #[error(transparent)]
-    Notice(#[from] NoticeError),
+    Control(#[from] ControlError),
     #[error("{length} bytes after a notice that has none")]
-    NoticeWithBatches { length: usize },
+    ControlWithPayload { length: usize },
 }
 
 /// What a frame says.
@@ -43,7 +43,7 @@ pub enum Content {
     /// The sender is alive.
     Nothing,
     Message(Message),
-    Notice(Notice),
+    Control(ControlMessage),
 }
 
 /// A frame as it was received.
@@ -64,16 +64,16 @@ pub fn encode(number: u64, message: &Message, batches_length: usize) -> [u8; HEA
     head
 }
 
-/// Frame `number` with a notice, which `length` bytes follow if it is a [`Notice::Piece`].
-pub fn encode_notice(number: u64, notice: &Notice, length: usize) -> [u8; HEAD_LENGTH] {
+/// Frame `number` with a notice, which `length` bytes follow if it is a [`ControlMessage::Piece`].
+pub fn encode_control(number: u64, control: &ControlMessage, length: usize) -> [u8; HEAD_LENGTH] {
     let mut head = [0; HEAD_LENGTH];
-    head[HEADER_LENGTH..].copy_from_slice(&notice.encode());
+    head[HEADER_LENGTH..].copy_from_slice(&control.encode());
     seal(&mut head, number, MESSAGE_LENGTH + length);
     head
 }
 
 /// Frame `number` without a message.
-pub fn encode_sign_of_life(number: u64) -> [u8; HEADER_LENGTH] {
+pub fn encode_keepalive(number: u64) -> [u8; HEADER_LENGTH] {
     let mut head = [0; HEADER_LENGTH];
     seal(&mut head, number, 0);
     head
@@ -123,12 +123,12 @@ pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame
         None => Content::Nothing,
         Some(said) if said[2] < control::FIRST_KIND => Content::Message(Message::decode(said)?),
         Some(said) => {
-            let notice = Notice::decode(said)?;
-            if !batches.is_empty() && !matches!(notice, Notice::Piece(_)) {
+            let control = ControlMessage::decode(said)?;
+            if !batches.is_empty() && !matches!(control, ControlMessage::Piece(_)) {
                 let length = batches.len();
-                return Err(FrameError::NoticeWithBatches { length });
+                return Err(FrameError::ControlWithPayload { length });
             }
-            Content::Notice(notice)
+            Content::Control(control)
         }
     };
     Ok(Some(Frame {
@@ -150,7 +150,7 @@ mod tests {
             body: Body::HeartbeatReply(message::HeartbeatReply {
                 commit: lockstep_raft::LogIndex(5),
                 start: 9,
-                state: message::MemberState::default(),
+                state: message::NodeState::default(),
             }),
         }
     }
@@ -158,7 +158,7 @@ mod tests {
     fn frames() -> Vec<u8> {
         let mut bytes = encode(7, &message(), 3).to_vec();
         bytes.extend_from_slice(b"abc");
-        bytes.extend_from_slice(&encode_sign_of_life(8));
+        bytes.extend_from_slice(&encode_keepalive(8));
         bytes
     }
 
@@ -187,10 +187,10 @@ mod tests {
     }
 
     #[test]
-    fn a_notice_names_no_batches() {
-        let mut bytes = encode_notice(1, &Notice::AcceptLoss, 0).to_vec();
+    fn a_control_message_has_no_payload() {
+        let mut bytes = encode_control(1, &ControlMessage::AcceptLoss, 0).to_vec();
         let frame = decode(&bytes, 1, 100).unwrap().unwrap();
-        assert_eq!(frame.content, Content::Notice(Notice::AcceptLoss));
+        assert_eq!(frame.content, Content::Control(ControlMessage::AcceptLoss));
         bytes.extend_from_slice(b"abc");
         let mut head = [0; HEAD_LENGTH];
         head.copy_from_slice(&bytes[..HEAD_LENGTH]);
@@ -198,7 +198,7 @@ mod tests {
         seal(&mut head, 1, MESSAGE_LENGTH + 3);
         bytes[..HEAD_LENGTH].copy_from_slice(&head);
         let length = 3;
-        let refused = Err(FrameError::NoticeWithBatches { length });
+        let refused = Err(FrameError::ControlWithPayload { length });
         assert_eq!(decode(&bytes, 1, 100), refused);
     }
 

@@ -152,7 +152,7 @@ pub fn is_member(group: &GroupMembers, node: NodeId) -> bool {
 
 /// Whether the node has a history of its own, by which others may refuse it. While a new node is being filled, it knows the group only as
 /// it was before the node came in, perhaps before the loss of a site.
-pub fn has_lineage(group: &GroupMembers, node: NodeId) -> bool {
+pub fn has_timeline(group: &GroupMembers, node: NodeId) -> bool {
     group.is_group() && is_member(group, node)
 }
 
@@ -173,7 +173,7 @@ mod tests {
         let standby = learner.with(MembershipChange::AddStandby(NodeId(7)));
         let standby = standby.unwrap();
         let moving = standby.with(MembershipChange::SwitchSite).unwrap();
-        let alone = standby.alone(NodeId(7), 0x0020_0000_feed_0001);
+        let alone = standby.with_sole_voter(NodeId(7), 0x0020_0000_feed_0001);
         let usual = [group, learner, joint.unwrap(), replicated];
         for membership in usual.into_iter().chain([standby, moving, alone]) {
             let stored = to_stored(7, &membership);

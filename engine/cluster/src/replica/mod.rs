@@ -5,23 +5,23 @@ mod gossip;
 mod site_switch;
 
 use crate::admin::{Answer, Question};
-use crate::fencing::fenced_nodes::CutOff;
+use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker;
-use crate::fencing::timeline::History;
+use crate::fencing::timeline::TimelineRank;
 use crate::handshake::Identity;
 use crate::health::cluster_time::ClusterTime;
-use crate::health::monitor::{Watch, WatchParts};
-use crate::mailbox::{Answering, Asking};
+use crate::health::monitor::{HealthMonitor, MonitorParts};
+use crate::mailbox::{Requester, Responder};
 use crate::membership::promotion::Promotion;
-use crate::protocol::control::{Notice, ToldAddress};
+use crate::protocol::control::{ControlMessage, GossipAddress};
 use crate::protocol::members;
-use crate::replication::catch_up::{Found, PastAnswer, PastRequest};
-use crate::replication::hard_state::{Memory, Stored};
-use crate::replication::log::Core;
+use crate::replication::catch_up::{ReadBatches, ReadRequest, ReadResponse};
+use crate::replication::hard_state::{PersistentState, WriteResult};
+use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox;
 use crate::replication::window::Window;
 use crate::transport::{
-    Callbacks, LinkCounters, MemberAddress, Peers, STRANGERS_MAX, StandbyCounters,
+    Callbacks, LinkCounters, PeerEndpoint, Peers, SPARE_CONNECTIONS, StandbyCounters,
 };
 use lockstep_journal::folder::{GroupMembers, MemberJournals};
 use lockstep_journal::{BatchView, Follower, Lineage, LogTail};
@@ -32,7 +32,7 @@ use lockstep_pipeline::journal::storage_fatal;
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{
-    AcknowledgePolicy, Config, HardState, Health, LogIndex, LogState, Member, NodeId, Restriction,
+    AcknowledgePolicy, Config, HardState, Health, LogIndex, LogState, NodeId, RaftNode, Restriction,
 };
 use lockstep_record::Term;
 use lockstep_record::command::{ReportMember, StartTimeline};
@@ -59,24 +59,24 @@ const STANDBYS_NS: u64 = 100_000_000;
 
 /// The parts of a member, before its driver exists.
 #[derive(Debug)]
-pub struct GroupParts {
+pub struct ReplicaParts {
     pub config: Config,
     pub identity: Identity,
     /// The address to which the other members connect.
     pub listen: SocketAddr,
     /// All members except this one.
-    pub others: Vec<MemberAddress>,
+    pub others: Vec<PeerEndpoint>,
     pub hard_state: HardState,
     /// See `loss_term` in the journal's hard state.
     pub loss_term: u64,
     /// Which journals the others had when this node first met them.
     pub journals: MemberJournals,
     /// Of the log's first batch.
-    pub first_lineage: Lineage,
+    pub first_timeline: Lineage,
     /// Later batches belong to a promotion of this node that was cut off. They must go.
-    pub foreign_after: Option<LogIndex>,
+    pub truncate_after: Option<LogIndex>,
     /// Whether this node may begin a new group. One that has come from a lost site may only join.
-    pub may_found: bool,
+    pub may_bootstrap: bool,
     /// The recovered log names this node as a member, even if the hard state does not: it was restored from a backup.
     pub is_member_in_log: bool,
     /// The journal was restored for a drill.
@@ -84,11 +84,11 @@ pub struct GroupParts {
     /// The number that this machine had in a site which was cut off, if it comes from there.
     pub was: Option<NodeId>,
     /// Whether the disk says that others may rely on batches which only the log buffer has.
-    pub may_forget: bool,
+    pub has_unsynced_acks: bool,
     /// A power cut takes what this node calls stored, and the configuration does not allow that.
     pub is_volatile: bool,
     /// Nodes that must hear that the group has gone on without them.
-    pub cut_off: CutOff,
+    pub cut_off: FencedNodes,
     /// The members of the group that this node has stored. Without voters: it has not met all of them yet.
     pub group: GroupMembers,
     pub log: LogState,
@@ -100,18 +100,18 @@ pub struct GroupParts {
     pub time: ClusterTime,
     pub platform: SharedPlatform,
     /// The history that has gone on without this node, if it has heard of one before.
-    pub superseded_by: Option<History>,
+    pub superseded_by: Option<TimelineRank>,
     /// Writes down that the group has gone on without this node.
-    pub mark: marker::Mark,
+    pub marker: marker::Marker,
     pub status: Arc<Status>,
     /// What this node's program has.
     pub report: ReportMember,
     /// Of this node's engine.
     pub digests: Arc<DigestTrail>,
     pub logins: Arc<SharedLogins>,
-    pub votes: Asking<Memory, Stored>,
-    pub past: Asking<PastRequest, PastAnswer>,
-    pub operator: Answering<Question, Answer>,
+    pub votes: Requester<PersistentState, WriteResult>,
+    pub past: Requester<ReadRequest, ReadResponse>,
+    pub operator: Responder<Question, Answer>,
     /// Wakes the operator's helper, which lets clients in when this node leads.
     pub operator_waker: Waker,
     pub counters: LinkCounters,
@@ -119,39 +119,39 @@ pub struct GroupParts {
 
 /// Whatever can change what the disk must have, apart from term and vote.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Remembered {
-    acquaintance: u64,
+struct PersistInputs {
+    peer_set_version: u64,
     group_index: u64,
     /// The batch with the membership is on this disk.
     is_group_synced: bool,
     restriction: Option<Restriction>,
-    may_forget: bool,
+    has_unsynced_acks: bool,
     loss_term: u64,
 }
 
 /// The consensus of a member, with its connections.
 #[derive(Debug)]
-pub struct GroupConsensus<D> {
-    core: Core,
+pub struct Replica<D> {
+    log: ReplicatedLog,
     peers: Peers,
     driver: D,
     /// Ends the driver's wait: there is a new batch, or a vote is on the disk.
     waker: Waker,
-    votes: Asking<Memory, Stored>,
-    operator: Answering<Question, Answer>,
+    votes: Requester<PersistentState, WriteResult>,
+    operator: Responder<Question, Answer>,
     /// A member that is silent for longer is not alive.
     silence_ns: u64,
     /// What the disk has.
-    stored: Memory,
+    stored: PersistentState,
     /// When this was so, the disk had everything; `None`: it has to be compared.
-    nothing_to_store: Option<Remembered>,
+    nothing_to_store: Option<PersistInputs>,
     /// There are batches in the log buffer that other nodes have not got yet.
     has_appended: bool,
     /// The present members.
     group: GroupMembers,
     /// The end of what this node may apply.
     committed: LogEnd,
-    watch: Watch,
+    health: HealthMonitor,
     logins: Arc<SharedLogins>,
     report: ReportMember,
     node: NodeId,
@@ -161,7 +161,7 @@ pub struct GroupConsensus<D> {
     operator_waker: Waker,
     /// As the operator's helper was last told.
     leading: Option<Term>,
-    first_lineage: Lineage,
+    first_timeline: Lineage,
     /// Until the hard state has the new lineage.
     promotion: Option<Promotion>,
     platform: SharedPlatform,
@@ -171,27 +171,27 @@ pub struct GroupConsensus<D> {
     standbys_ns: u64,
     /// Whether the counters say something of standbys that there were.
     had_standbys: bool,
-    foreign_after: Option<LogIndex>,
-    may_found: bool,
+    truncate_after: Option<LogIndex>,
+    may_bootstrap: bool,
     is_member_in_log: bool,
     was: Option<NodeId>,
-    mark: marker::Mark,
+    marker: marker::Marker,
     /// When this node ends, because the group has gone on without it.
     farewell_until_ns: Option<u64>,
-    cut_off: CutOff,
+    cut_off: FencedNodes,
     /// Addresses that peers sent before this node's log named their nodes as members. They are not sent again.
-    early_addresses: Vec<ToldAddress>,
+    early_addresses: Vec<GossipAddress>,
     /// Until then this node waits for other members, if it leads. `None`: no longer.
     awaits_others_until_ns: Option<u64>,
 }
 
-impl<D: Driver> GroupConsensus<D> {
+impl<D: Driver> Replica<D> {
     /// Call it on the thread that will run it.
-    pub fn new(parts: GroupParts, mut driver: D, now: Now) -> Result<Self, Fatal> {
+    pub fn new(parts: ReplicaParts, mut driver: D, now: Now) -> Result<Self, Fatal> {
         let setup = |what: &str, e: &dyn std::fmt::Display| {
             Fatal::new(ExitCode::Setup, format!("cluster: {what}: {e}"))
         };
-        let backlog = STRANGERS_MAX;
+        let backlog = SPARE_CONNECTIONS;
         let listening = driver.listen(parts.listen, backlog);
         listening.map_err(|e| Fatal::new(ExitCode::Bind, format!("cluster.member: {e}")))?;
         let waker = Waker::new().map_err(|e| setup("descriptor of a waker", &e))?;
@@ -202,7 +202,7 @@ impl<D: Driver> GroupConsensus<D> {
         let seed = parts.platform.random_id();
         let seed = seed.map_err(|e| setup("random numbers", &e))?;
         let seed = u64::from_le_bytes(*seed.first_chunk().expect("sixteen bytes"));
-        let mut member = Member::new(
+        let mut raft = RaftNode::new(
             parts.config,
             parts.hard_state,
             &parts.log,
@@ -210,23 +210,23 @@ impl<D: Driver> GroupConsensus<D> {
             now.monotonic_ns,
         );
         let window = Window::new(parts.window_bytes);
-        let stored = Memory {
+        let stored = PersistentState {
             hard_state: parts.hard_state,
-            restriction: member.restriction(),
-            may_forget: parts.may_forget,
+            restriction: raft.restriction(),
+            has_unsynced_acks: parts.has_unsynced_acks,
             loss_term: parts.loss_term,
             journals: parts.journals,
             group: parts.group,
             cut_off: parts.cut_off,
         };
-        member.set_memory_counts(stored.may_forget);
-        member.set_volatile(parts.is_volatile);
+        raft.set_memory_counts(stored.has_unsynced_acks);
+        raft.set_volatile(parts.is_volatile);
         // Before its first vote.
-        member.set_health(Health {
-            is_new: member.membership().nodes() != [parts.config.node],
+        raft.set_health(Health {
+            is_new: raft.membership().nodes() != [parts.config.node],
             ..Health::default()
         });
-        let watch = WatchParts {
+        let health = MonitorParts {
             node: parts.config.node,
             others: parts.others.iter().map(|other| other.node).collect(),
             start: parts.identity.start.id,
@@ -250,21 +250,21 @@ impl<D: Driver> GroupConsensus<D> {
                 index: LogIndex(parts.committed.index),
                 position: parts.committed.position.0,
             },
-            watch: Watch::new(watch, now),
-            first_lineage: parts.first_lineage,
+            health: HealthMonitor::new(health, now),
+            first_timeline: parts.first_timeline,
             promotion: None,
             standbys: parts.counters.standbys.clone(),
             standbys_ns: 0,
             had_standbys: false,
-            foreign_after: parts.foreign_after,
-            may_found: parts.may_found,
+            truncate_after: parts.truncate_after,
+            may_bootstrap: parts.may_bootstrap,
             is_member_in_log: parts.is_member_in_log,
             was: parts.was,
-            mark: parts.mark,
+            marker: parts.marker,
             platform: Arc::clone(&parts.platform),
             logins: parts.logins,
             report: parts.report,
-            core: Core::new(member, parts.follower, parts.committed, window, parts.past),
+            log: ReplicatedLog::new(raft, parts.follower, parts.committed, window, parts.past),
             peers: Peers::new(
                 parts.identity,
                 &parts.others,
@@ -283,7 +283,7 @@ impl<D: Driver> GroupConsensus<D> {
             removed_ns: None,
             early_addresses: Vec::new(),
         };
-        consensus.look_at_cut_off();
+        consensus.update_fenced_peers();
         consensus.peers.superseded_by = parts.superseded_by;
         consensus.peers.is_drill = parts.is_drill;
         consensus.peers.loss_term = parts.loss_term;
@@ -292,49 +292,49 @@ impl<D: Driver> GroupConsensus<D> {
 
     /// Term, vote, whether anything may be forgotten, and who the others are: on the disk before anybody hears of it.
     fn store_hard_state(&mut self) -> Result<(), Fatal> {
-        let member = &mut self.core.member;
+        let raft = &mut self.log.raft;
         if let Some(stored) = self.votes.poll() {
             let stored = stored.map_err(|e| storage_fatal(&e))?;
             if stored.journals != self.stored.journals {
-                self.watch.tell_soon();
+                self.health.report_soon();
             }
             (self.stored, self.nothing_to_store) = (stored, None);
             let lineage = stored.group.lineage;
             self.promotion.take_if(|coming| coming.lineage == lineage);
-            if self.promotion.is_none() && members::has_lineage(&stored.group, self.node) {
+            if self.promotion.is_none() && members::has_timeline(&stored.group, self.node) {
                 self.peers.set_lineage(lineage);
             }
-            member.handle_hard_state_stored(stored.hard_state);
-            self.look_at_cut_off();
+            raft.handle_hard_state_stored(stored.hard_state);
+            self.update_fenced_peers();
         }
-        let member = &mut self.core.member;
+        let raft = &mut self.log.raft;
         if self.votes.is_waiting() {
             return Ok(());
         }
-        let next = member.poll_hard_state();
-        let changed_at = member.membership_index().0;
+        let next = raft.poll_hard_state();
+        let changed_at = raft.membership_index().0;
         if changed_at > self.group.index {
-            self.group = members::to_stored(changed_at, member.membership());
+            self.group = members::to_stored(changed_at, raft.membership());
             self.peers.set_group(self.group);
-            self.look_at_cut_off();
+            self.update_fenced_peers();
             // A node that has just come in may have missed it.
-            self.introduce_cut_off(None);
-            for told in std::mem::take(&mut self.early_addresses) {
-                self.learn_address(told);
+            self.send_fenced_nodes(None);
+            for received in std::mem::take(&mut self.early_addresses) {
+                self.learn_address(received);
             }
         }
-        let member = &mut self.core.member;
-        member.set_memory_counts(self.stored.may_forget);
-        let remembered = Remembered {
-            acquaintance: self.peers.acquaintance(),
+        let raft = &mut self.log.raft;
+        raft.set_memory_counts(self.stored.has_unsynced_acks);
+        let inputs = PersistInputs {
+            peer_set_version: self.peers.peer_set_version(),
             group_index: self.group.index,
-            is_group_synced: member.stored_index().0 >= self.group.index,
-            restriction: member.restriction(),
-            may_forget: member.may_forget(),
+            is_group_synced: raft.stored_index().0 >= self.group.index,
+            restriction: raft.restriction(),
+            has_unsynced_acks: raft.has_unsynced_acks(),
             loss_term: self.peers.loss_term,
         };
         // Nearly always. This is asked in each duty cycle, and the comparison below takes longer than a good part of one.
-        if next.is_none() && self.nothing_to_store == Some(remembered) {
+        if next.is_none() && self.nothing_to_store == Some(inputs) {
             return Ok(());
         }
         let journals = *self.peers.journals();
@@ -342,12 +342,12 @@ impl<D: Driver> GroupConsensus<D> {
         // learns from the log who belongs to it.
         let is_settled = match self.group.index {
             0 => {
-                self.may_found
-                    && self.peers.heard_group_index() == 0
-                    && has_met_all(member, self.node, &journals)
+                self.may_bootstrap
+                    && self.peers.peer_membership_index() == 0
+                    && knows_all_voters(raft, self.node, &journals)
             }
             // A membership ahead of the log would survive a power loss without its batch, and hide later ones at lower indices.
-            _ => remembered.is_group_synced,
+            _ => inputs.is_group_synced,
         };
         // A node that is removed does not store this: so it still knows at the next start that it was a member.
         let has_left = members::is_member(&self.stored.group, self.node)
@@ -361,20 +361,20 @@ impl<D: Driver> GroupConsensus<D> {
         let restriction = if promotion.is_some_and(|coming| coming.lineage != group.lineage) {
             self.stored.restriction
         } else {
-            remembered.restriction
+            inputs.restriction
         };
-        let memory = Memory {
+        let memory = PersistentState {
             hard_state: next.unwrap_or(self.stored.hard_state),
             restriction,
-            may_forget: remembered.may_forget,
-            loss_term: remembered.loss_term,
+            has_unsynced_acks: inputs.has_unsynced_acks,
+            loss_term: inputs.loss_term,
             journals,
             cut_off: self.cut_off,
             group,
         };
         match next.is_some() || memory != self.stored {
             true => self.votes.ask(memory),
-            false => self.nothing_to_store = Some(remembered),
+            false => self.nothing_to_store = Some(inputs),
         }
         Ok(())
     }
@@ -382,10 +382,10 @@ impl<D: Driver> GroupConsensus<D> {
     /// Sends messages of consensus, and the batches that they name. Returns how many left.
     fn send(&mut self) -> usize {
         let connections = self.driver.connections();
-        while let Some(outgoing) = self.core.member.poll_message() {
+        while let Some(outgoing) = self.log.raft.poll_message() {
             self.peers.send(&outgoing, connections);
         }
-        let work = self.peers.send_waiting(&mut self.core, connections);
+        let work = self.peers.send_waiting(&mut self.log, connections);
         self.driver.flush();
         work
     }
@@ -395,13 +395,13 @@ impl<D: Driver> GroupConsensus<D> {
     fn look_whether_removed(&mut self, now: Now) -> Result<(), Fatal> {
         let stored = &self.stored.group;
         let has_changed = self.group.index > stored.index;
-        let is_dismissed = self.peers.dismissed_index() > self.group.index;
+        let is_removed_by_peer = self.peers.removed_index() > self.group.index;
         // Nearly always. This is asked in each duty cycle.
-        if !has_changed && !is_dismissed {
+        if !has_changed && !is_removed_by_peer {
             return Ok(());
         }
-        let is_told = is_dismissed || !members::is_member(&self.group, self.node);
-        if !is_told || !members::is_member(stored, self.node) {
+        let is_addressed = is_removed_by_peer || !members::is_member(&self.group, self.node);
+        if !is_addressed || !members::is_member(stored, self.node) {
             return Ok(());
         }
         let since_ns = *self.removed_ns.get_or_insert(now.monotonic_ns);
@@ -412,7 +412,7 @@ impl<D: Driver> GroupConsensus<D> {
     }
 
     /// Batches for a node that lags were read from disk, or are not there any more.
-    fn handle_past(&mut self, found: Found) {
+    fn handle_batches_read(&mut self, found: ReadBatches) {
         if let Some(oldest) = found.oldest {
             let node = self.peers.node(found.peer);
             tracing::warn!(
@@ -421,10 +421,10 @@ impl<D: Driver> GroupConsensus<D> {
                 oldest,
                 "cluster: a node needs older batches than this journal has, and cannot catch up while this node leads"
             );
-            self.core.member.handle_trimmed(LogIndex(oldest));
-            self.core.member.handle_messages_lost(node);
+            self.log.raft.handle_trimmed(LogIndex(oldest));
+            self.log.raft.handle_messages_lost(node);
         }
-        self.peers.handle_past(found);
+        self.peers.handle_batches_read(found);
     }
 
     /// Looks whether this node still waits: it leads a group that has just started, and a member is away which may have gone on without it. If
@@ -433,10 +433,10 @@ impl<D: Driver> GroupConsensus<D> {
         let Some(until_ns) = self.awaits_others_until_ns else {
             return;
         };
-        let member = &self.core.member;
-        let others = member.membership().nodes();
+        let raft = &self.log.raft;
+        let others = raft.membership().nodes();
         let mut others = others.into_iter().filter(|node| *node != self.node);
-        let is_followed = member.leader().is_some_and(|leader| leader != self.node);
+        let is_followed = raft.leader().is_some_and(|leader| leader != self.node);
         if now.monotonic_ns >= until_ns || is_followed || others.all(|node| self.peers.is_up(node))
         {
             self.awaits_others_until_ns = None;
@@ -444,17 +444,17 @@ impl<D: Driver> GroupConsensus<D> {
     }
 }
 
-impl<D: Driver> Consensus for GroupConsensus<D> {
+impl<D: Driver> Consensus for Replica<D> {
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
         self.peers.set_now(now.monotonic_ns);
         if let Some(by) = self.peers.superseded_by {
             return self.say_farewell(by, now);
         }
         // All batches of the log must have been seen, and no other node is connected yet.
-        let core = &self.core;
-        let has_seen_all = |_: &mut _| core.last_tail().index >= core.member.last_index().0;
-        if let Some(after) = self.foreign_after.take_if(has_seen_all) {
-            self.core.member.drop_end(after);
+        let log = &self.log;
+        let has_seen_all = |_: &mut _| log.last_tail().index >= log.raft.last_index().0;
+        if let Some(after) = self.truncate_after.take_if(has_seen_all) {
+            self.log.raft.truncate(after);
         }
         // Clients wait for new batches on their way to the others, and for the confirmations of these. So batches leave before anything
         // else, and the network is read last: nothing stands between a confirmation and its effect.
@@ -462,88 +462,88 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
             self.send();
         }
         self.listen()?;
-        if self.watch.is_due(now) {
-            self.weigh_history();
+        if self.health.is_due(now) {
+            self.update_timeline_rank();
             self.peers.checkpoint_acknowledged_if_due();
-            let is_new = is_new(&self.core.member, self.node, &self.stored);
+            let is_new = is_new(&self.log.raft, self.node, &self.stored);
             // It has heard of a group in which it has no place yet.
-            let is_joining = is_new && self.peers.heard_group_index() > self.group.index;
+            let is_joining = is_new && self.peers.peer_membership_index() > self.group.index;
             let is_refused = self.peers.is_refused();
-            self.watch
-                .look(now, &mut self.core, is_new, is_joining, is_refused)?;
+            self.health
+                .check(now, &mut self.log, is_new, is_joining, is_refused)?;
         }
-        let has_standbys = !self.core.member.membership().standbys.is_empty();
+        let has_standbys = !self.log.raft.membership().standbys.is_empty();
         if (has_standbys || self.had_standbys)
             && now.monotonic_ns.saturating_sub(self.standbys_ns) >= STANDBYS_NS
         {
-            self.look_at_standbys(now);
+            self.update_standby_metrics(now);
         }
-        self.core.member.tick(now.monotonic_ns);
-        self.core.look_for_history();
+        self.log.raft.tick(now.monotonic_ns);
+        self.log.request_archived_terms();
         self.store_hard_state()?;
         self.look_whether_removed(now)?;
-        let is_durable = self.core.member.policy() == AcknowledgePolicy::Durable;
+        let is_durable = self.log.raft.policy() == AcknowledgePolicy::Durable;
         self.status.set_may_write_late(!is_durable);
-        match self.core.poll_past() {
-            Some(PastAnswer::Batches(found)) => self.handle_past(found),
-            Some(PastAnswer::Piece(read)) => self.peers.handle_piece(read),
-            Some(PastAnswer::History(_)) | None => {}
+        match self.log.poll_read() {
+            Some(ReadResponse::Batches(found)) => self.handle_batches_read(found),
+            Some(ReadResponse::Piece(read)) => self.peers.handle_piece(read),
+            Some(ReadResponse::Terms(_)) | None => {}
         }
-        self.peers.keep_up(&mut self.core, &mut self.driver);
+        self.peers.maintain(&mut self.log, &mut self.driver);
         let work = self.driver.poll(&mut Callbacks {
             peers: &mut self.peers,
-            core: &mut self.core,
+            log: &mut self.log,
         });
         self.look_for_others(now);
         // What the group has dropped must be gone before the next batch of the log buffer is looked at.
-        let work = work + self.core.work();
+        let work = work + self.log.work();
         if work > 0 {
             self.send();
         }
-        let member = &mut self.core.member;
-        match member.leader() {
-            Some(leader) => self.status.set_leader(leader.0, member.term().0),
+        let raft = &mut self.log.raft;
+        match raft.leader() {
+            Some(leader) => self.status.set_leader(leader.0, raft.term().0),
             None => self.status.set_leader(0, 0),
         }
-        self.status.set_leader_silent(member.is_leader_silent());
+        self.status.set_leader_silent(raft.is_leader_silent());
         let leading = self.status.leading();
         if leading != self.leading {
             self.leading = leading;
             self.operator_waker.wake();
         }
-        if let Some(question) = self.operator.take() {
-            let answer = self.answer(question, now);
+        if let Some(request) = self.operator.take() {
+            let answer = self.answer(request, now);
             self.operator.answer(answer);
         }
         Ok(work)
     }
 
     fn poll_leadership(&mut self) -> Option<Term> {
-        self.core.poll_leadership()
+        self.log.poll_leadership()
     }
 
     fn handle_sequencer_stopped(&mut self) {
-        self.core.handle_sequencer_stopped();
+        self.log.handle_sequencer_stopped();
     }
 
     fn handle_batch(&mut self, batch: &BatchView<'_>) {
-        self.core.handle_batch(batch);
+        self.log.handle_batch(batch);
     }
 
     fn handle_appended(&mut self, entry: LogEntry) {
         self.has_appended = true;
-        self.core.handle_appended(lockstep_raft::LogEntry {
+        self.log.handle_appended(lockstep_raft::LogEntry {
             index: entry.end.index,
             term: entry.term,
             position: entry.end.position,
         });
     }
 
-    /// `Core::work` reads the position from the log buffer itself, because it must know to which log it belongs.
+    /// `ReplicatedLog::work` reads the position from the log buffer itself, because it must know to which log it belongs.
     fn handle_persisted(&mut self, _: u64) {}
 
     fn poll_order(&mut self) -> Option<Vec<u8>> {
-        let membership = self.core.poll_membership()?;
+        let membership = self.log.poll_membership()?;
         tracing::info!(?membership, "cluster: the members change");
         let promotion = self.promotion.as_ref();
         let promotion = promotion.filter(|coming| coming.lineage == membership.lineage);
@@ -554,13 +554,13 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
     }
 
     fn poll_commit(&mut self) -> LogEnd {
-        let committed = self.core.poll_commit();
+        let committed = self.log.poll_commit();
         // A snapshot has no members. So nothing after a change is applied before the change is on the disk. And nothing that this node
         // does alone counts before it has its lineage there: after a crash it would contradict the others.
         if self.promotion.is_none()
             && self.awaits_others_until_ns.is_none()
             && self.farewell_until_ns.is_none()
-            && self.core.member.membership_index().0 <= self.stored.group.index
+            && self.log.raft.membership_index().0 <= self.stored.group.index
         {
             self.committed = committed;
         }
@@ -570,8 +570,8 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
     /// A promotion needs nothing on disk for this: it counts only after a later batch of the same log is committed.
     fn poll_timeline(&mut self) -> Option<StartTimeline> {
         let is_forked =
-            self.promotion.is_some() || self.core.last_tail().term < self.peers.loss_term;
-        let (last, committed) = (self.core.last_tail().index, self.committed.index.0);
+            self.promotion.is_some() || self.log.last_tail().term < self.peers.loss_term;
+        let (last, committed) = (self.log.last_tail().index, self.committed.index.0);
         if is_forked && last > committed {
             tracing::warn!(
                 committed,
@@ -584,7 +584,7 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
     }
 
     fn log_end(&self, _: LogEnd) -> LogEnd {
-        self.core.log_end()
+        self.log.log_end()
     }
 
     fn flush(&mut self, now: Now) -> usize {
@@ -592,46 +592,46 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
             return 0;
         }
         let connections = self.driver.connections();
-        self.watch.tell(
+        self.health.send_reports(
             now,
-            &self.core,
+            &self.log,
             &self.stored.journals,
             &mut self.peers,
             connections,
         );
         for proof in self.logins.take_news() {
             self.peers
-                .notify(connections, |_| Some(Notice::Proof(proof)));
+                .send_control(connections, |_| Some(ControlMessage::Proof(proof)));
         }
         self.send()
     }
 
     fn handle_stop_requested(&mut self) {
-        self.core.take_no_more();
+        self.log.stop_accepting_batches();
         self.peers.checkpoint_acknowledged();
     }
 
     fn gives_up(&mut self) -> bool {
-        self.core.member.stop()
+        self.log.raft.stop()
     }
 
     fn may_end(&mut self, _: bool, now: Now) -> bool {
         let began = *self.ending_ns.get_or_insert(now.monotonic_ns);
-        let member = &self.core.member;
-        let others_lead = member.leader().is_some_and(|leader| leader != self.node);
+        let raft = &self.log.raft;
+        let others_lead = raft.leader().is_some_and(|leader| leader != self.node);
         let is_alone = self.peers.up_count() == 0;
         let is_late = now.monotonic_ns.saturating_sub(began) > HANDOVER_NS_MAX;
         !self.votes.is_waiting() && (others_lead || is_alone || is_late)
     }
 
     fn park(&mut self, mut timeout: Duration) -> bool {
-        let (published, durable) = self.core.positions();
+        let (published, durable) = self.log.positions();
         let writes = !self.status.may_write_late() && durable < published;
         if writes {
             timeout = timeout.min(WRITE_PARK_MAX);
         }
-        if self.peers.awaits_turn() {
-            timeout = timeout.min(Duration::from_nanos(outbox::TURN_NS));
+        if self.peers.awaits_budget() {
+            timeout = timeout.min(Duration::from_nanos(outbox::BUDGET_PERIOD_NS));
         }
         // A call that comes just before this is missed, and costs one timeout.
         self.waker.announce();
@@ -643,20 +643,20 @@ impl<D: Driver> Consensus for GroupConsensus<D> {
 
 /// Whether this node has yet to meet some of the voters, or to learn who they are. Only they can say that it once had another
 /// journal. Nobody relies on a node without a vote.
-fn is_new(member: &Member, node: NodeId, stored: &Memory) -> bool {
-    let membership = member.membership();
+fn is_new(raft: &RaftNode, node: NodeId, stored: &PersistentState) -> bool {
+    let membership = raft.membership();
     if membership.voters.as_slice() == [node] {
         return false;
     }
     let knows_group = members::of_stored(&stored.group).is_some();
     let has_vote = membership.is_voter(node);
-    !knows_group || has_vote && !has_met_all(member, node, &stored.journals)
+    !knows_group || has_vote && !knows_all_voters(raft, node, &stored.journals)
 }
 
-fn has_met_all(member: &Member, node: NodeId, journals: &MemberJournals) -> bool {
-    let voters = member.membership().voters;
-    let has_met = |voter: NodeId| voter == node || journals.get(voter.0).is_some();
-    voters.iter().all(has_met)
+fn knows_all_voters(raft: &RaftNode, node: NodeId, journals: &MemberJournals) -> bool {
+    let voters = raft.membership().voters;
+    let is_known = |voter: NodeId| voter == node || journals.get(voter.0).is_some();
+    voters.iter().all(is_known)
 }
 
 fn removed(node: NodeId) -> Fatal {

@@ -2,23 +2,23 @@
 //!
 //! **Invariant:** a request only moves the cluster towards its target, so repeating it after an unknown outcome is safe on any node.
 
-use super::GroupConsensus;
-use crate::membership::change::{SwitchProgress, SwitchRequest, is_fit};
+use super::Replica;
+use crate::membership::change::{SwitchProgress, SwitchRequest, is_healthy};
 use crate::transport::probe::Contact;
 use lockstep_net::Driver;
 use lockstep_raft::{ChangeRefused, MembershipChange, NodeId};
 
-impl<D: Driver> GroupConsensus<D> {
+impl<D: Driver> Replica<D> {
     pub(super) fn switch_site(
         &mut self,
         request: SwitchRequest,
     ) -> Result<SwitchProgress, ChangeRefused> {
-        let (member, to) = (&self.core.member, request.to);
-        let membership = *member.membership();
-        let latest = member.pending_membership().unwrap_or(membership);
+        let (raft, to) = (&self.log.raft, request.to);
+        let membership = *raft.membership();
+        let latest = raft.pending_membership().unwrap_or(membership);
         if latest.voters.contains(to) {
             let has_moved = membership.voters.contains(to) && !membership.leaving_stay;
-            let leader = member
+            let leader = raft
                 .leader()
                 .filter(|leader| has_moved && membership.voters.contains(*leader));
             return Ok(
@@ -50,7 +50,7 @@ impl<D: Driver> GroupConsensus<D> {
         if let Some(why) = waiting {
             return Ok(SwitchProgress::Waiting(why));
         }
-        self.core.change_members(MembershipChange::SwitchSite)?;
+        self.log.change_members(MembershipChange::SwitchSite)?;
         Ok(SwitchProgress::Begun)
     }
 
@@ -63,41 +63,41 @@ impl<D: Driver> GroupConsensus<D> {
         if self.peers.probe(node, request.since_ns, &mut self.driver) != Contact::Responded {
             return Err(ChangeRefused::Unresponsive(node));
         }
-        let other = self.watch.others.iter().find(|other| other.node == node);
+        let other = self.health.others.iter().find(|other| other.node == node);
         match other.and_then(|other| other.place) {
             Some(place) if place.last >= request.committed.0 => Ok(()),
-            _ => Err(ChangeRefused::NotFilled(node)),
+            _ => Err(ChangeRefused::NotCaughtUp(node)),
         }
     }
 
     /// Whether the group could move to its standbys now. Standbys that have never reached each other would not count as voters.
     fn check_switch(&self) -> Result<(), ChangeRefused> {
         let standbys = self
-            .core
+            .log
             .propose_change(MembershipChange::SwitchSite)?
             .voters;
         if let Some(node) = standbys.iter().find(|node| !self.peers.is_up(*node)) {
             return Err(ChangeRefused::Unresponsive(node));
         }
         for new in standbys.iter().filter(|_| standbys.len() > 1) {
-            let unmet = self.watch.others.unmet(new);
-            let unmet = unmet.ok_or(ChangeRefused::NotFilled(new))?;
-            if let Some(missing) = standbys.iter().find(|node| unmet.contains(&node.0)) {
-                return Err(ChangeRefused::NotMet { new, missing });
+            let unreached = self.health.others.unreached(new);
+            let unreached = unreached.ok_or(ChangeRefused::NotCaughtUp(new))?;
+            if let Some(missing) = standbys.iter().find(|node| unreached.contains(&node.0)) {
+                return Err(ChangeRefused::NotReached { new, missing });
             }
         }
         // Its clock would become the venue's, for example.
-        let peers = self.core.member.status().peers;
-        match standbys.iter().any(|standby| is_fit(&peers, standby)) {
+        let peers = self.log.raft.status().peers;
+        match standbys.iter().any(|standby| is_healthy(&peers, standby)) {
             true => Ok(()),
-            false => Err(ChangeRefused::NoneFit),
+            false => Err(ChangeRefused::NoneHealthy),
         }
     }
 
     /// Why the group could not move to its standbys now. Only the leader knows.
     pub(super) fn switch_refused(&self) -> Option<ChangeRefused> {
-        let member = &self.core.member;
-        let has_standby = member.is_leader() && !member.membership().standbys.is_empty();
+        let raft = &self.log.raft;
+        let has_standby = raft.is_leader() && !raft.membership().standbys.is_empty();
         has_standby.then(|| self.check_switch().err()).flatten()
     }
 }

@@ -1,6 +1,6 @@
 //! The worker that reads old batches from the segments for lagging peers, and files for state sync. So neither holds up the log buffer.
 
-use crate::mailbox::{self, Answering, Asking};
+use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::archive::{Archive, LayeredStorage};
 use lockstep_journal::filling::{Offer, Piece, PieceAt};
 use lockstep_journal::folder::JournalMeta;
@@ -15,13 +15,13 @@ use lockstep_runtime::helper::{Helper, Turn};
 use std::time::Duration;
 
 /// An answer with at least this number of bytes is complete.
-const ANSWER_BYTES: usize = 1 << 20;
+const RESPONSE_BYTES: usize = 1 << 20;
 /// Between two looks whether a new node has given up, while files are open for it.
 const IDLE_PAUSE: Duration = Duration::from_secs(60);
 
 /// A request for the batches `first..=last`, for a peer.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Wanted {
+pub struct BatchRange {
     pub peer: usize,
     pub first: u64,
     pub last: u64,
@@ -29,7 +29,7 @@ pub struct Wanted {
 
 /// The first ones of the requested batches; none if the disk does not have them (yet).
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Found {
+pub struct ReadBatches {
     pub peer: usize,
     pub first: u64,
     pub bytes: Vec<u8>,
@@ -39,7 +39,7 @@ pub struct Found {
     pub oldest: Option<u64>,
 }
 
-impl Found {
+impl ReadBatches {
     /// Returns a batch, if the answer contains it.
     pub fn get(&self, index: u64) -> Option<&[u8]> {
         let at = usize::try_from(index.checked_sub(self.first)?).ok()?;
@@ -53,19 +53,19 @@ impl Found {
 
 /// What the helper is asked.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum PastRequest {
-    Batches(Wanted),
+pub enum ReadRequest {
+    Batches(BatchRange),
     /// The terms of all batches before this one, also of those in the archive. It is given by index and term.
-    History(TermAt),
+    Terms(TermAt),
     /// A part of this node's files, for a peer.
     Piece(usize, PieceAt),
 }
 
 #[derive(Debug)]
-pub enum PastAnswer {
-    Batches(Found),
+pub enum ReadResponse {
+    Batches(ReadBatches),
     /// The first batch of each term, from the oldest one that can be read. Empty: there are none.
-    History(Vec<TermAt>),
+    Terms(Vec<TermAt>),
     Piece(ReadPiece),
 }
 
@@ -83,12 +83,12 @@ pub struct ReadPiece {
 
 /// Reads the batches that an agent asks for.
 #[derive(Debug)]
-pub struct PastHelper<S: Storage> {
+pub struct CatchUpReader<S: Storage> {
     storage: S,
     /// Where removed segments are.
     archive: Option<S>,
     meta: JournalMeta,
-    requests: Answering<PastRequest, PastAnswer>,
+    requests: Responder<ReadRequest, ReadResponse>,
     offer: Offer<S>,
     /// It continues after the last batch that was read.
     reader: Option<JournalReader<LayeredStorage<S>>>,
@@ -96,14 +96,14 @@ pub struct PastHelper<S: Storage> {
     warnings: Warnings,
 }
 
-impl<S: Storage> PastHelper<S> {
+impl<S: Storage> CatchUpReader<S> {
     pub fn new(
         storage: S,
         archive: Option<S>,
         meta: JournalMeta,
         offer: Offer<S>,
-    ) -> (Self, Asking<PastRequest, PastAnswer>) {
-        let (asking, requests) = mailbox::create();
+    ) -> (Self, Requester<ReadRequest, ReadResponse>) {
+        let (requester, requests) = mailbox::create();
         let helper = Self {
             storage,
             archive,
@@ -113,7 +113,7 @@ impl<S: Storage> PastHelper<S> {
             reader: None,
             warnings: Warnings::default(),
         };
-        (helper, asking)
+        (helper, requester)
     }
 
     /// The journal together with its archive, as that is now.
@@ -132,7 +132,7 @@ impl<S: Storage> PastHelper<S> {
         }
     }
 
-    fn find(&mut self, wanted: &Wanted, now_ns: u64) -> Result<Found, ReadError> {
+    fn find(&mut self, wanted: &BatchRange, now_ns: u64) -> Result<ReadBatches, ReadError> {
         let journal = LayeredStorage::new(self.storage.clone());
         let mut found = self.read(wanted, journal)?;
         if found.ends.is_empty() {
@@ -146,11 +146,15 @@ impl<S: Storage> PastHelper<S> {
         Ok(found)
     }
 
-    fn read(&mut self, wanted: &Wanted, storage: LayeredStorage<S>) -> Result<Found, ReadError> {
-        let mut found = Found {
+    fn read(
+        &mut self,
+        wanted: &BatchRange,
+        storage: LayeredStorage<S>,
+    ) -> Result<ReadBatches, ReadError> {
+        let mut found = ReadBatches {
             peer: wanted.peer,
             first: wanted.first,
-            ..Found::default()
+            ..ReadBatches::default()
         };
         let continues = |reader: &JournalReader<_>| reader.tail().index + 1 == wanted.first;
         let mut reader = match self.reader.take().filter(continues) {
@@ -163,7 +167,7 @@ impl<S: Storage> PastHelper<S> {
                 JournalReader::beside_writer(storage, &self.meta, all).seek_index(wanted.first)?
             }
         };
-        while reader.tail().index < wanted.last && found.bytes.len() < ANSWER_BYTES {
+        while reader.tail().index < wanted.last && found.bytes.len() < RESPONSE_BYTES {
             let next = wanted.first + found.ends.len() as u64;
             match reader.next_batch()? {
                 Some(batch) if batch.header.index == next => {
@@ -180,11 +184,11 @@ impl<S: Storage> PastHelper<S> {
         Ok(found)
     }
 
-    fn answer(&mut self, request: &PastRequest, now: Now) -> PastAnswer {
+    fn answer(&mut self, request: &ReadRequest, now: Now) -> ReadResponse {
         let now_ns = now.monotonic_ns;
         match request {
-            PastRequest::Batches(wanted) => {
-                PastAnswer::Batches(self.find(wanted, now_ns).unwrap_or_else(|error| {
+            ReadRequest::Batches(wanted) => {
+                ReadResponse::Batches(self.find(wanted, now_ns).unwrap_or_else(|error| {
                     let batch = wanted.first;
                     self.warnings.warn(
                         now_ns,
@@ -192,13 +196,13 @@ impl<S: Storage> PastHelper<S> {
                             "a node that lags cannot be served from batch {batch}: {error}"
                         ),
                     );
-                    Found {
+                    ReadBatches {
                         peer: wanted.peer,
-                        ..Found::default()
+                        ..ReadBatches::default()
                     }
                 }))
             }
-            PastRequest::Piece(peer, at) => {
+            ReadRequest::Piece(peer, at) => {
                 let piece = self.offer.read(*peer, *at, now_ns);
                 let piece = piece.unwrap_or_else(|error| {
                     self.warnings.warn(
@@ -208,16 +212,16 @@ impl<S: Storage> PastHelper<S> {
                     None
                 });
                 let piece = piece.unwrap_or_default();
-                PastAnswer::Piece(ReadPiece {
+                ReadResponse::Piece(ReadPiece {
                     peer: *peer,
                     asked: *at,
                     checksum: checksum(&piece.bytes),
                     piece,
                 })
             }
-            PastRequest::History(known) => {
+            ReadRequest::Terms(known) => {
                 let terms = terms_before(&self.with_archive(now_ns), &self.meta, *known);
-                PastAnswer::History(terms.unwrap_or_else(|error| {
+                ReadResponse::Terms(terms.unwrap_or_else(|error| {
                     tracing::warn!(%error, "cluster: the terms of old batches cannot be read");
                     Vec::new()
                 }))
@@ -226,7 +230,7 @@ impl<S: Storage> PastHelper<S> {
     }
 }
 
-impl<S: Storage> Helper for PastHelper<S>
+impl<S: Storage> Helper for CatchUpReader<S>
 where
     JournalReader<LayeredStorage<S>>: Send,
 {

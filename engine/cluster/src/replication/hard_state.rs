@@ -1,7 +1,7 @@
 //! The worker that writes the hard state, so that a slow disk does not delay Raft messages.
 
-use crate::fencing::fenced_nodes::CutOff;
-use crate::mailbox::{self, Answering, Asking};
+use crate::fencing::fenced_nodes::FencedNodes;
+use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::folder::{
     self, AcknowledgementPolicy, GroupMembers, HardStateFile, MemberJournals,
 };
@@ -12,12 +12,12 @@ use lockstep_runtime::helper::{Helper, Turn};
 
 /// What a member must remember over a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Memory {
+pub struct PersistentState {
     pub hard_state: HardState,
     /// Why this node may lack batches that it acknowledged.
     pub restriction: Option<Restriction>,
     /// Whether others may rely on batches that only its log buffer has.
-    pub may_forget: bool,
+    pub has_unsynced_acks: bool,
     /// See [`folder::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
     pub loss_term: u64,
     /// Of the others.
@@ -25,70 +25,70 @@ pub struct Memory {
     /// Who belongs to the group. Without voters: this node has not met all of them yet.
     pub group: GroupMembers,
     /// Nodes that must hear that the group has gone on without them.
-    pub cut_off: CutOff,
+    pub cut_off: FencedNodes,
 }
 
 /// What was stored, or why it was not.
-pub type Stored = Result<Memory, StorageError>;
+pub type WriteResult = Result<PersistentState, StorageError>;
 
 /// Writes each state that consensus asks for, and reports the result.
 #[derive(Debug)]
-pub struct HardStateHelper<S: Storage> {
+pub struct HardStateWriter<S: Storage> {
     file: HardStateFile<S>,
     journal: S,
     /// As the disk has it.
-    cut_off: CutOff,
-    requests: Answering<Memory, Stored>,
+    cut_off: FencedNodes,
+    requests: Responder<PersistentState, WriteResult>,
 }
 
-impl<S: Storage> HardStateHelper<S> {
+impl<S: Storage> HardStateWriter<S> {
     /// `cut_off`: as the journal's folder has it.
     pub fn new(
         file: HardStateFile<S>,
         journal: S,
-        cut_off: CutOff,
-    ) -> (Self, Asking<Memory, Stored>) {
-        let (asking, requests) = mailbox::create();
+        cut_off: FencedNodes,
+    ) -> (Self, Requester<PersistentState, WriteResult>) {
+        let (requester, requests) = mailbox::create();
         let helper = Self {
             file,
             journal,
             cut_off,
             requests,
         };
-        (helper, asking)
+        (helper, requester)
     }
 
-    fn store(&mut self, memory: Memory) -> Stored {
+    fn store(&mut self, state: PersistentState) -> WriteResult {
         // First the list of nodes that were cut off, then the new lineage. After a crash in between, none of them is forgotten.
-        if memory.cut_off != self.cut_off {
-            memory.cut_off.write(&self.journal)?;
-            self.cut_off = memory.cut_off;
+        if state.cut_off != self.cut_off {
+            state.cut_off.write(&self.journal)?;
+            self.cut_off = state.cut_off;
         }
         let before = *self.file.state();
-        let owed_index = match memory.restriction {
+        let owed_index = match state.restriction {
             None => 0,
             Some(Restriction::TruncatedTail) => before.owed_index,
             Some(Restriction::DataLoss) => folder::OWED_UNKNOWN,
         };
         self.file.store(&folder::HardState {
-            term: memory.hard_state.term.0,
-            vote: memory.hard_state.vote.map_or(0, |node| node.0),
+            term: state.hard_state.term.0,
+            vote: state.hard_state.vote.map_or(0, |node| node.0),
             owed_index,
-            has_truncated_tail: memory.restriction == Some(Restriction::TruncatedTail),
-            loss_term: memory.loss_term,
-            members: memory.journals,
-            group: memory.group,
-            policy: Some(match memory.may_forget {
+            has_truncated_tail: state.restriction == Some(Restriction::TruncatedTail),
+            loss_term: state.loss_term,
+            members: state.journals,
+            group: state.group,
+            policy: Some(match state.has_unsynced_acks {
                 true => AcknowledgementPolicy::Replicated,
                 false => AcknowledgementPolicy::Durable,
             }),
             ..before
         })?;
-        Ok(memory)
+        Ok(state)
     }
 }
 
-impl<S: Storage> Helper for HardStateHelper<S>
+impl<S: Storage> Helper for HardStateWriter<S>
 where
     HardStateFile<S>: Send,
 {
@@ -101,8 +101,8 @@ where
     }
 
     fn do_work(&mut self, _: Now) -> Turn {
-        if let Some(memory) = self.requests.take() {
-            let stored = self.store(memory);
+        if let Some(state) = self.requests.take() {
+            let stored = self.store(state);
             self.requests.answer(stored);
         }
         Turn::WhenCalled

@@ -1,8 +1,8 @@
 //! The replicated log: carries out in the log buffer what the Raft core decides.
 
-use super::catch_up::{PastAnswer, PastRequest, Wanted};
+use super::catch_up::{BatchRange, ReadRequest, ReadResponse};
 use super::window::Window;
-use crate::mailbox::Asking;
+use crate::mailbox::Requester;
 use crate::protocol::members::{self, Unreadable};
 use lockstep_journal::filling::PieceAt;
 use lockstep_journal::{
@@ -12,7 +12,7 @@ use lockstep_journal::{
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_raft::message::Body;
 use lockstep_raft::{
-    ChangeRefused, LogEntry, LogIndex, Member, Membership, MembershipChange, Message, NodeId,
+    ChangeRefused, LogEntry, LogIndex, Membership, MembershipChange, Message, NodeId, RaftNode,
     Refused, Term,
 };
 use std::collections::VecDeque;
@@ -24,15 +24,15 @@ const TAILS_CAPACITY: usize = 4096;
 
 /// The result of handling a peer's message.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Taken {
+pub enum MessageOutcome {
     Whole,
-    /// The log buffer has no room for all batches. Handle the same message again when [`Core::room`] says so.
+    /// The log buffer has no room for all batches. Handle the same message again when [`ReplicatedLog::buffer_space`] says so.
     LogFull,
 }
 
 /// Whether the log buffer has room for the batch that found none.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Room {
+pub enum BufferSpace {
     Enough,
     /// The disk or the engine must make room first.
     Later,
@@ -45,7 +45,7 @@ pub enum Room {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum MessageRefused {
     #[error(transparent)]
-    Member(#[from] Refused),
+    RaftNode(#[from] Refused),
     #[error("a damaged batch: {0}")]
     Batch(#[from] BatchError),
     #[error("a batch that does not continue the log: {0}")]
@@ -63,26 +63,26 @@ pub enum MessageRefused {
 impl MessageRefused {
     /// Whether the connection must be closed, because it brings damaged bytes. Otherwise only this message is wrong.
     pub fn ends_connection(&self) -> bool {
-        !matches!(self, Self::Member(_))
+        !matches!(self, Self::RaftNode(_))
     }
 }
 
 /// The consensus core, and the log on which it decides.
 #[derive(Debug)]
-pub struct Core {
-    pub member: Member,
+pub struct ReplicatedLog {
+    pub raft: RaftNode,
     follower: Follower,
     /// Whether another node may write to this log, through `follower`.
     is_following: bool,
-    is_dropping: bool,
+    is_truncating: bool,
     /// Whether the node stops, so that the journal writes no new batches.
-    takes_no_more: bool,
+    is_stopping: bool,
     buffer: Arc<LogBuffer>,
     /// The last batch that found no room.
     waiting: Option<BatchHeader>,
     pub window: Window,
-    past: Asking<PastRequest, PastAnswer>,
-    history: History,
+    catch_up: Requester<ReadRequest, ReadResponse>,
+    archived_terms: ArchivedTerms,
     /// The end of the last committed batch, and of each later one.
     tails: VecDeque<LogTail>,
     changes: Changes,
@@ -90,9 +90,9 @@ pub struct Core {
 
 /// Whether this leader knows what the archive has for a node that needs more than the journal.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum History {
+enum ArchivedTerms {
     Unknown,
-    Asked,
+    Requested,
     Known,
 }
 
@@ -120,35 +120,35 @@ struct Changes {
     /// The sequencer has not been told of it yet.
     wanted: Option<Membership>,
     /// The sequencer was told of one, and it is not in the log yet.
-    is_ordered: bool,
+    is_submitted: bool,
     /// What the last batch in the log buffer brings, and the header of that batch.
     written: Option<(BatchHeader, Membership)>,
     /// The change is a forced promotion, which replaces the membership whether or not that is committed.
     is_forced: bool,
 }
 
-impl Core {
+impl ReplicatedLog {
     /// `follower` must be active. `committed`: the end of the batches that were known to be committed at the start.
     pub fn new(
-        member: Member,
+        raft: RaftNode,
         follower: Follower,
         committed: LogTail,
         window: Window,
-        past: Asking<PastRequest, PastAnswer>,
+        catch_up: Requester<ReadRequest, ReadResponse>,
     ) -> Self {
         let mut tails = VecDeque::with_capacity(TAILS_CAPACITY);
         tails.push_back(committed);
         Self {
-            member,
+            raft,
             buffer: Arc::clone(follower.buffer()),
             follower,
             is_following: true,
-            is_dropping: false,
-            takes_no_more: false,
+            is_truncating: false,
+            is_stopping: false,
             waiting: None,
             window,
-            past,
-            history: History::Unknown,
+            catch_up,
+            archived_terms: ArchivedTerms::Unknown,
             tails,
             changes: Changes::default(),
         }
@@ -158,7 +158,7 @@ impl Core {
     pub fn propose_change(&self, change: MembershipChange) -> Result<Membership, ChangeRefused> {
         match self.is_changing() {
             true => Err(ChangeRefused::UnderWay),
-            false => self.member.propose_change(change),
+            false => self.raft.propose_change(change),
         }
     }
 
@@ -169,15 +169,15 @@ impl Core {
     }
 
     /// Whether no sequencer of this node writes to the log, and its end stays.
-    pub fn may_go_on_alone(&self) -> bool {
-        self.is_following && !self.is_dropping
+    pub fn may_force_promote(&self) -> bool {
+        self.is_following && !self.is_truncating
     }
 
-    /// See [`Member::go_on_alone`]. `id`: of the new lineage, for the headers of the batches.
-    pub fn go_on_alone(&mut self, lineage: u64, id: Lineage, term_min: Term) {
+    /// See [`RaftNode::force_promote`]. `id`: of the new lineage, for the headers of the batches.
+    pub fn force_promote(&mut self, lineage: u64, id: Lineage, term_min: Term) {
         self.follower.set_lineage(id);
         self.changes = Changes {
-            wanted: Some(self.member.go_on_alone(lineage, term_min)),
+            wanted: Some(self.raft.force_promote(lineage, term_min)),
             is_forced: true,
             ..Changes::default()
         };
@@ -201,11 +201,11 @@ impl Core {
     /// Whether a change is on its way into the log, or this leader has not published the commit of the last one. Until then no
     /// other change begins, and no command reports that it is done.
     pub fn is_changing(&self) -> bool {
-        let member = &self.member;
-        let is_published = member.covers_membership(self.published_commit(), member.term());
-        self.changes.is_ordered
+        let raft = &self.raft;
+        let is_published = raft.covers_membership(self.published_commit(), raft.term());
+        self.changes.is_submitted
             || self.changes.wanted.is_some()
-            || member.is_leader() && !is_published
+            || raft.is_leader() && !is_published
     }
 
     /// The commit index that the sequencer writes into headers. It lags that of consensus while the hard state is written.
@@ -217,19 +217,19 @@ impl Core {
     /// Returns a membership that the sequencer must write next.
     #[inline]
     pub fn poll_membership(&mut self) -> Option<Membership> {
-        if self.changes.is_ordered {
+        if self.changes.is_submitted {
             return None;
         }
         let wanted = self.changes.wanted.take();
         let published = self.published_commit();
-        let next = wanted.or_else(|| self.member.poll_membership(published));
-        self.changes.is_ordered = next.is_some();
+        let next = wanted.or_else(|| self.raft.poll_membership(published));
+        self.changes.is_submitted = next.is_some();
         next
     }
 
     /// Takes note of a batch in the log buffer, written by the sequencer or by [`Self::handle_message`].
     pub fn handle_batch(&mut self, batch: &BatchView<'_>) {
-        if self.is_dropping {
+        if self.is_truncating {
             return; // it will be dropped
         }
         self.window.push(batch.header.index, batch.bytes());
@@ -248,7 +248,7 @@ impl Core {
 
     /// Reports a batch to consensus if it does not know it yet.
     pub fn handle_appended(&mut self, entry: LogEntry) {
-        if self.is_dropping || entry.index <= self.member.last_index() {
+        if self.is_truncating || entry.index <= self.raft.last_index() {
             return;
         }
         match self.changes.written.take() {
@@ -257,20 +257,20 @@ impl Core {
                 let commit = LogIndex(header.commit_index);
                 assert!(
                     std::mem::take(&mut self.changes.is_forced)
-                        || self.member.covers_membership(commit, entry.term),
+                        || self.raft.covers_membership(commit, entry.term),
                     "membership batch {} carries commit index {commit}, which does not cover the previous membership",
                     entry.index
                 );
-                self.changes.is_ordered = false;
-                self.member.handle_appended_membership(entry, next);
+                self.changes.is_submitted = false;
+                self.raft.handle_appended_membership(entry, next);
             }
-            _ => self.member.handle_appended(entry),
+            _ => self.raft.handle_appended(entry),
         }
     }
 
     /// Returns the term in which the sequencer may append. From then on no other node can write to this log.
     pub fn poll_leadership(&mut self) -> Option<Term> {
-        let term = self.member.poll_leadership();
+        let term = self.raft.poll_leadership();
         if term.is_some() && self.is_following {
             assert!(self.follower.rest(), "a leader's log has no end to drop");
             self.is_following = false;
@@ -283,7 +283,7 @@ impl Core {
         resumed.unwrap_or_else(|error| unreachable!("the sequencer rests: {error}"));
         self.is_following = true;
         self.changes = Changes::default();
-        self.member.handle_sequencer_stopped();
+        self.raft.handle_sequencer_stopped();
     }
 
     /// Where the log ends, if the last batch did not come from this node's sequencer.
@@ -311,8 +311,8 @@ impl Core {
         self.buffer.set_uncommitted_max(bytes);
     }
 
-    pub fn take_no_more(&mut self) {
-        self.takes_no_more = true;
+    pub fn stop_accepting_batches(&mut self) {
+        self.is_stopping = true;
     }
 
     pub fn handle_message(
@@ -321,13 +321,13 @@ impl Core {
         message: &Message,
         batches: &[u8],
         now_ns: u64,
-    ) -> Result<Taken, MessageRefused> {
-        if self.takes_no_more && !batches.is_empty() {
-            return Ok(Taken::Whole);
+    ) -> Result<MessageOutcome, MessageRefused> {
+        if self.is_stopping && !batches.is_empty() {
+            return Ok(MessageOutcome::Whole);
         }
-        let wanted = self.member.handle_message(from, message, now_ns)?;
+        let wanted = self.raft.handle_message(from, message, now_ns)?;
         let (Some(wanted), Body::Append(append)) = (wanted, message.body) else {
-            return Ok(Taken::Whole);
+            return Ok(MessageOutcome::Whole);
         };
         let mut rest = batches;
         while !rest.is_empty() {
@@ -353,58 +353,58 @@ impl Core {
             match self.take(&header, batch) {
                 Err(MessageRefused::Follow(FollowError::Full)) => {
                     self.waiting = Some(header);
-                    return Ok(Taken::LogFull);
+                    return Ok(MessageOutcome::LogFull);
                 }
                 taken => taken?,
             }
         }
-        Ok(Taken::Whole)
+        Ok(MessageOutcome::Whole)
     }
 
-    pub fn room(&mut self) -> Room {
-        let waits = self.is_following && !self.is_dropping && !self.takes_no_more;
+    pub fn buffer_space(&mut self) -> BufferSpace {
+        let waits = self.is_following && !self.is_truncating && !self.is_stopping;
         let Some(batch) = self.waiting.as_ref().filter(|_| waits) else {
-            return Room::Enough;
+            return BufferSpace::Enough;
         };
         if self.follower.has_room(batch) {
             self.waiting = None;
-            return Room::Enough;
+            return BufferSpace::Enough;
         }
         match self.follower.awaits_commit() {
-            true => Room::AfterCommit,
-            false => Room::Later,
+            true => BufferSpace::AfterCommit,
+            false => BufferSpace::Later,
         }
     }
 
     /// Asks the helper for old batches from the disk, unless it is busy.
-    pub fn ask_for_past(&mut self, wanted: Wanted) {
-        if !self.past.is_waiting() {
-            self.past.ask(PastRequest::Batches(wanted));
+    pub fn read_batches(&mut self, wanted: BatchRange) {
+        if !self.catch_up.is_waiting() {
+            self.catch_up.ask(ReadRequest::Batches(wanted));
         }
     }
 
     /// Asks the helper for a part of this node's files. Returns false if it is busy.
-    pub fn ask_for_piece(&mut self, peer: usize, at: PieceAt) -> bool {
-        let is_free = !self.past.is_waiting();
+    pub fn read_piece(&mut self, peer: usize, at: PieceAt) -> bool {
+        let is_free = !self.catch_up.is_waiting();
         if is_free {
-            self.past.ask(PastRequest::Piece(peer, at));
+            self.catch_up.ask(ReadRequest::Piece(peer, at));
         }
         is_free
     }
 
     /// Whether the helper is busy, or its answer was not fetched yet.
-    pub fn is_asking(&self) -> bool {
-        self.past.is_waiting()
+    pub fn is_reading(&self) -> bool {
+        self.catch_up.is_waiting()
     }
 
     /// What was read from disk for a peer.
-    pub fn poll_past(&mut self) -> Option<PastAnswer> {
-        match self.past.poll()? {
-            PastAnswer::History(terms) => {
+    pub fn poll_read(&mut self) -> Option<ReadResponse> {
+        match self.catch_up.poll()? {
+            ReadResponse::Terms(terms) => {
                 let terms = terms.iter();
                 let terms: Vec<_> = terms.map(|(i, t)| (LogIndex(*i), Term(*t))).collect();
-                self.member.handle_history(&terms);
-                self.history = History::Known;
+                self.raft.handle_archived_terms(&terms);
+                self.archived_terms = ArchivedTerms::Known;
                 None
             }
             found => Some(found),
@@ -412,21 +412,22 @@ impl Core {
     }
 
     /// Asks for the terms of archived batches if a node needs them.
-    pub fn look_for_history(&mut self) {
-        let is_due = self.history == History::Unknown && self.member.lacks_history();
-        if is_due && !self.past.is_waiting() {
+    pub fn request_archived_terms(&mut self) {
+        let is_due =
+            self.archived_terms == ArchivedTerms::Unknown && self.raft.needs_archived_terms();
+        if is_due && !self.catch_up.is_waiting() {
             let known = self
                 .tails
                 .front()
                 .map_or((0, 0), |tail| (tail.index, tail.term));
-            self.past.ask(PastRequest::History(known));
-            self.history = History::Asked;
+            self.catch_up.ask(ReadRequest::Terms(known));
+            self.archived_terms = ArchivedTerms::Requested;
         }
     }
 
     /// Whether this leader has looked for older batches in the archive.
-    pub fn knows_history(&self) -> bool {
-        self.history == History::Known
+    pub fn knows_archived_terms(&self) -> bool {
+        self.archived_terms == ArchivedTerms::Known
     }
 
     /// Writes a batch of the leader to the log buffer.
@@ -442,8 +443,8 @@ impl Core {
             position: published.end().0,
         };
         match membership {
-            Some(next) => self.member.handle_appended_membership(entry, next),
-            None => self.member.handle_appended(entry),
+            Some(next) => self.raft.handle_appended_membership(entry, next),
+            None => self.raft.handle_appended(entry),
         }
         Ok(())
     }
@@ -451,24 +452,24 @@ impl Core {
     /// Reports what is on disk, and removes batches that the group has dropped. Returns the amount of work.
     pub fn work(&mut self) -> usize {
         let mut work = 0;
-        if let Some(after) = self.member.poll_drop() {
-            self.begin_drop(after);
+        if let Some(after) = self.raft.poll_truncation() {
+            self.begin_truncation(after);
             work += 1;
         }
-        if self.is_dropping && self.follower.poll_truncated() {
-            self.is_dropping = false;
-            self.member.handle_dropped();
+        if self.is_truncating && self.follower.poll_truncated() {
+            self.is_truncating = false;
+            self.raft.handle_truncated();
             work += 1;
         }
-        if !self.is_dropping {
+        if !self.is_truncating {
             // This must be read after the removal, because the earlier position counts the removed batches.
             let stored = self.buffer.durable_position();
-            self.member.handle_stored(stored.0);
+            self.raft.handle_stored(stored.0);
         }
         work
     }
 
-    fn begin_drop(&mut self, after: LogIndex) {
+    fn begin_truncation(&mut self, after: LogIndex) {
         while self.tails.back().is_some_and(|tail| tail.index > after.0) {
             self.tails.pop_back();
         }
@@ -478,11 +479,11 @@ impl Core {
         };
         let begun = self.follower.truncate(end);
         begun.unwrap_or_else(|error| unreachable!("consensus names an end of the log: {error}"));
-        self.is_dropping = true;
+        self.is_truncating = true;
     }
 
     pub fn poll_commit(&mut self) -> LogEnd {
-        let committed = self.member.poll_commit();
+        let committed = self.raft.poll_commit();
         while self.tails.len() > 1 && self.tails[1].index <= committed.index.0 {
             self.tails.pop_front();
         }

@@ -1,9 +1,9 @@
 //! What is sent to one member. A message of consensus is dropped if there is no room for it, as a network may do. Only
 //! messages that name batches wait, in order: for room, or for batches that must be read from disk.
 
-use super::catch_up::{Found, ReadPiece, Wanted};
-use super::log::Core;
-use crate::protocol::control::{Notice, SentPiece};
+use super::catch_up::{BatchRange, ReadBatches, ReadPiece};
+use super::log::ReplicatedLog;
+use crate::protocol::control::{ControlMessage, SentPiece};
 use crate::protocol::frame::{self, HEAD_LENGTH, HEADER_LENGTH};
 use lockstep_journal::filling::PieceAt;
 use lockstep_net::{ConnectionId, Connections};
@@ -12,10 +12,10 @@ use lockstep_raft::{LogIndex, Message, Term};
 use std::collections::VecDeque;
 
 /// The most bytes of batches in one frame. A single longer batch has a frame of its own.
-const FRAME_BATCHES_BYTES: usize = TURN_BYTES;
-/// When so many bytes of batches have left for one member within [`TURN_NS`], the next ones wait for the rest of that time.
-const TURN_BYTES: usize = 64 << 10;
-pub const TURN_NS: u64 = 100_000;
+const FRAME_BATCHES_BYTES: usize = BUDGET_BYTES;
+/// When so many bytes of batches have left for one member within [`BUDGET_PERIOD_NS`], the next ones wait for the rest of that time.
+const BUDGET_BYTES: usize = 64 << 10;
+pub const BUDGET_PERIOD_NS: u64 = 100_000;
 /// Room in the send buffer that is kept for short messages, so that a heartbeat does not wait for batches.
 const SHORT_MESSAGES_BYTES: usize = 16 << 10;
 /// Room for the longest frame, and for short messages.
@@ -23,7 +23,7 @@ pub const SEND_BUFFER_BYTES: u32 = (2 << 20) + SHORT_MESSAGES_BYTES as u32;
 /// The most messages with batches that wait for room.
 const WAITING_MAX: usize = 1024;
 /// Time until the disk is asked again for batches that it did not have.
-const ASK_AGAIN_NS: u64 = 5_000_000;
+const READ_RETRY_NS: u64 = 5_000_000;
 
 /// The most pieces of files that a new member can ask for before the first of them is sent.
 pub const PIECES_AHEAD_MAX: usize = 64;
@@ -31,20 +31,20 @@ pub const PIECES_AHEAD_MAX: usize = 64;
 /// How much has left for one member in a short time. Otherwise a member that catches up takes the thread for milliseconds, and
 /// clients wait.
 #[derive(Clone, Copy, Debug, Default)]
-struct Turn {
+struct SendBudget {
     begun_ns: u64,
     bytes: usize,
 }
 
-impl Turn {
-    fn look(&mut self, now_ns: u64) {
-        if now_ns.saturating_sub(self.begun_ns) >= TURN_NS {
+impl SendBudget {
+    fn refresh(&mut self, now_ns: u64) {
+        if now_ns.saturating_sub(self.begun_ns) >= BUDGET_PERIOD_NS {
             (self.begun_ns, self.bytes) = (now_ns, 0);
         }
     }
 
-    fn is_over(&self) -> bool {
-        self.bytes >= TURN_BYTES
+    fn is_spent(&self) -> bool {
+        self.bytes >= BUDGET_BYTES
     }
 }
 
@@ -54,11 +54,11 @@ pub struct Outbox {
     sent_ns: u64,
     now_ns: u64,
     waiting: VecDeque<(Term, Append)>,
-    turn: Turn,
+    budget: SendBudget,
     /// Batches that were read from disk.
-    past: Found,
+    from_disk: ReadBatches,
     /// When to ask the disk again, if it did not have the batches.
-    ask_again_ns: u64,
+    retry_ns: u64,
     /// Parts of this node's files that the member has asked for, in this order.
     wanted: VecDeque<PieceAt>,
     /// The one that the disk was asked for.
@@ -72,9 +72,9 @@ enum Sent {
     Whole,
     /// All batches up to this one were sent.
     UpTo(LogIndex),
-    NoRoom,
+    BufferFull,
     /// The next batch is not in memory.
-    NotHere,
+    NotInMemory,
 }
 
 impl Outbox {
@@ -82,7 +82,7 @@ impl Outbox {
     pub fn begin(&mut self, now_ns: u64) {
         (self.frames, self.sent_ns, self.now_ns) = (0, now_ns, now_ns);
         self.waiting.clear();
-        (self.past, self.ask_again_ns) = (Found::default(), 0);
+        (self.from_disk, self.retry_ns) = (ReadBatches::default(), 0);
         self.wanted.clear();
         (self.asked, self.piece) = (None, None);
     }
@@ -106,16 +106,21 @@ impl Outbox {
     }
 
     /// A notice that finds no room is dropped. The next one says more.
-    pub fn notify(&mut self, notice: &Notice, to: ConnectionId, connections: &mut Connections) {
+    pub fn send_control(
+        &mut self,
+        control: &ControlMessage,
+        to: ConnectionId,
+        connections: &mut Connections,
+    ) {
         if connections.send_room(to) >= HEAD_LENGTH {
             self.frames += 1;
             self.sent_ns = self.now_ns;
-            connections.send(to, &frame::encode_notice(self.frames, notice, 0));
+            connections.send(to, &frame::encode_control(self.frames, control, 0));
         }
     }
 
     /// The member, which is new, asks for a part of this node's files. No node asks for more than it may.
-    pub fn want(&mut self, wanted: PieceAt) {
+    pub fn handle_piece_request(&mut self, wanted: PieceAt) {
         if self.wanted.len() < PIECES_AHEAD_MAX {
             self.wanted.push_back(wanted);
         }
@@ -133,7 +138,7 @@ impl Outbox {
         &mut self,
         peer: usize,
         to: ConnectionId,
-        core: &mut Core,
+        log: &mut ReplicatedLog,
         connections: &mut Connections,
     ) -> usize {
         let room = connections.send_room(to);
@@ -144,7 +149,7 @@ impl Outbox {
         if self.asked.is_none()
             && self.piece.is_none()
             && let Some(next) = self.wanted.front()
-            && core.ask_for_piece(peer, *next)
+            && log.read_piece(peer, *next)
         {
             self.asked = self.wanted.pop_front();
         }
@@ -154,30 +159,30 @@ impl Outbox {
         else {
             return 0;
         };
-        let said = Notice::Piece(SentPiece {
+        let sent_part = ControlMessage::Piece(SentPiece {
             at: piece.at,
             list_length: piece.length,
             checksum,
-            leads: core.member.is_leader(),
+            leads: log.raft.is_leader(),
         });
         self.frames += 1;
         self.sent_ns = self.now_ns;
-        let head = frame::encode_notice(self.frames, &said, piece.bytes.len());
+        let head = frame::encode_control(self.frames, &sent_part, piece.bytes.len());
         connections.send(to, &head);
         connections.send(to, &piece.bytes);
         1
     }
 
     /// The disk has answered.
-    pub fn handle_past(&mut self, found: Found) {
+    pub fn handle_batches_read(&mut self, found: ReadBatches) {
         if found.ends.is_empty() {
-            self.ask_again_ns = self.now_ns + ASK_AGAIN_NS;
+            self.retry_ns = self.now_ns + READ_RETRY_NS;
         }
         if found.oldest.is_some() {
             // Nobody has them any more.
             self.waiting.clear();
         }
-        self.past = found;
+        self.from_disk = found;
     }
 
     /// `peer` is needed to ask for batches from the disk. Returns the number of messages sent.
@@ -185,29 +190,29 @@ impl Outbox {
         &mut self,
         peer: usize,
         to: ConnectionId,
-        core: &mut Core,
+        log: &mut ReplicatedLog,
         connections: &mut Connections,
     ) -> usize {
-        let mut work = self.send_piece(peer, to, core, connections);
-        self.turn.look(self.now_ns);
-        while !self.awaits_turn()
+        let mut work = self.send_piece(peer, to, log, connections);
+        self.budget.refresh(self.now_ns);
+        while !self.awaits_budget()
             && let Some((term, append)) = self.waiting.front().copied()
         {
-            if term != core.member.term() {
+            if term != log.raft.term() {
                 // This node no longer leads that term.
                 self.waiting.pop_front();
                 continue;
             }
-            match self.send_append(term, append, to, core, connections) {
+            match self.send_append(term, append, to, log, connections) {
                 Sent::Whole => drop(self.waiting.pop_front()),
                 Sent::UpTo(index) => {
                     let (_, rest) = append.split_after(index);
                     self.waiting[0].1 = rest;
                 }
-                Sent::NoRoom => break,
-                Sent::NotHere if self.now_ns < self.ask_again_ns => break,
-                Sent::NotHere => {
-                    core.ask_for_past(Wanted {
+                Sent::BufferFull => break,
+                Sent::NotInMemory if self.now_ns < self.retry_ns => break,
+                Sent::NotInMemory => {
+                    log.read_batches(BatchRange {
                         peer,
                         first: append.previous.0 + 1,
                         last: append.last.0,
@@ -221,8 +226,8 @@ impl Outbox {
     }
 
     /// Whether messages wait only because enough has left in this turn.
-    pub fn awaits_turn(&self) -> bool {
-        self.turn.is_over() && !self.waiting.is_empty()
+    pub fn awaits_budget(&self) -> bool {
+        self.budget.is_spent() && !self.waiting.is_empty()
     }
 
     fn send_append(
@@ -230,12 +235,12 @@ impl Outbox {
         term: Term,
         append: Append,
         to: ConnectionId,
-        core: &Core,
+        log: &ReplicatedLog,
         connections: &mut Connections,
     ) -> Sent {
         let room = connections.send_room(to);
         let room = room.saturating_sub(SHORT_MESSAGES_BYTES + HEAD_LENGTH);
-        let batch = |index| core.window.get(index).or_else(|| self.past.get(index));
+        let batch = |index| log.window.get(index).or_else(|| self.from_disk.get(index));
         let (mut last, mut length) = (append.previous.0, 0);
         while last < append.last.0 {
             let Some(next) = batch(last + 1) else { break };
@@ -250,21 +255,21 @@ impl Outbox {
         }
         if last == append.previous.0 && append.batches() > 0 {
             return match batch(last + 1) {
-                Some(_) => Sent::NoRoom,
-                None => Sent::NotHere,
+                Some(_) => Sent::BufferFull,
+                None => Sent::NotInMemory,
             };
         }
         if room == 0 {
-            return Sent::NoRoom;
+            return Sent::BufferFull;
         }
         let is_whole = last == append.last.0;
-        let said = match is_whole {
+        let sent_part = match is_whole {
             true => append,
             false => append.split_after(LogIndex(last)).0,
         };
         let message = Message {
             term,
-            body: Body::Append(said),
+            body: Body::Append(sent_part),
         };
         connections.send(to, &frame::encode(self.frames + 1, &message, length));
         for index in append.previous.0 + 1..=last {
@@ -274,7 +279,7 @@ impl Outbox {
         }
         self.frames += 1;
         self.sent_ns = self.now_ns;
-        self.turn.bytes += length;
+        self.budget.bytes += length;
         if is_whole {
             Sent::Whole
         } else {
@@ -283,7 +288,7 @@ impl Outbox {
     }
 
     /// Shows that this node is alive, if nothing was sent for `after_ns`.
-    pub fn show_life(
+    pub fn send_keepalive(
         &mut self,
         now_ns: u64,
         after_ns: u64,
@@ -296,7 +301,7 @@ impl Outbox {
         {
             self.frames += 1;
             self.sent_ns = now_ns;
-            connections.send(to, &frame::encode_sign_of_life(self.frames));
+            connections.send(to, &frame::encode_keepalive(self.frames));
         }
     }
 }
@@ -307,16 +312,16 @@ mod tests {
 
     /// Story: while a standby caught up, the leader sent it everything at once, and the p99 of clients was three times as high.
     #[test]
-    fn a_member_that_catches_up_gets_its_batches_in_turns() {
-        let mut turn = Turn::default();
+    fn a_lagging_peer_gets_batches_within_its_budget() {
+        let mut budget = SendBudget::default();
         let mut sent = 0;
         for now_ns in (0..1_000_000).step_by(1_000) {
-            turn.look(now_ns);
-            while !turn.is_over() {
-                turn.bytes += FRAME_BATCHES_BYTES;
+            budget.refresh(now_ns);
+            while !budget.is_spent() {
+                budget.bytes += FRAME_BATCHES_BYTES;
                 sent += FRAME_BATCHES_BYTES;
             }
         }
-        assert_eq!(sent, 10 * TURN_BYTES);
+        assert_eq!(sent, 10 * BUDGET_BYTES);
     }
 }

@@ -4,7 +4,7 @@
 use std::collections::VecDeque;
 
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct Slot {
     at: usize,
     length: usize,
 }
@@ -13,9 +13,9 @@ struct Place {
 #[derive(Debug)]
 pub struct Window {
     bytes: Box<[u8]>,
-    /// Index of the first batch in `places`.
+    /// Index of the first batch in `slots`.
     first: u64,
-    places: VecDeque<Place>,
+    slots: VecDeque<Slot>,
 }
 
 impl Window {
@@ -23,7 +23,7 @@ impl Window {
         Self {
             bytes: vec![0; capacity].into_boxed_slice(),
             first: 1,
-            places: VecDeque::with_capacity(capacity / 256),
+            slots: VecDeque::with_capacity(capacity / 256),
         }
     }
 
@@ -31,49 +31,49 @@ impl Window {
     /// index and all later ones.
     pub fn push(&mut self, index: u64, batch: &[u8]) {
         self.truncate(index - 1);
-        if self.places.is_empty() || self.first + self.places.len() as u64 != index {
-            self.places.clear();
+        if self.slots.is_empty() || self.first + self.slots.len() as u64 != index {
+            self.slots.clear();
             self.first = index;
         }
         if batch.len() > self.bytes.len() {
-            self.places.clear();
+            self.slots.clear();
             self.first = index + 1;
             return;
         }
-        let mut at = self.places.back().map_or(0, |last| last.at + last.length);
+        let mut at = self.slots.back().map_or(0, |last| last.at + last.length);
         if at + batch.len() > self.bytes.len() {
             // The space after the last batch belongs to the oldest ones.
-            while self.places.front().is_some_and(|oldest| oldest.at >= at) {
+            while self.slots.front().is_some_and(|oldest| oldest.at >= at) {
                 self.drop_oldest();
             }
             at = 0;
         }
         let end = at + batch.len();
-        let overlaps = |place: &Place| place.at < end && at < place.at + place.length;
-        while self.places.front().is_some_and(overlaps) {
+        let overlaps = |slot: &Slot| slot.at < end && at < slot.at + slot.length;
+        while self.slots.front().is_some_and(overlaps) {
             self.drop_oldest();
         }
         self.bytes[at..end].copy_from_slice(batch);
         let length = batch.len();
-        self.places.push_back(Place { at, length });
+        self.slots.push_back(Slot { at, length });
     }
 
     fn drop_oldest(&mut self) {
-        self.places.pop_front();
+        self.slots.pop_front();
         self.first += 1;
     }
 
     /// Removes all batches after `last`.
     pub fn truncate(&mut self, last: u64) {
         let left = (last + 1).saturating_sub(self.first);
-        self.places
+        self.slots
             .truncate(usize::try_from(left).unwrap_or(usize::MAX));
     }
 
     /// Returns a batch, if it is still here.
     pub fn get(&self, index: u64) -> Option<&[u8]> {
-        let place = self.places.get(index.checked_sub(self.first)? as usize)?;
-        Some(&self.bytes[place.at..place.at + place.length])
+        let slot = self.slots.get(index.checked_sub(self.first)? as usize)?;
+        Some(&self.bytes[slot.at..slot.at + slot.length])
     }
 }
 

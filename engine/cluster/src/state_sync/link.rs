@@ -1,7 +1,7 @@
 //! A blocking connection to a running peer. To that peer, this node is a replica that only requests files and reports its progress.
 
-use crate::handshake::{GreetingRefused, HELLO_LENGTH, Hello, Identity, PROOF_LENGTH, Side};
-use crate::protocol::control::{Notice, SentPiece};
+use crate::handshake::{HELLO_LENGTH, HandshakeError, Hello, Identity, MAC_LENGTH, Side};
+use crate::protocol::control::{ControlMessage, SentPiece};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
 use crate::replication::catch_up::checksum;
 use lockstep_journal::filling::{Copied, PieceAt};
@@ -15,18 +15,18 @@ use std::time::{Duration, Instant};
 use thiserror::Error;
 
 /// A node that needs longer for an answer cannot help now.
-const PATIENCE: Duration = Duration::from_secs(5);
+const TIMEOUT: Duration = Duration::from_secs(5);
 /// A node that can be reached is reached sooner.
-const CONNECT_PATIENCE: Duration = Duration::from_secs(1);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Between two signs of life. The other node closes a connection that is silent for a second, and a disk may need longer for a file.
-const LIFE_PAUSE: Duration = Duration::from_millis(200);
+const KEEPALIVE_PERIOD: Duration = Duration::from_millis(200);
 
 /// Why a node does not help.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum Refusal {
     /// Its group does not know this node, as it has proven.
     #[error("its group has no place for this node")]
-    NoPlace,
+    NotAMember,
     #[error("{0}")]
     Other(String),
 }
@@ -42,7 +42,7 @@ pub type SharedCopied = Arc<Mutex<Copied>>;
 
 /// This node, as all of its links need it.
 #[derive(Clone, Debug)]
-pub struct Caller {
+pub struct LocalNode {
     pub identity: Identity,
     pub platform: SharedPlatform,
     pub copied: SharedCopied,
@@ -54,46 +54,46 @@ pub struct Link {
     stream: TcpStream,
     bytes: Vec<u8>,
     /// Frames that came.
-    heard: u64,
-    saying: Arc<Mutex<Saying>>,
+    frames_in: u64,
+    sender: Arc<Mutex<Sender>>,
     platform: SharedPlatform,
 }
 
 /// What is sent.
 #[derive(Debug)]
-struct Saying {
+struct Sender {
     stream: TcpStream,
     frames: u64,
 }
 
-impl Saying {
-    fn say(&mut self, notice: Option<&Notice>) -> std::io::Result<()> {
+impl Sender {
+    fn send(&mut self, control: Option<&ControlMessage>) -> std::io::Result<()> {
         self.frames += 1;
-        match notice {
-            Some(notice) => {
-                let frame = frame::encode_notice(self.frames, notice, 0);
+        match control {
+            Some(control) => {
+                let frame = frame::encode_control(self.frames, control, 0);
                 self.stream.write_all(&frame)
             }
             None => {
-                let frame = frame::encode_sign_of_life(self.frames);
+                let frame = frame::encode_keepalive(self.frames);
                 self.stream.write_all(&frame)
             }
         }
     }
 
     /// Shows from another thread that this node is alive, and how far it is, until the link is dropped.
-    fn show_life(saying: &Arc<Mutex<Self>>, copied: SharedCopied) {
-        let saying = Arc::downgrade(saying);
+    fn send_keepalive(sender: &Arc<Mutex<Self>>, copied: SharedCopied) {
+        let sender = Arc::downgrade(sender);
         std::thread::spawn(move || {
-            while let Some(saying) = saying.upgrade() {
+            while let Some(sender) = sender.upgrade() {
                 let copied = *copied.lock().unwrap_or_else(PoisonError::into_inner);
-                let notice = (copied.all != 0).then_some(Notice::Copied(copied));
-                let mut saying = saying.lock().unwrap_or_else(PoisonError::into_inner);
-                if saying.say(notice.as_ref()).is_err() {
+                let control = (copied.all != 0).then_some(ControlMessage::Copied(copied));
+                let mut sender = sender.lock().unwrap_or_else(PoisonError::into_inner);
+                if sender.send(control.as_ref()).is_err() {
                     return;
                 }
-                drop(saying);
-                std::thread::sleep(LIFE_PAUSE);
+                drop(sender);
+                std::thread::sleep(KEEPALIVE_PERIOD);
             }
         });
     }
@@ -105,7 +105,7 @@ fn read_whole(
     bytes: &mut [u8],
     platform: &SharedPlatform,
 ) -> Result<(), Refusal> {
-    let (mut taken, until) = (0, Instant::now() + PATIENCE);
+    let (mut taken, until) = (0, Instant::now() + TIMEOUT);
     while taken < bytes.len() {
         taken += read_some(stream, &mut bytes[taken..], platform)?;
         if Instant::now() > until {
@@ -147,73 +147,81 @@ impl Drop for Link {
 
 impl Link {
     /// `None`: the node is down, or cannot be reached.
-    pub fn open(caller: &Caller, to: NodeId, address: SocketAddr) -> Option<Result<Self, Refusal>> {
-        let stream = TcpStream::connect_timeout(&address, CONNECT_PATIENCE).ok()?;
-        Some(Self::greet(stream, caller, to))
+    pub fn open(
+        local: &LocalNode,
+        to: NodeId,
+        address: SocketAddr,
+    ) -> Option<Result<Self, Refusal>> {
+        let stream = TcpStream::connect_timeout(&address, CONNECT_TIMEOUT).ok()?;
+        Some(Self::handshake(stream, local, to))
     }
 
-    fn greet(mut stream: TcpStream, caller: &Caller, to: NodeId) -> Result<Self, Refusal> {
-        let Caller {
+    fn handshake(mut stream: TcpStream, local: &LocalNode, to: NodeId) -> Result<Self, Refusal> {
+        let LocalNode {
             identity, platform, ..
-        } = caller;
+        } = local;
         let text = |e: std::io::Error| e.to_string();
         stream.set_nodelay(true).map_err(text)?;
         // Each read looks from time to time whether the process must stop.
-        stream.set_read_timeout(Some(LIFE_PAUSE)).map_err(text)?;
-        stream.set_write_timeout(Some(PATIENCE)).map_err(text)?;
+        stream
+            .set_read_timeout(Some(KEEPALIVE_PERIOD))
+            .map_err(text)?;
+        stream.set_write_timeout(Some(TIMEOUT)).map_err(text)?;
         let random = platform.random_id().map_err(text)?;
         let ours = identity.hello(to, random, MemberStart::default());
         stream.write_all(&ours.encode()).map_err(text)?;
         let mut hello = [0; HELLO_LENGTH];
         read_whole(&mut stream, &mut hello, platform)?;
         let theirs = Hello::decode(&hello).map_err(|e| e.to_string())?;
-        let mut proof = [0; PROOF_LENGTH];
+        let mut mac = [0; MAC_LENGTH];
         if let Err(why) = identity.check(&theirs) {
-            let has_proof = read_whole(&mut stream, &mut proof, platform).is_ok();
-            let said = [hello.as_slice(), &proof].concat();
-            return Err(match theirs.read_refusal(&said, &ours, identity) {
-                Some(GreetingRefused::Dismissed(_)) if has_proof => Refusal::NoPlace,
+            let has_mac = read_whole(&mut stream, &mut mac, platform).is_ok();
+            let header = [hello.as_slice(), &mac].concat();
+            return Err(match theirs.read_refusal(&header, &ours, identity) {
+                Some(HandshakeError::Removed(_)) if has_mac => Refusal::NotAMember,
                 _ => Refusal::Other(why.to_string()),
             });
         }
-        read_whole(&mut stream, &mut proof, platform)?;
-        let checked = identity.check_proof(Side::Listening, &ours, &theirs, &proof);
+        read_whole(&mut stream, &mut mac, platform)?;
+        let checked = identity.verify_mac(Side::Listening, &ours, &theirs, &mac);
         checked.map_err(|e| e.to_string())?;
-        let proof = identity.proof(Side::Connecting, &ours, &theirs);
-        stream.write_all(&proof).map_err(text)?;
-        let saying = Arc::new(Mutex::new(Saying {
+        let mac = identity.mac(Side::Connecting, &ours, &theirs);
+        stream.write_all(&mac).map_err(text)?;
+        let sender = Arc::new(Mutex::new(Sender {
             stream: stream.try_clone().map_err(text)?,
             frames: 0,
         }));
-        Saying::show_life(&saying, Arc::clone(&caller.copied));
+        Sender::send_keepalive(&sender, Arc::clone(&local.copied));
         Ok(Self {
             stream,
             bytes: Vec::new(),
-            heard: 0,
-            saying,
+            frames_in: 0,
+            sender,
             platform: Arc::clone(platform),
         })
     }
 
     /// Asks for a piece. The answers come in the order of the questions.
-    pub fn ask(&self, wanted: PieceAt) -> Result<(), Refusal> {
-        let mut saying = self.saying.lock().unwrap_or_else(PoisonError::into_inner);
-        let asked = saying.say(Some(&Notice::WantPiece(wanted)));
+    pub fn request(&self, wanted: PieceAt) -> Result<(), Refusal> {
+        let mut sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner);
+        let asked = sender.send(Some(&ControlMessage::WantPiece(wanted)));
         Ok(asked.map_err(|e| e.to_string())?)
     }
 
     /// Waits for the next piece.
     pub fn next_piece(&mut self) -> Result<(SentPiece, Vec<u8>), Refusal> {
-        let until = Instant::now() + PATIENCE;
+        let until = Instant::now() + TIMEOUT;
         while Instant::now() < until {
-            let frame = frame::decode(&self.bytes, self.heard + 1, FRAME_LENGTH_MAX);
+            let frame = frame::decode(&self.bytes, self.frames_in + 1, FRAME_LENGTH_MAX);
             let Some(frame) = frame.map_err(|e| e.to_string())? else {
                 self.read_more()?;
                 continue;
             };
             let answer = match frame.content {
-                Content::Notice(Notice::Piece(said)) => Some((said, frame.batches.to_vec())),
-                Content::Notice(Notice::OtherJournal) => {
+                Content::Control(ControlMessage::Piece(header)) => {
+                    Some((header, frame.batches.to_vec()))
+                }
+                Content::Control(ControlMessage::OtherJournal) => {
                     let why = "it knows this node's number with another journal";
                     return Err(Refusal::Other(why.to_owned()));
                 }
@@ -221,10 +229,10 @@ impl Link {
                 _ => None,
             };
             let length = frame.length;
-            self.heard += 1;
+            self.frames_in += 1;
             self.bytes.drain(..length);
             match answer {
-                Some((said, bytes)) if checksum(&bytes) != said.checksum => {
+                Some((header, bytes)) if checksum(&bytes) != header.checksum => {
                     let why = "a piece of a file was damaged on its way";
                     return Err(Refusal::Other(why.to_owned()));
                 }
@@ -236,7 +244,7 @@ impl Link {
     }
 
     /// Waits for a moment. What the other node says is dropped. An error: the connection has ended.
-    pub fn rest(&mut self) -> Result<(), Refusal> {
+    pub fn idle(&mut self) -> Result<(), Refusal> {
         self.bytes.clear();
         self.read_more()
     }

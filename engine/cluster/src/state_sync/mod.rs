@@ -10,11 +10,11 @@
 mod link;
 
 use crate::handshake::Identity;
-use crate::membership::bootstrap::{configured_membership, refuse_old_number};
+use crate::membership::bootstrap::{configured_membership, refuse_previous_node_id};
 use crate::protocol::control::SentPiece;
 use crate::protocol::members;
 use crate::replication::outbox::PIECES_AHEAD_MAX;
-use link::{Caller, Link, Refusal, SharedCopied};
+use link::{Link, LocalNode, Refusal, SharedCopied};
 use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
 use lockstep_journal::filling::{Filling, Piece, PieceAt, is_begun};
 use lockstep_journal::folder::{LOCK_NAME, MemberStart, read_meta};
@@ -38,17 +38,17 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// As [`PAUSE`], for a node that has a part of the copy.
 const PAUSE_WITH_FILES: Duration = Duration::from_secs(1);
 /// The same for a node whose group has no place for it yet. Each try is a line in the log of another node.
-const PAUSE_WITHOUT_PLACE: Duration = Duration::from_secs(2);
+const PAUSE_NOT_A_MEMBER: Duration = Duration::from_secs(2);
 /// Between two lines that say how far the copy is.
 const REPORT_PERIOD: Duration = Duration::from_secs(5);
 /// Between two lines that say what a node without a place in its group waits for.
 const REMINDER_PERIOD: Duration = Duration::from_secs(60);
 
 /// The other nodes that the configuration names.
-type Others = [(NodeId, SocketAddr)];
+type PeerAddresses = [(NodeId, SocketAddr)];
 
 /// Fills the journal, if it is empty and another node has what is needed.
-pub fn fill(
+pub fn run(
     config: &Config,
     data: &DirectStorage,
     key: &SealKey,
@@ -79,7 +79,7 @@ pub fn fill(
     };
     let streams = data.create_folder(STREAM_FOLDER);
     let streams = streams.map_err(|e| storage_fatal(&e))?;
-    let caller = Caller {
+    let local = LocalNode {
         identity: Identity {
             node: NodeId(node),
             cluster_id: meta.cluster_id,
@@ -89,14 +89,14 @@ pub fn fill(
             ring_length: 0,
             group: members::to_stored(0, &configured_membership(config)),
             lineage: None,
-            digits: 0,
+            records_log2: 0,
             start: MemberStart::default(),
             key: key.clone(),
         },
         platform: Arc::clone(platform),
         copied: SharedCopied::default(),
     };
-    let (mut attempt, mut most_done, mut has_told) = (0, 0, false);
+    let (mut attempt, mut most_done, mut has_reported) = (0, 0, false);
     let mut reminded = None::<Instant>;
     loop {
         // Only a journal that never had a batch is filled, or one whose filling was interrupted.
@@ -108,13 +108,13 @@ pub fn fill(
                 return Ok(());
             }
         };
-        refuse_old_number(config)?;
-        let filled = fill_once(&mut filling, &caller, &others, report);
+        refuse_previous_node_id(config)?;
+        let outcome = sync_once(&mut filling, &local, &others, report);
         let done = filling.copied().done;
         let has_files = filling.was_begun() || done > 0;
         let mut tries = 1;
-        let why = match filled {
-            Ok(Filled::Wholly) => match filling.finish() {
+        let why = match outcome {
+            Ok(Outcome::Complete) => match filling.finish() {
                 Ok(_) => return Ok(()),
                 Err(why) => {
                     // A whole copy was in vain. It is not repeated as often as a try that ended early.
@@ -122,10 +122,10 @@ pub fn fill(
                     Some(why.to_string())
                 }
             },
-            Ok(Filled::NothingOffered) => break,
-            Ok(Filled::Nobody) => None,
+            Ok(Outcome::NothingOffered) => break,
+            Ok(Outcome::Nobody) => None,
             // It could start with an empty journal. But the group may have removed the first batches by the time it has a place.
-            Err(Refusal::NoPlace) => {
+            Err(Refusal::NotAMember) => {
                 if reminded.is_none_or(|at| at.elapsed() > REMINDER_PERIOD) {
                     reminded = Some(Instant::now());
                     report(&format!(
@@ -134,7 +134,7 @@ pub fn fill(
                          cluster add` names one for `cluster.node` here"
                     ));
                 }
-                std::thread::sleep(PAUSE_WITHOUT_PLACE);
+                std::thread::sleep(PAUSE_NOT_A_MEMBER);
                 if platform.must_stop() {
                     return Err(stopped());
                 }
@@ -154,7 +154,7 @@ pub fn fill(
             report(&format!("cluster: {why} (attempt {attempt})"));
             // Another node may do better.
             others.rotate_left(1);
-        } else if !std::mem::replace(&mut has_told, true) {
+        } else if !std::mem::replace(&mut has_reported, true) {
             report(
                 "cluster: this new node has a part of the log, and no other node answers: it waits for one",
             );
@@ -180,7 +180,7 @@ pub fn fill(
 }
 
 /// Refuses to start with a part of another node's files, which nobody completes because the configuration has no other nodes any more.
-pub fn refuse_part(data: &DirectStorage) -> Result<(), Fatal> {
+pub fn refuse_incomplete(data: &DirectStorage) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
     let journal = data.open_folder(JOURNAL_FOLDER);
     match journal.and_then(|journal| is_begun(&journal)) {
@@ -200,9 +200,9 @@ fn stopped() -> Fatal {
 }
 
 /// What an attempt has brought.
-enum Filled {
+enum Outcome {
     /// All files are there.
-    Wholly,
+    Complete,
     /// Nobody has a log that is worth it, or nobody answers a node without files.
     NothingOffered,
     /// Nobody answers, and an interrupted transfer has left files.
@@ -213,43 +213,43 @@ enum Filled {
 struct Source {
     node: NodeId,
     link: Link,
-    said: SentPiece,
+    header: SentPiece,
     list: Vec<u8>,
 }
 
 /// An error: it may work next time.
-fn fill_once(
+fn sync_once(
     filling: &mut Filling<DirectStorage>,
-    caller: &Caller,
-    others: &Others,
+    local: &LocalNode,
+    others: &PeerAddresses,
     report: fn(&str),
-) -> Result<Filled, Refusal> {
+) -> Result<Outcome, Refusal> {
     let (mut leader, mut chosen, mut refusal) = (None, None, None);
-    let (mut is_alone, mut has_place) = (true, true);
+    let (mut is_alone, mut is_member) = (true, true);
     for (node, address) in others {
-        let Some(opened) = Link::open(caller, *node, *address) else {
+        let Some(opened) = Link::open(local, *node, *address) else {
             continue; // It is down, or the group starts for the first time.
         };
         is_alone = false;
         let asked = opened.and_then(|mut link| {
-            link.ask(PieceAt::default())?;
-            let (said, list) = link.next_piece()?;
+            link.request(PieceAt::default())?;
+            let (header, list) = link.next_piece()?;
             Ok(Source {
                 node: *node,
                 link,
-                said,
+                header,
                 list,
             })
         });
         match asked {
-            Ok(source) if source.said.list_length == 0 => {}
+            Ok(source) if source.header.list_length == 0 => {}
             // The leader has enough to do.
-            Ok(source) if source.said.leads => leader = Some(source),
+            Ok(source) if source.header.leads => leader = Some(source),
             Ok(source) => {
                 chosen = Some(source);
                 break;
             }
-            Err(Refusal::NoPlace) => has_place = false,
+            Err(Refusal::NotAMember) => is_member = false,
             Err(why) => {
                 refusal = Some(format!("node {node} does not help to fill this one: {why}"))
             }
@@ -258,9 +258,9 @@ fn fill_once(
     let Some(source) = chosen.or(leader) else {
         return match refusal {
             // Another node may not know yet that it has one, or may be new itself.
-            _ if !has_place => Err(Refusal::NoPlace),
+            _ if !is_member => Err(Refusal::NotAMember),
             Some(refusal) => Err(refusal.into()),
-            None if is_alone && filling.was_begun() => Ok(Filled::Nobody),
+            None if is_alone && filling.was_begun() => Ok(Outcome::Nobody),
             // Such a node was offered files before. Those that answer now may be new too, or cannot read their disks.
             None if filling.was_begun() => Err("no node offers its files now".to_owned().into()),
             None => {
@@ -271,29 +271,29 @@ fn fill_once(
                          log, and need not get all of it",
                     );
                 }
-                Ok(Filled::NothingOffered)
+                Ok(Outcome::NothingOffered)
             }
         };
     };
     let is_over = &AtomicBool::new(false);
     std::thread::scope(|scope| {
         for other in others.iter().filter(|(node, _)| *node != source.node) {
-            scope.spawn(move || tell(caller, *other, is_over));
+            scope.spawn(move || report_progress(local, *other, is_over));
         }
-        let copied = copy(filling, source, caller, report);
+        let copied = copy(filling, source, local, report);
         is_over.store(true, Ordering::Release);
         copied
     })?;
-    Ok(Filled::Wholly)
+    Ok(Outcome::Complete)
 }
 
 /// Tells another node how far the copy is, until it is over. So `cluster add` on the leader can show it, whoever sends the files.
-fn tell(caller: &Caller, (node, address): (NodeId, SocketAddr), is_over: &AtomicBool) {
-    let is_over = || is_over.load(Ordering::Acquire) || caller.platform.must_stop();
+fn report_progress(local: &LocalNode, (node, address): (NodeId, SocketAddr), is_over: &AtomicBool) {
+    let is_over = || is_over.load(Ordering::Acquire) || local.platform.must_stop();
     while !is_over() {
         // The link tells it by itself.
-        if let Some(Ok(mut link)) = Link::open(caller, node, address) {
-            while !is_over() && link.rest().is_ok() {}
+        if let Some(Ok(mut link)) = Link::open(local, node, address) {
+            while !is_over() && link.idle().is_ok() {}
         }
         if !is_over() {
             std::thread::sleep(PAUSE);
@@ -305,47 +305,47 @@ fn tell(caller: &Caller, (node, address): (NodeId, SocketAddr), is_over: &Atomic
 fn copy(
     filling: &mut Filling<DirectStorage>,
     source: Source,
-    caller: &Caller,
+    local: &LocalNode,
     report: fn(&str),
 ) -> Result<(), Refusal> {
     let Source {
         node,
         mut link,
-        said,
+        header,
         list,
     } = source;
-    let take = |filling: &mut Filling<_>, said: &SentPiece, bytes| {
+    let take = |filling: &mut Filling<_>, header: &SentPiece, bytes| {
         let piece = Piece {
-            at: said.at,
-            length: said.list_length,
+            at: header.at,
+            length: header.list_length,
             bytes,
         };
         let taken = filling.take(&piece);
         taken.map_err(|why| Refusal::Other(format!("node {node}: {why}")))
     };
-    take(filling, &said, list)?;
+    take(filling, &header, list)?;
     let begun = Instant::now();
-    let (mut bytes_taken, mut told) = (0, begun);
+    let (mut bytes_taken, mut reported) = (0, begun);
     let (mut next, mut asked) = (filling.wanted(), 0);
     while filling.wanted().is_some() {
         while asked < PIECES_AHEAD_MAX
             && let Some(at) = next
         {
-            link.ask(at)?;
+            link.request(at)?;
             (next, asked) = (filling.wanted_after(at), asked + 1);
         }
-        let (said, bytes) = link.next_piece()?;
+        let (header, bytes) = link.next_piece()?;
         asked -= 1;
         bytes_taken += bytes.len() as u64;
-        take(filling, &said, bytes)?;
+        take(filling, &header, bytes)?;
         if asked == 0 {
             // The last piece of the list says which files there are.
             next = filling.wanted();
         }
         let copied = filling.copied();
-        *caller.copied.lock().unwrap_or_else(PoisonError::into_inner) = copied;
-        if told.elapsed() > REPORT_PERIOD {
-            told = Instant::now();
+        *local.copied.lock().unwrap_or_else(PoisonError::into_inner) = copied;
+        if reported.elapsed() > REPORT_PERIOD {
+            reported = Instant::now();
             let (done, all) = (copied.done >> 20, copied.all >> 20);
             report(&format!(
                 "cluster: this new node copies the log: {done} of {all} MiB are here"

@@ -1,13 +1,13 @@
 //! Drives the handshake (`crate::handshake`) on a connection, and handles its failure.
 
 use super::{
-    Connection, Heard, MemberAddress, PEERS_MAX, Peer, Peers, REFUSED_RETRY_NS, SIGN_OF_LIFE_NS,
-    Stage, Step, TELL_STRANGER_NS,
+    Connection, FENCE_BACKOFF_NS, KEEPALIVE_NS, PEERS_MAX, Peer, PeerEndpoint, PeerEvent, Peers,
+    REFUSED_RETRY_NS, Stage, Step,
 };
-use crate::handshake::{self, GreetingRefused, HELLO_LENGTH, Hello, PROOF_LENGTH, Side};
-use crate::protocol::control::Notice;
+use crate::handshake::{self, HELLO_LENGTH, HandshakeError, Hello, MAC_LENGTH, Side};
+use crate::protocol::control::ControlMessage;
 use crate::protocol::members;
-use crate::replication::log::Core;
+use crate::replication::log::ReplicatedLog;
 use crate::replication::outbox::Outbox;
 use lockstep_journal::JournalId;
 use lockstep_net::{Close, CloseReason, ConnectionId, Connections};
@@ -18,7 +18,7 @@ impl Peers {
     fn fail(
         &mut self,
         connection: &Connection,
-        why: GreetingRefused,
+        why: HandshakeError,
         bytes: &[u8],
         to: &mut Connections,
     ) {
@@ -26,45 +26,44 @@ impl Peers {
         let hello = hello.and_then(|bytes| Hello::decode(bytes).ok());
         // These two come only with a verified MAC.
         match why {
-            GreetingRefused::Superseded(by) => self.superseded_by = Some(by),
-            GreetingRefused::Dismissed(index) => {
-                self.dismissed_index = self.dismissed_index.max(index);
+            HandshakeError::Superseded(by) => self.superseded_by = Some(by),
+            HandshakeError::Removed(index) => {
+                self.removed_index = self.removed_index.max(index);
             }
             _ => {}
         }
         match (connection.stage, connection.peer) {
             // This node chose the address. Whatever answers there is the only evidence of a wrong key, which no MAC can cover.
-            (Stage::Greeting { ours }, Some(at)) => {
-                self.note_trouble(at, why);
-                self.tell(connection.address, why);
+            (Stage::HelloSent { ours }, Some(at)) => {
+                self.record_error(at, why);
+                self.log_refusal(connection.address, why);
                 let peer = &mut self.peers[at];
-                let pause_ns = match peer.is_cut_off && why != GreetingRefused::OlderLineage {
-                    true => TELL_STRANGER_NS,
+                let pause_ns = match peer.is_fenced && why != HandshakeError::OlderTimeline {
+                    true => FENCE_BACKOFF_NS,
                     false => REFUSED_RETRY_NS,
                 };
                 peer.retry_ns = peer.retry_ns.max(self.now_ns + pause_ns);
-                // `prove` returns this only after it has verified the MAC.
-                if let (GreetingRefused::OlderLineage, Some(hello)) = (why, hello) {
-                    self.heard.push(Heard::Told(hello.from));
+                // `handle_server_hello` returns this only after it has verified the MAC.
+                if let (HandshakeError::OlderTimeline, Some(hello)) = (why, hello) {
+                    self.events.push(PeerEvent::FenceAcknowledged(hello.from));
                 }
-                if let (GreetingRefused::Superseded(_), Some(refusal)) = (why, bytes.first_chunk())
-                {
+                if let (HandshakeError::Superseded(_), Some(refusal)) = (why, bytes.first_chunk()) {
                     let acknowledgement = self.identity.acknowledgement(refusal, &ours);
                     to.send(connection.id, &acknowledgement);
                 }
             }
             (stage, _) => {
                 let claimed = match stage {
-                    Stage::Answered { theirs, .. } => Some(theirs.from),
+                    Stage::AwaitingMac { theirs, .. } => Some(theirs.from),
                     _ => hello.map(|hello| hello.from),
                 };
                 let claim = claimed.map(|node| format!("it claims to be node {node}: "));
                 let claim = claim.unwrap_or_default();
-                self.tell_unauthenticated(connection.address, format_args!("{claim}{why}"));
+                self.log_unauthenticated(connection.address, format_args!("{claim}{why}"));
             }
         }
         let stage = self.refuse(connection, &why, hello, to);
-        if stage == Stage::Parting {
+        if stage == Stage::Closing {
             to.close(connection.id, Close::AfterFlush);
         }
         if let Some(connection) = self.find(connection.id) {
@@ -76,28 +75,28 @@ impl Peers {
     fn refuse(
         &self,
         connection: &Connection,
-        why: &GreetingRefused,
+        why: &HandshakeError,
         hello: Option<Hello>,
         to: &mut Connections,
     ) -> Stage {
         match why {
-            GreetingRefused::ByPeer(_)
-            | GreetingRefused::Dismissed(_)
-            | GreetingRefused::Superseded(_) => {}
+            HandshakeError::ByPeer(_)
+            | HandshakeError::Removed(_)
+            | HandshakeError::Superseded(_) => {}
             // A sender that is not a node gets no answer.
-            GreetingRefused::NotANode => {}
+            HandshakeError::NotANode => {}
             why => {
                 let refusal = handshake::refusal(why, &self.identity);
                 to.send(connection.id, &refusal);
                 // A member that was removed ends. So it must know that no stranger says this.
                 if let (
-                    GreetingRefused::NotAMember(_) | GreetingRefused::OlderLineage,
+                    HandshakeError::NotAMember(_) | HandshakeError::OlderTimeline,
                     Some(hello),
                 ) = (why, hello)
                 {
-                    let proof = self.identity.proof_of_refusal(&refusal, &hello);
-                    to.send(connection.id, &proof);
-                    if *why == GreetingRefused::OlderLineage && connection.peer.is_none() {
+                    let mac = self.identity.refusal_mac(&refusal, &hello);
+                    to.send(connection.id, &mac);
+                    if *why == HandshakeError::OlderTimeline && connection.peer.is_none() {
                         return Stage::Fenced {
                             node: hello.from,
                             acknowledgement: self.identity.acknowledgement(&refusal, &hello),
@@ -106,7 +105,7 @@ impl Peers {
                 }
             }
         }
-        Stage::Parting
+        Stage::Closing
     }
 
     /// Whether the node that `hello` names is connected from another process. If it is the same process, that one has given its old
@@ -122,49 +121,49 @@ impl Peers {
     pub(super) fn resolve_contest(&mut self, at: usize, node: NodeId, to: &mut Connections) {
         let connection = self.connections[at];
         let peer = self.index_of(node).map(|at| &self.peers[at]);
-        match peer.filter(|peer| peer.is_up).map(|peer| peer.heard_ns) {
+        match peer.filter(|peer| peer.is_up).map(|peer| peer.received_ns) {
             // Bytes that are read at about the same time may have waited in a buffer.
-            Some(heard_ns) if heard_ns <= connection.since_ns + SIGN_OF_LIFE_NS => {}
-            Some(_) => self.fail(&connection, GreetingRefused::Twice(node), &[], to),
+            Some(received_ns) if received_ns <= connection.since_ns + KEEPALIVE_NS => {}
+            Some(_) => self.fail(&connection, HandshakeError::DuplicateNodeId(node), &[], to),
             None => {
-                self.connections[at].stage = Stage::Parting;
+                self.connections[at].stage = Stage::Closing;
                 to.close(connection.id, Close::Now);
             }
         }
     }
 
     /// Handles one step of a greeting. Returns the number of bytes taken; 0 if more are needed.
-    pub(super) fn greet(
+    pub(super) fn advance_handshake(
         &mut self,
         id: ConnectionId,
         bytes: &[u8],
         to: &mut Connections,
-        core: &mut Core,
+        log: &mut ReplicatedLog,
     ) -> usize {
         let Some(connection) = self.find(id).copied() else {
             return bytes.len();
         };
-        if self.is_parting {
+        if self.is_isolated {
             to.close(id, Close::Now);
             return bytes.len();
         }
         let stepped = match connection.stage {
-            Stage::Expecting => self.answer(&connection, bytes, to),
-            Stage::Answered { theirs, ours } => {
-                self.check_proof(&connection, &theirs, &ours, bytes)
+            Stage::AwaitingHello => self.handle_client_hello(&connection, bytes, to),
+            Stage::AwaitingMac { theirs, ours } => {
+                self.verify_mac(&connection, &theirs, &ours, bytes)
             }
-            Stage::Greeting { ours } => self.prove(&connection, &ours, bytes, to),
+            Stage::HelloSent { ours } => self.handle_server_hello(&connection, &ours, bytes, to),
             Stage::Fenced {
                 node,
                 acknowledgement,
-            } => Ok(bytes.get(..PROOF_LENGTH).map(|mac| {
+            } => Ok(bytes.get(..MAC_LENGTH).map(|mac| {
                 if handshake::are_equal(&acknowledgement, mac) {
-                    self.heard.push(Heard::Told(node));
+                    self.events.push(PeerEvent::FenceAcknowledged(node));
                 }
                 to.close(id, Close::AfterFlush);
-                (Stage::Parting, bytes.len())
+                (Stage::Closing, bytes.len())
             })),
-            Stage::Connecting | Stage::Contested { .. } | Stage::Up { .. } | Stage::Parting => {
+            Stage::Connecting | Stage::Contested { .. } | Stage::Up { .. } | Stage::Closing => {
                 unreachable!("no greeting is expected")
             }
         };
@@ -175,7 +174,7 @@ impl Peers {
                     connection.stage = stage;
                 }
                 if let Stage::Up { theirs } = stage {
-                    self.set_up(id, &theirs, to, core);
+                    self.establish(id, &theirs, to, log);
                 }
                 taken
             }
@@ -187,7 +186,7 @@ impl Peers {
     }
 
     /// Handles a refusal that comes instead of an answer. `ours`: the hello that is refused.
-    fn hear_refusal(&self, ours: &Hello, bytes: &[u8]) -> Step {
+    fn handle_refusal(&self, ours: &Hello, bytes: &[u8]) -> Step {
         let Some(hello) = bytes.first_chunk::<HELLO_LENGTH>() else {
             return Ok(None);
         };
@@ -199,28 +198,33 @@ impl Peers {
     }
 
     /// A node that has proven that it belongs to the group. It may have joined since this process started.
-    fn index_of_proven(&mut self, node: NodeId) -> Option<usize> {
+    fn index_of_authenticated(&mut self, node: NodeId) -> Option<usize> {
         let known = self.index_of(node);
         if known.is_none() && self.peers.len() < PEERS_MAX {
             let address = None;
-            self.peers.push(Peer::new(MemberAddress { node, address }));
+            self.peers.push(Peer::new(PeerEndpoint { node, address }));
             return Some(self.peers.len() - 1);
         }
         known
     }
 
-    fn answer(&mut self, connection: &Connection, bytes: &[u8], to: &mut Connections) -> Step {
+    fn handle_client_hello(
+        &mut self,
+        connection: &Connection,
+        bytes: &[u8],
+        to: &mut Connections,
+    ) -> Step {
         let Some(bytes) = bytes.first_chunk::<HELLO_LENGTH>() else {
             return Ok(None);
         };
         let theirs = Hello::decode(bytes)?;
         // No node begins a connection with a refusal.
         if theirs.refusal != 0 {
-            return Err(GreetingRefused::NotANode);
+            return Err(HandshakeError::NotANode);
         }
         self.identity.check(&theirs)?;
         // A node with a later history may have the number of one of ours.
-        if self.identity.has_lineage_of(&theirs) && self.is_contested(&theirs) {
+        if self.identity.has_timeline_of(&theirs) && self.is_contested(&theirs) {
             let node = theirs.from;
             return Ok(Some((Stage::Contested { node }, HELLO_LENGTH)));
         }
@@ -228,15 +232,15 @@ impl Peers {
         let random = self
             .platform
             .random_id()
-            .map_err(|_| GreetingRefused::NotANode)?;
+            .map_err(|_| HandshakeError::NotANode)?;
         let ours = self.hello(theirs.from, random);
-        let proof = self.identity.proof(Side::Listening, &theirs, &ours);
+        let mac = self.identity.mac(Side::Listening, &theirs, &ours);
         to.send(connection.id, &ours.encode());
-        to.send(connection.id, &proof);
-        Ok(Some((Stage::Answered { theirs, ours }, HELLO_LENGTH)))
+        to.send(connection.id, &mac);
+        Ok(Some((Stage::AwaitingMac { theirs, ours }, HELLO_LENGTH)))
     }
 
-    fn prove(
+    fn handle_server_hello(
         &mut self,
         connection: &Connection,
         ours: &Hello,
@@ -248,43 +252,43 @@ impl Peers {
         };
         let theirs = Hello::decode(hello)?;
         if theirs.refusal != 0 {
-            return self.hear_refusal(ours, bytes);
+            return self.handle_refusal(ours, bytes);
         }
-        let checked = self.identity.check_answer(&ours.history(), &theirs);
+        let checked = self.identity.check_answer(&ours.timeline_rank(), &theirs);
         // Only a node that has the key gets a proof that it is no member.
         if let Err(why) = checked
             && !matches!(
                 why,
-                GreetingRefused::NotAMember(_) | GreetingRefused::OlderLineage
+                HandshakeError::NotAMember(_) | HandshakeError::OlderTimeline
             )
         {
             return Err(why);
         }
-        let end = HELLO_LENGTH + PROOF_LENGTH;
-        let Some(proof) = bytes.get(HELLO_LENGTH..end) else {
+        let end = HELLO_LENGTH + MAC_LENGTH;
+        let Some(mac) = bytes.get(HELLO_LENGTH..end) else {
             return Ok(None);
         };
         // Nothing that follows from the key may leave before this. Otherwise an impostor could try keys against it.
         self.identity
-            .check_proof(Side::Listening, ours, &theirs, proof)?;
+            .verify_mac(Side::Listening, ours, &theirs, mac)?;
         checked?;
         if let Some(at) = connection.peer {
             self.peers[at].probe.authenticated_ns = Some(self.now_ns);
         }
-        if connection.asks {
+        if connection.is_probe {
             // It does not refuse this node, and will connect.
             to.close(connection.id, Close::AfterFlush);
-            return Ok(Some((Stage::Parting, end)));
+            return Ok(Some((Stage::Closing, end)));
         }
-        if !self.identity.has_lineage_of(&theirs) {
-            return Err(GreetingRefused::OtherLineage);
+        if !self.identity.has_timeline_of(&theirs) {
+            return Err(HandshakeError::OtherTimeline);
         }
-        let proof = self.identity.proof(Side::Connecting, ours, &theirs);
-        to.send(connection.id, &proof);
+        let mac = self.identity.mac(Side::Connecting, ours, &theirs);
+        to.send(connection.id, &mac);
         Ok(Some((Stage::Up { theirs }, end)))
     }
 
-    fn check_proof(
+    fn verify_mac(
         &mut self,
         connection: &Connection,
         theirs: &Hello,
@@ -292,30 +296,36 @@ impl Peers {
         bytes: &[u8],
     ) -> Step {
         if handshake::is_refusal(bytes) {
-            return self.hear_refusal(ours, bytes);
+            return self.handle_refusal(ours, bytes);
         }
-        let Some(proof) = bytes.get(..PROOF_LENGTH) else {
+        let Some(mac) = bytes.get(..MAC_LENGTH) else {
             return Ok(None);
         };
         self.identity
-            .check_proof(Side::Connecting, theirs, ours, proof)?;
-        if !self.identity.has_lineage_of(theirs) {
-            return Err(GreetingRefused::OtherLineage);
+            .verify_mac(Side::Connecting, theirs, ours, mac)?;
+        if !self.identity.has_timeline_of(theirs) {
+            return Err(HandshakeError::OtherTimeline);
         }
-        let at = self.index_of_proven(theirs.from);
+        let at = self.index_of_authenticated(theirs.from);
         // Another process with the same number may have completed its handshake meanwhile.
         if at.is_none() || self.is_contested(theirs) {
-            return Err(GreetingRefused::Twice(theirs.from));
+            return Err(HandshakeError::DuplicateNodeId(theirs.from));
         }
         if let Some(connection) = self.find(connection.id) {
             connection.peer = at;
         }
         let theirs = *theirs;
-        Ok(Some((Stage::Up { theirs }, PROOF_LENGTH)))
+        Ok(Some((Stage::Up { theirs }, MAC_LENGTH)))
     }
 
     /// Uses the connection for messages, because the other node has proven its number.
-    fn set_up(&mut self, id: ConnectionId, theirs: &Hello, to: &mut Connections, core: &mut Core) {
+    fn establish(
+        &mut self,
+        id: ConnectionId,
+        theirs: &Hello,
+        to: &mut Connections,
+        log: &mut ReplicatedLog,
+    ) {
         let connection = self.find(id).copied();
         let Some((at, address)) = connection.and_then(|c| Some((c.peer?, c.address))) else {
             return;
@@ -323,46 +333,46 @@ impl Peers {
         // The peer has given its old connection up, and this node has not noticed yet.
         if let Some(old) = self.peers[at].connection.filter(|_| self.peers[at].is_up) {
             to.close(old, Close::Now);
-            self.end(old, CloseReason::Local, core);
+            self.end(old, CloseReason::Local, log);
         }
         self.peers[at].version = Some(theirs.version);
-        self.heard_group_index = self.heard_group_index.max(theirs.group_index);
-        self.acquaintance += 1;
-        if !self.is_same_journal(self.peers[at].member.node, theirs.journal_id) {
-            return self.part(id, at, to);
+        self.peer_membership_index = self.peer_membership_index.max(theirs.group_index);
+        self.peer_set_version += 1;
+        if !self.is_same_journal(self.peers[at].endpoint.node, theirs.journal_id) {
+            return self.reject_journal(id, at, to);
         }
         if theirs.known_start.is_later_than(&self.identity.start) {
-            let node = self.peers[at].member.node;
+            let node = self.peers[at].endpoint.node;
             tracing::error!(
                 %node,
                 "cluster: another node has seen a later state of this one's journal: an old copy was put in its place. This node \
                  does not count towards a quorum until it has caught up, and votes only when all voters are present"
             );
-            core.member.handle_older_disk();
+            log.raft.handle_disk_rollback();
         }
         let (term, index) = (theirs.acknowledged.term, theirs.acknowledged.index);
-        if core.member.is_behind((Term(term), LogIndex(index))) {
+        if log.raft.is_behind((Term(term), LogIndex(index))) {
             tracing::error!(
                 "cluster: node {} saw this node acknowledge batch {index} of term {term}, but the log here (last batch {}) does not \
                  have it: the disk was rolled back or has lost writes. This node does not count towards a quorum until it has caught \
                  up. Check the disk",
                 theirs.from,
-                core.member.last_index()
+                log.raft.last_index()
             );
-            core.member.handle_older_disk();
+            log.raft.handle_disk_rollback();
         }
         let peer = &mut self.peers[at];
-        (peer.connection, peer.is_up, peer.heard_ns) = (Some(id), true, self.now_ns);
+        (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
         (peer.frames_in, peer.is_paused, peer.trouble) = (0, false, None);
         (peer.group_index, peer.start) = (theirs.group_index, theirs.start);
         peer.ring_length = theirs.ring_length();
         peer.outbox.begin(self.now_ns);
-        let node = peer.member.node;
+        let node = peer.endpoint.node;
         self.counters.up.set(self.up_count() as u64);
         tracing::info!(%node, %address, "cluster: connected");
         // Messages on the old connection may be lost.
-        core.member.handle_messages_lost(node);
-        self.heard.push(Heard::Connection(node));
+        log.raft.handle_messages_lost(node);
+        self.events.push(PeerEvent::Connection(node));
     }
 
     /// Whether the member still has the journal that it had at first. A new member is remembered.
@@ -385,17 +395,17 @@ impl Peers {
     }
 
     /// A member has lost its journal, and with it its votes and what it confirmed: it is told so, and its process ends.
-    fn part(&mut self, id: ConnectionId, at: usize, to: &mut Connections) {
+    fn reject_journal(&mut self, id: ConnectionId, at: usize, to: &mut Connections) {
         if let Some(connection) = self.find(id) {
-            connection.stage = Stage::Parting;
+            connection.stage = Stage::Closing;
         }
-        let why = GreetingRefused::OtherJournal(self.peers[at].member.node);
-        self.note_trouble(at, why);
-        let mut farewell = Outbox::default();
-        farewell.begin(self.now_ns);
-        farewell.notify(&Notice::OtherJournal, id, to);
+        let why = HandshakeError::OtherJournal(self.peers[at].endpoint.node);
+        self.record_error(at, why);
+        let mut outbox = Outbox::default();
+        outbox.begin(self.now_ns);
+        outbox.send_control(&ControlMessage::OtherJournal, id, to);
         to.close(id, Close::AfterFlush);
-        let node = self.peers[at].member.node;
-        self.tell(format_args!("node {node}"), why);
+        let node = self.peers[at].endpoint.node;
+        self.log_refusal(format_args!("node {node}"), why);
     }
 }

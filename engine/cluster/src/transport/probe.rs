@@ -3,9 +3,9 @@
 //! Only evidence from after the start of the command counts: the response to a ping, or the result of a new connection attempt. The
 //! caller polls until no result is pending.
 
-use super::{MemberAddress, Peers, RETRY_NS, Stage};
-use crate::handshake::GreetingRefused;
-use crate::protocol::control::Notice;
+use super::{PeerEndpoint, Peers, RETRY_NS, Stage};
+use crate::handshake::HandshakeError;
+use crate::protocol::control::ControlMessage;
 use lockstep_net::{Close, Driver};
 use lockstep_raft::NodeId;
 
@@ -18,7 +18,7 @@ pub enum Contact {
     /// It has completed a handshake, but has not connected to this node. So its state is unknown.
     Alive,
     /// A node at its address refuses this one, or is refused.
-    Refused(GreetingRefused),
+    Refused(HandshakeError),
     Unreachable,
     NoAddress,
 }
@@ -48,8 +48,8 @@ impl Peers {
         // A ping is dropped if the send buffer is full.
         if probe.pinged_ns < Some(since_ns.max(now_ns.saturating_sub(RETRY_NS))) {
             probe.pinged_ns = Some(now_ns);
-            let ping = |to| (to == node).then_some(Notice::Ping(now_ns));
-            self.notify(driver.connections(), ping);
+            let ping = |to| (to == node).then_some(ControlMessage::Ping(now_ns));
+            self.send_control(driver.connections(), ping);
         }
         Contact::Pending
     }
@@ -59,7 +59,7 @@ impl Peers {
             .connection
             .and_then(|id| self.find(id).copied());
         let peer = &mut self.peers[at];
-        let MemberAddress { node, address } = peer.member;
+        let PeerEndpoint { node, address } = peer.endpoint;
         if address.is_none() {
             return Contact::NoAddress;
         }
@@ -94,7 +94,7 @@ impl Peers {
 }
 
 /// Whether something that is no node of this cluster has taken over the address.
-fn is_foreign(why: GreetingRefused) -> bool {
-    let foreign = [GreetingRefused::NotANode, GreetingRefused::OtherCluster];
+fn is_foreign(why: HandshakeError) -> bool {
+    let foreign = [HandshakeError::NotANode, HandshakeError::OtherCluster];
     foreign.iter().any(|other| other.number() == why.number())
 }

@@ -1,7 +1,7 @@
 //! The dependencies that the caller injects into a node, and recovery with them.
 
-use crate::member::{self};
 use lockstep_api::config::Config;
+use lockstep_cluster::membership::bootstrap;
 use lockstep_control::admin::AdminServer;
 use lockstep_journal::recovery::Decides;
 use lockstep_journal::seal::SealKey;

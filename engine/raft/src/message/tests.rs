@@ -1,10 +1,10 @@
 use super::*;
 use proptest::prelude::*;
 
-fn members_state() -> impl Strategy<Value = MemberState> {
+fn members_state() -> impl Strategy<Value = NodeState> {
     (0u8..64, any::<[bool; 3]>()).prop_map(|(bits, flags)| {
         let [is_recovering, memory_counts, is_volatile] = flags;
-        MemberState {
+        NodeState {
             health: Health::from_bits(bits).unwrap(),
             is_recovering,
             memory_counts,
@@ -139,7 +139,7 @@ fn each_fault_has_its_error() {
             buffered: LogIndex(9),
             stored: LogIndex(8),
             commit: LogIndex(7),
-            state: MemberState::default(),
+            state: NodeState::default(),
         }),
     }
     .encode();

@@ -6,16 +6,16 @@
 use crate::faults::recover;
 use crate::node::{MS, US};
 use crate::random::Random;
-use crate::world::{Plant, World};
+use crate::world::{Mutant, World};
 use lockstep_raft::{AcknowledgePolicy, NodeId};
 
 const POWER_CUTS: u64 = 40;
 
-pub fn run(seed: u64, plant: Plant) -> u64 {
+pub fn run(seed: u64, mutant: Mutant) -> u64 {
     let mut choice = Random::new(seed ^ 0xe1ec);
     let voters = *choice.pick(&[3, 5]);
     let mut world = World::new(voters, AcknowledgePolicy::Durable, seed);
-    world.plant = plant;
+    world.mutant = mutant;
     for _ in 0..POWER_CUTS {
         for node in 1..=voters {
             world.cut_power(NodeId(node));

@@ -1,7 +1,7 @@
 //! Random faults, then none: whatever happened, the group must serve again.
 
 use crate::node::{MS, US};
-use crate::world::{Network, Plant, World};
+use crate::world::{Mutant, Network, World};
 use lockstep_raft::{AcknowledgePolicy, Health, MembershipChange, NodeId};
 
 /// After the last fault, the group must serve within this time, and within the same time again all members must have
@@ -9,14 +9,14 @@ use lockstep_raft::{AcknowledgePolicy, Health, MembershipChange, NodeId};
 pub const SERVES_WITHIN: u64 = 2_000 * MS;
 
 /// Runs one group. Returns its trace.
-pub fn run(seed: u64, plant: Plant) -> u64 {
+pub fn run(seed: u64, mutant: Mutant) -> u64 {
     let mut choice = crate::random::Random::new(seed ^ 0x5eed);
     let voters = *choice.pick(&[1, 3, 3, 3, 5, 5, 7]);
     let policy = *choice.pick(&[AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated]);
     // The limit on power cuts below assumes that a group which confirms from memory does not shrink.
     let changes_members = policy == AcknowledgePolicy::Durable && choice.chance(60);
     let mut world = World::new(voters, policy, seed);
-    world.plant = plant;
+    world.mutant = mutant;
     world.batch_every = *choice.pick(&[100 * US, MS, 20 * MS]);
     world.network = Network {
         delay_least: 20 * US,
@@ -92,12 +92,9 @@ fn fault(world: &mut World, choice: &mut crate::random::Random, changes_members:
 
 /// If a majority forgets what it confirmed from memory, the group stops until an operator decides.
 pub fn may_lose_power(world: &World, victim: NodeId) -> bool {
-    let forgot = world
-        .nodes
-        .iter()
-        .filter(|node| node.disk.may_have_forgotten);
+    let forgot = world.nodes.iter().filter(|node| node.disk.has_data_loss);
     let forgot = forgot.filter(|node| node.id != victim).count();
-    !world.node(victim).disk.may_forget || (forgot + 1) * 2 < world.nodes.len()
+    !world.node(victim).disk.has_unsynced_acks || (forgot + 1) * 2 < world.nodes.len()
 }
 
 /// Ends all faults, and waits until all members have the whole log.
@@ -134,12 +131,12 @@ fn no_fault_breaks_a_rule_and_every_group_serves_again() {
 }
 
 /// Runs as many seeds as `LOCKSTEP_GROUP_LIVES` says, from `LOCKSTEP_GROUP_SEED` on.
-pub fn try_seeds(lives: u64, run: fn(u64, Plant) -> u64) {
+pub fn try_seeds(lives: u64, run: fn(u64, Mutant) -> u64) {
     let number = |name| std::env::var(name).map(|n| n.parse::<u64>().unwrap());
     let lives = number("LOCKSTEP_GROUP_LIVES").unwrap_or(lives);
     let first = number("LOCKSTEP_GROUP_SEED").unwrap_or(0);
     for seed in first..first + lives {
-        let run = std::panic::catch_unwind(|| run(seed, Plant::None));
+        let run = std::panic::catch_unwind(|| run(seed, Mutant::None));
         assert!(
             run.is_ok(),
             "repeat it with LOCKSTEP_GROUP_SEED={seed} LOCKSTEP_GROUP_LIVES=1, and LOCKSTEP_GROUP_MESSAGES=1 to see \
@@ -152,8 +149,8 @@ pub fn try_seeds(lives: u64, run: fn(u64, Plant) -> u64) {
 fn a_seed_repeats_its_run() {
     for seed in 0..10 {
         assert_eq!(
-            run(seed, Plant::None),
-            run(seed, Plant::None),
+            run(seed, Mutant::None),
+            run(seed, Mutant::None),
             "seed {seed}"
         );
     }

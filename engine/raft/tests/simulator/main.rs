@@ -4,13 +4,13 @@
 mod elections;
 mod failover;
 mod faults;
+mod mutants;
 mod node;
-mod planted;
 mod policies;
 mod random;
 mod rules;
+mod scenarios;
 mod sites;
 mod standby;
-mod stories;
 mod truncation;
 mod world;

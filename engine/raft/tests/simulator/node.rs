@@ -1,9 +1,9 @@
-//! A simulated node: a log buffer, a disk and a sequencer around one [`Member`]. The content of a batch is a number.
+//! A simulated node: a log buffer, a disk and a sequencer around one [`RaftNode`]. The content of a batch is a number.
 
 use lockstep_raft::Restriction;
 use lockstep_raft::{
-    Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Member, Membership, NodeId, TailBatch,
-    Term,
+    Config, HardState, LogEnd, LogEntry, LogIndex, LogState, Membership, NodeId, RaftNode,
+    TailBatch, Term,
 };
 
 pub const US: u64 = 1_000;
@@ -51,12 +51,12 @@ pub struct Disk {
     /// How many batches are on stable storage.
     pub synced: u64,
     pub hard_state: HardState,
-    pub may_have_forgotten: bool,
+    pub has_data_loss: bool,
     pub has_truncated_tail: bool,
     /// The truncated tail had synced batches. Only the checkers know this.
     pub is_damaged: bool,
     /// Whether others may rely on what only the log buffer has.
-    pub may_forget: bool,
+    pub has_unsynced_acks: bool,
     /// The members of the group at its beginning, and how many batches the node got in another way.
     pub first_membership: Membership,
 }
@@ -67,10 +67,10 @@ impl Disk {
             log: Vec::new(),
             synced: 0,
             hard_state: HardState::default(),
-            may_have_forgotten: false,
+            has_data_loss: false,
             has_truncated_tail: false,
             is_damaged: false,
-            may_forget: false,
+            has_unsynced_acks: false,
             first_membership: membership,
         }
     }
@@ -121,7 +121,7 @@ impl Disk {
                 })
                 .collect(),
             stored_position: self.synced.max(committed) * BATCH_BYTES,
-            restriction: (self.may_have_forgotten.then_some(Restriction::DataLoss)).or(self
+            restriction: (self.has_data_loss.then_some(Restriction::DataLoss)).or(self
                 .has_truncated_tail
                 .then_some(Restriction::TruncatedTail)),
         }
@@ -130,7 +130,7 @@ impl Disk {
 
 /// A running process.
 pub struct Process {
-    pub member: Member,
+    pub member: RaftNode,
     /// The last term whose first batch the sequencer has written.
     pub begun: u64,
     pub sequencer_runs: bool,
@@ -138,7 +138,7 @@ pub struct Process {
     pub sequencer_stops: bool,
     pub is_writing: bool,
     pub is_dropping: bool,
-    /// A new [`Disk::may_forget`] is being stored.
+    /// A new [`Disk::has_unsynced_acks`] is being stored.
     pub is_noting: bool,
     pub committed: u64,
     /// The membership after the batch `committed`.
@@ -153,8 +153,8 @@ impl Process {
             election_timeout_ns: 80 * MS,
         };
         let log = disk.recover();
-        let mut member = Member::new(config, disk.hard_state, &log, seed, now_ns);
-        member.set_memory_counts(disk.may_forget);
+        let mut member = RaftNode::new(config, disk.hard_state, &log, seed, now_ns);
+        member.set_memory_counts(disk.has_unsynced_acks);
         Self {
             member,
             begun: 0,

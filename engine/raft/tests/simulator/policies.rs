@@ -6,18 +6,18 @@
 use crate::faults::{may_lose_power, recover, try_seeds};
 use crate::node::{MS, US};
 use crate::random::Random;
-use crate::world::{Plant, World};
+use crate::world::{Mutant, World};
 use lockstep_raft::{AcknowledgePolicy, MembershipChange, NodeId};
 
 const POWER_CUTS: u64 = 20;
 const POLICIES: [AcknowledgePolicy; 2] =
     [AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated];
 
-pub fn run(seed: u64, plant: Plant) -> u64 {
+pub fn run(seed: u64, mutant: Mutant) -> u64 {
     let mut choice = Random::new(seed ^ 0x9011);
     let voters = *choice.pick(&[3, 3, 5]);
     let mut world = World::new(voters, *choice.pick(&POLICIES), seed);
-    world.plant = plant;
+    world.mutant = mutant;
     for _ in 0..POWER_CUTS {
         let (leader, _) = world.run_until_serving(2_000 * MS);
         world.run_for(choice.range(0, 50 * MS));

@@ -106,7 +106,7 @@ fn is_at_majority(
             AcknowledgePolicy::Durable => disk.has(batch.index, batch.chain, true),
             // A node that lost its log buffer had the batch, and knows that it may have forgotten it.
             AcknowledgePolicy::Replicated => {
-                disk.has(batch.index, batch.chain, false) || disk.may_have_forgotten
+                disk.has(batch.index, batch.chain, false) || disk.has_data_loss
             }
         }
     };

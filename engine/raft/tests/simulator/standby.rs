@@ -83,12 +83,12 @@ fn a_distant_standby_of_a_busy_group_can_take_over() {
     world.add_node(standby, Disk::new(membership));
     assert!(world.change(MembershipChange::SwitchSite).is_err());
     world.run_until(5_000 * MS, "the standby can take over", |world| {
-        world.member(leader).has_filled(standby)
+        world.member(leader).is_caught_up(standby)
     });
     world.run_for(200 * MS);
     let lacks = world.node(leader).disk.last() - world.node(standby).disk.last();
     assert!(lacks > 500, "it lacks only {lacks} batches");
-    assert!(world.member(leader).has_filled(standby));
+    assert!(world.member(leader).is_caught_up(standby));
     world.change(MembershipChange::SwitchSite).unwrap();
     world.run_until(1_000 * MS, "the standby leads", |world| {
         world.leader() == Some(standby)
@@ -99,7 +99,7 @@ fn a_distant_standby_of_a_busy_group_can_take_over() {
 /// A follower was away so long that the others have removed the segments which it needs. The leader reports this, and
 /// the follower continues as soon as it has got these batches in another way.
 #[test]
-fn a_follower_that_needs_removed_batches_is_filled() {
+fn a_follower_that_needs_removed_batches_gets_a_state_sync() {
     let (mut world, leader, others) = serving(3, AcknowledgePolicy::Durable);
     let away = others[0];
     world.kill(away);
@@ -126,7 +126,7 @@ fn a_follower_that_needs_removed_batches_is_filled() {
 /// With the policy `replicated`, all nodes lost power. Nobody can know what is lost, so the group waits until an
 /// operator accepts the loss.
 #[test]
-fn a_group_in_which_too_many_forgot_waits_for_an_operator() {
+fn a_cluster_whose_quorum_lost_data_waits_for_an_operator() {
     let (mut world, _, _) = serving(3, AcknowledgePolicy::Replicated);
     for node in 1..=3 {
         world.cut_power(NodeId(node));

@@ -3,7 +3,7 @@
 use crate::faults::{recover, try_seeds};
 use crate::node::MS;
 use crate::random::Random;
-use crate::world::{Plant, World};
+use crate::world::{Mutant, World};
 use lockstep_raft::{AcknowledgePolicy, NodeId};
 
 /// A cluster that has served for a while, its leader, and the followers.
@@ -56,7 +56,7 @@ fn a_power_loss_with_torn_tails_on_any_nodes_needs_no_operator() {
 }
 
 /// Power losses with torn tails on all nodes, while a minority of disks has also lost acknowledged batches. Nodes come back in any order.
-fn run(seed: u64, _: Plant) -> u64 {
+fn run(seed: u64, _: Mutant) -> u64 {
     let mut choice = Random::new(seed ^ 0x7a11);
     let voters = *choice.pick(&[3, 3, 5]);
     let (mut world, _, _) = serving(voters, seed);

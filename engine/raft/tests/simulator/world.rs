@@ -11,7 +11,7 @@ use std::collections::BTreeMap;
 
 /// A fault planted in the node around the core, to check that the rules find it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Plant {
+pub enum Mutant {
     None,
     /// The node reports to the member that term and vote are stored before they are.
     VoteSpokenBeforeStored,
@@ -40,9 +40,9 @@ pub enum Event {
         up_to: u64,
     },
     HardStateWritten(HardState),
-    /// [`Disk::may_forget`] is stored.
+    /// [`Disk::has_unsynced_acks`] is stored.
     Noted {
-        may_forget: bool,
+        has_unsynced_acks: bool,
     },
     EndDropped {
         after: u64,
@@ -89,7 +89,7 @@ pub struct World {
     /// Broken links, one direction each.
     pub cut: Vec<(NodeId, NodeId)>,
     last_arrival: BTreeMap<(NodeId, NodeId), u64>,
-    pub plant: Plant,
+    pub mutant: Mutant,
     pub rules: Rules,
     /// Time between two batches of a leader's sequencer.
     pub batch_every: u64,
@@ -120,7 +120,7 @@ impl World {
             },
             cut: Vec::new(),
             last_arrival: BTreeMap::new(),
-            plant: Plant::None,
+            mutant: Mutant::None,
             rules: Rules::default(),
             batch_every: MS,
             next_value: 1,
@@ -217,7 +217,7 @@ impl World {
         let disk = &mut node.disk;
         let kept = random.range(disk.synced, disk.last() + 1);
         disk.log.truncate(kept as usize);
-        disk.may_have_forgotten |= disk.may_forget;
+        disk.has_data_loss |= disk.has_unsynced_acks;
         self.random = random;
     }
 
@@ -339,12 +339,12 @@ impl World {
             }
             Event::HardStateWritten(state) => {
                 node.disk.hard_state = state;
-                if self.plant != Plant::VoteSpokenBeforeStored {
+                if self.mutant != Mutant::VoteSpokenBeforeStored {
                     process.member.handle_hard_state_stored(state);
                 }
             }
-            Event::Noted { may_forget } => {
-                node.disk.may_forget = may_forget;
+            Event::Noted { has_unsynced_acks } => {
+                node.disk.has_unsynced_acks = has_unsynced_acks;
                 process.is_noting = false;
             }
             Event::EndDropped { after } => {
@@ -355,7 +355,7 @@ impl World {
                 node.disk.log.truncate(after as usize);
                 node.disk.synced = node.disk.synced.min(after);
                 process.is_dropping = false;
-                process.member.handle_dropped();
+                process.member.handle_truncated();
             }
             Event::SequencerStopped => self.stop_sequencer(id),
             Event::Input { term } => self.take_input(id, term),
@@ -496,25 +496,26 @@ impl World {
     }
 
     fn write(&mut self, id: NodeId) {
-        let plant = self.plant;
+        let mutant = self.mutant;
         if let Some(state) = self.process(id).member.poll_hard_state() {
             let done = self.write_time(id);
             self.at(done, id, Event::HardStateWritten(state));
-            if plant == Plant::VoteSpokenBeforeStored {
+            if mutant == Mutant::VoteSpokenBeforeStored {
                 self.process(id).member.handle_hard_state_stored(state);
             }
         }
-        let known = self.node(id).disk.may_forget || plant == Plant::MemoryCountsAtOnce;
+        let known = self.node(id).disk.has_unsynced_acks || mutant == Mutant::MemoryCountsAtOnce;
         if !self.process(id).is_noting {
             self.process(id).member.set_memory_counts(known);
         }
-        let may_forget = self.process(id).member.may_forget();
-        if may_forget != self.node(id).disk.may_forget && !self.process(id).is_noting {
+        let has_unsynced_acks = self.process(id).member.has_unsynced_acks();
+        if has_unsynced_acks != self.node(id).disk.has_unsynced_acks && !self.process(id).is_noting
+        {
             self.process(id).is_noting = true;
             let done = self.write_time(id);
-            self.at(done, id, Event::Noted { may_forget });
+            self.at(done, id, Event::Noted { has_unsynced_acks });
         }
-        if let Some(after) = self.process(id).member.poll_drop() {
+        if let Some(after) = self.process(id).member.poll_truncation() {
             self.process(id).is_dropping = true;
             let done = self.write_time(id);
             self.at(done, id, Event::EndDropped { after: after.0 });
@@ -524,7 +525,7 @@ impl World {
         let process = self.process(id);
         if last > synced && !process.is_writing && !process.is_dropping {
             process.is_writing = true;
-            if plant == Plant::DurableFromMemory {
+            if mutant == Mutant::DurableFromMemory {
                 process.member.handle_stored(last * 64);
             }
             let done = self.write_time(id);
@@ -574,16 +575,16 @@ impl World {
     }
 
     fn commit(&mut self, id: NodeId) {
-        let plant = self.plant;
+        let mutant = self.mutant;
         let node = self.nodes.iter_mut().find(|node| node.id == id).unwrap();
         let process = node.process.as_mut().unwrap();
         let mut committed = process.member.poll_commit().index.0;
         assert!(
-            committed >= process.committed || plant != Plant::None,
+            committed >= process.committed || mutant != Mutant::None,
             "the commit went back"
         );
-        committed = committed.max(planted_commit(plant, process));
-        node.disk.may_have_forgotten &= process.member.is_recovering();
+        committed = committed.max(mutant_commit(mutant, process));
+        node.disk.has_data_loss &= process.member.is_recovering();
         node.disk.has_truncated_tail &= process.member.is_recovering();
         node.disk.is_damaged &= process.member.is_recovering();
         if committed > process.committed {
@@ -611,7 +612,7 @@ impl World {
             .map(|node| node.id)
     }
 
-    pub fn member(&self, id: NodeId) -> &lockstep_raft::Member {
+    pub fn member(&self, id: NodeId) -> &lockstep_raft::RaftNode {
         &self
             .node(id)
             .process
@@ -647,7 +648,7 @@ impl World {
     pub fn with_member<T>(
         &mut self,
         id: NodeId,
-        call: impl FnOnce(&mut lockstep_raft::Member) -> T,
+        call: impl FnOnce(&mut lockstep_raft::RaftNode) -> T,
     ) -> T {
         let result = call(&mut self.process(id).member);
         self.pump(id);
@@ -669,11 +670,11 @@ impl World {
 }
 
 /// The commit index of a leader with a planted fault.
-fn planted_commit(plant: Plant, process: &Process) -> u64 {
+fn mutant_commit(mutant: Mutant, process: &Process) -> u64 {
     if !process.member.is_leader()
         || !matches!(
-            plant,
-            Plant::CommitWithoutMajority | Plant::CommitOfOlderTerm
+            mutant,
+            Mutant::CommitWithoutMajority | Mutant::CommitOfOlderTerm
         )
     {
         return 0;
@@ -682,8 +683,8 @@ fn planted_commit(plant: Plant, process: &Process) -> u64 {
     let mut stored: Vec<_> = status.peers.iter().map(|peer| peer.stored.0).collect();
     stored.push(status.stored.0);
     stored.sort_unstable();
-    match plant {
-        Plant::CommitWithoutMajority => stored[stored.len().saturating_sub(2)],
+    match mutant {
+        Mutant::CommitWithoutMajority => stored[stored.len().saturating_sub(2)],
         _ => stored[(stored.len() - 1) / 2],
     }
 }

@@ -17,7 +17,7 @@ fn entry(index: u64, term: u64) -> LogEntry {
 }
 
 /// Node 1 of `voters`, with batches 1 to 5 of term 1, all committed.
-fn member(voters: u64, policy: AcknowledgePolicy, may_have_forgotten: bool) -> Member {
+fn member(voters: u64, policy: AcknowledgePolicy, has_data_loss: bool) -> RaftNode {
     let ids: Vec<_> = (1..=voters).map(NodeId).collect();
     let log = LogState {
         terms: vec![(LogIndex(1), Term(1))],
@@ -29,7 +29,7 @@ fn member(voters: u64, policy: AcknowledgePolicy, may_have_forgotten: bool) -> M
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 5 * 64,
-        restriction: may_have_forgotten.then_some(Restriction::DataLoss),
+        restriction: has_data_loss.then_some(Restriction::DataLoss),
     };
     let config = Config {
         node: NodeId(1),
@@ -40,37 +40,37 @@ fn member(voters: u64, policy: AcknowledgePolicy, may_have_forgotten: bool) -> M
         term: Term(1),
         vote: None,
     };
-    let mut member = Member::new(config, state, &log, 99, 0);
-    member.set_memory_counts(member.may_forget());
+    let mut member = RaftNode::new(config, state, &log, 99, 0);
+    member.set_memory_counts(member.has_unsynced_acks());
     member
 }
 
 /// The member's messages after term and vote are stored.
-fn said(member: &mut Member) -> Vec<Outgoing> {
+fn sent_by(member: &mut RaftNode) -> Vec<Outgoing> {
     if let Some(state) = member.poll_hard_state() {
         member.handle_hard_state_stored(state);
     }
     std::iter::from_fn(|| member.poll_message()).collect()
 }
 
-fn tell(member: &mut Member, from: u64, term: u64, body: Body) -> Option<Batches> {
+fn deliver(member: &mut RaftNode, from: u64, term: u64, body: Body) -> Option<Batches> {
     let term = Term(term);
     let message = Message { term, body };
     member.handle_message(NodeId(from), &message, 0).unwrap()
 }
 
 /// Makes the member leader of term 2, with batch 6 as the first of that term.
-fn lead(member: &mut Member, voters: u64) {
+fn lead(member: &mut RaftNode, voters: u64) {
     let granted = VoteReply {
         granted: true,
         commit: LogIndex(0),
         commit_term: Term(0),
     };
     member.tick(100 * MS);
-    said(member);
-    (2..=voters).for_each(|from| _ = tell(member, from, 2, Body::PreVoteReply(granted)));
-    said(member);
-    (2..=voters).for_each(|from| _ = tell(member, from, 2, Body::VoteReply(granted)));
+    sent_by(member);
+    (2..=voters).for_each(|from| _ = deliver(member, from, 2, Body::PreVoteReply(granted)));
+    sent_by(member);
+    (2..=voters).for_each(|from| _ = deliver(member, from, 2, Body::VoteReply(granted)));
     assert_eq!(member.poll_leadership(), Some(Term(2)));
     member.handle_appended(entry(6, 2));
 }
@@ -80,15 +80,15 @@ fn confirm(buffered: u64, stored: u64, is_recovering: bool) -> Body {
         buffered: LogIndex(buffered),
         stored: LogIndex(stored),
         commit: LogIndex(5),
-        state: MemberState {
+        state: NodeState {
             is_recovering,
             memory_counts: true,
-            ..MemberState::default()
+            ..NodeState::default()
         },
     })
 }
 
-fn committed(member: &mut Member) -> u64 {
+fn committed(member: &mut RaftNode) -> u64 {
     member.poll_commit().index.0
 }
 
@@ -104,13 +104,13 @@ fn a_candidate_with_an_older_disk_does_not_lead() {
     for is_told in [false, true] {
         let mut candidate = member(3, AcknowledgePolicy::Durable, false);
         candidate.tick(100 * MS);
-        said(&mut candidate);
-        tell(&mut candidate, 2, 2, Body::PreVoteReply(granted));
-        said(&mut candidate);
+        sent_by(&mut candidate);
+        deliver(&mut candidate, 2, 2, Body::PreVoteReply(granted));
+        sent_by(&mut candidate);
         if is_told {
-            candidate.handle_older_disk();
+            candidate.handle_disk_rollback();
         }
-        tell(&mut candidate, 2, 2, Body::VoteReply(granted));
+        deliver(&mut candidate, 2, 2, Body::VoteReply(granted));
         assert_eq!(candidate.is_leader(), !is_told);
     }
 }
@@ -129,16 +129,16 @@ fn a_vote_waits_until_one_that_was_stored_in_advance_is_taken_back() {
         let term = Term(term);
         Some(HardState { term, vote })
     };
-    tell(&mut follower, 2, 2, Body::Heartbeat(heartbeat));
-    said(&mut follower);
-    tell(&mut follower, 2, 2, Body::Successor(NodeId(3)));
+    deliver(&mut follower, 2, 2, Body::Heartbeat(heartbeat));
+    sent_by(&mut follower);
+    deliver(&mut follower, 2, 2, Body::Successor(NodeId(3)));
     let early = follower.poll_hard_state();
     assert_eq!(early, state(3, Some(NodeId(3))));
     follower.handle_hard_state_stored(early.unwrap());
-    tell(&mut follower, 2, 2, Body::Heartbeat(heartbeat));
+    deliver(&mut follower, 2, 2, Body::Heartbeat(heartbeat));
     assert!(follower.poll_message().is_some(), "the leader gets answers");
     follower.tick(30 * MS);
-    tell(&mut follower, 2, 2, Body::Heartbeat(heartbeat));
+    deliver(&mut follower, 2, 2, Body::Heartbeat(heartbeat));
     follower.tick(55 * MS);
     while follower.poll_message().is_some() {}
     let back = follower.poll_hard_state();
@@ -152,7 +152,7 @@ fn a_vote_waits_until_one_that_was_stored_in_advance_is_taken_back() {
         commit_term: Term(1),
         handed_over: false,
     };
-    tell(&mut follower, 3, 2, Body::Vote(request));
+    deliver(&mut follower, 3, 2, Body::Vote(request));
     assert!(
         follower.poll_message().is_none(),
         "the disk may have no vote"
@@ -170,23 +170,23 @@ fn a_vote_waits_until_one_that_was_stored_in_advance_is_taken_back() {
 fn a_follower_on_disk_makes_a_majority_without_the_leader_s_disk() {
     let mut leader = member(3, AcknowledgePolicy::Durable, false);
     lead(&mut leader, 3);
-    tell(&mut leader, 2, 2, confirm(6, 5, false));
+    deliver(&mut leader, 2, 2, confirm(6, 5, false));
     assert_eq!(committed(&mut leader), 5, "one has it in memory");
-    tell(&mut leader, 2, 2, confirm(6, 6, false));
+    deliver(&mut leader, 2, 2, confirm(6, 6, false));
     assert_eq!(committed(&mut leader), 5, "one has it on disk");
-    tell(&mut leader, 3, 2, confirm(6, 6, false));
+    deliver(&mut leader, 3, 2, confirm(6, 6, false));
     assert_eq!(committed(&mut leader), 6);
 }
 
 #[test]
-fn who_may_have_forgotten_does_not_count() {
+fn a_node_with_data_loss_does_not_count() {
     for policy in [AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated] {
         let mut leader = member(3, policy, false);
         lead(&mut leader, 3);
         leader.handle_stored(6 * 64);
-        tell(&mut leader, 2, 2, confirm(6, 6, true));
+        deliver(&mut leader, 2, 2, confirm(6, 6, true));
         assert_eq!(committed(&mut leader), 5);
-        tell(&mut leader, 2, 2, confirm(6, 6, false));
+        deliver(&mut leader, 2, 2, confirm(6, 6, false));
         assert_eq!(committed(&mut leader), 6);
     }
 }
@@ -196,21 +196,21 @@ fn who_may_have_forgotten_does_not_count() {
 fn a_stricter_policy_counts_from_its_batch_on() {
     let mut leader = member(3, AcknowledgePolicy::Replicated, false);
     lead(&mut leader, 3);
-    tell(&mut leader, 2, 2, confirm(6, 5, false));
+    deliver(&mut leader, 2, 2, confirm(6, 5, false));
     assert_eq!(committed(&mut leader), 6);
     let stricter = MembershipChange::SetPolicy(AcknowledgePolicy::Durable);
     let next = leader.propose_change(stricter).unwrap();
     leader.handle_appended_membership(entry(7, 2), next);
     leader.handle_appended(entry(8, 2));
-    tell(&mut leader, 2, 2, confirm(8, 6, false));
+    deliver(&mut leader, 2, 2, confirm(8, 6, false));
     assert_eq!(committed(&mut leader), 6);
     leader.handle_stored(8 * 64);
     assert_eq!(committed(&mut leader), 6, "one disk of three");
-    tell(&mut leader, 2, 2, confirm(8, 7, false));
+    deliver(&mut leader, 2, 2, confirm(8, 7, false));
     assert_eq!(committed(&mut leader), 7);
-    tell(&mut leader, 2, 2, confirm(8, 8, false));
+    deliver(&mut leader, 2, 2, confirm(8, 8, false));
     assert_eq!(committed(&mut leader), 8);
-    assert!(!leader.may_forget());
+    assert!(!leader.has_unsynced_acks());
     assert_eq!(
         leader.propose_change(stricter),
         Err(ChangeRefused::HasPolicy)
@@ -225,7 +225,7 @@ fn a_looser_policy_counts_after_its_batch_and_when_disks_know_it() {
     lead(&mut leader, 3);
     let looser = MembershipChange::SetPolicy(AcknowledgePolicy::Replicated);
     leader.handle_stored(6 * 64);
-    tell(&mut leader, 2, 2, confirm(6, 6, false));
+    deliver(&mut leader, 2, 2, confirm(6, 6, false));
     assert_eq!(committed(&mut leader), 6);
     let next = leader.propose_change(looser).unwrap();
     leader.handle_appended_membership(entry(7, 2), next);
@@ -234,16 +234,16 @@ fn a_looser_policy_counts_after_its_batch_and_when_disks_know_it() {
         buffered: LogIndex(8),
         stored: LogIndex(6),
         commit: LogIndex(6),
-        state: MemberState::default(),
+        state: NodeState::default(),
     });
-    tell(&mut leader, 2, 2, confirm(8, 6, false));
-    tell(&mut leader, 3, 2, not_yet);
+    deliver(&mut leader, 2, 2, confirm(8, 6, false));
+    deliver(&mut leader, 3, 2, not_yet);
     assert_eq!(committed(&mut leader), 6, "the old promise");
     leader.handle_stored(7 * 64);
-    tell(&mut leader, 2, 2, confirm(8, 7, false));
+    deliver(&mut leader, 2, 2, confirm(8, 7, false));
     assert_eq!(committed(&mut leader), 7);
     assert_eq!(committed(&mut leader), 7, "two memories do not count yet");
-    assert!(leader.may_forget());
+    assert!(leader.has_unsynced_acks());
     leader.set_memory_counts(true);
     assert_eq!(committed(&mut leader), 8);
 }
@@ -252,7 +252,7 @@ fn a_looser_policy_counts_after_its_batch_and_when_disks_know_it() {
 /// that it cannot forget when only the first change was on its disk. The leader counted the old confirmation after the second change,
 /// the follower lost power, and an order was gone.
 #[test]
-fn what_was_said_from_memory_can_be_forgotten_until_it_is_stored() {
+fn acknowledgements_from_memory_are_unsynced_until_they_are_stored() {
     let mut follower = member(3, AcknowledgePolicy::Replicated, false);
     let append = |last, commit| {
         Body::Append(Append {
@@ -265,17 +265,20 @@ fn what_was_said_from_memory_can_be_forgotten_until_it_is_stored() {
     };
     let durable = *follower.membership();
     let durable = durable.with_policy(AcknowledgePolicy::Durable);
-    tell(&mut follower, 2, 2, append(6, 5)).unwrap();
+    deliver(&mut follower, 2, 2, append(6, 5)).unwrap();
     follower.handle_appended_membership(entry(6, 2), durable);
-    tell(&mut follower, 2, 2, append(7, 5)).unwrap();
+    deliver(&mut follower, 2, 2, append(7, 5)).unwrap();
     follower.handle_appended(entry(7, 2));
-    tell(&mut follower, 2, 2, append(8, 6)).unwrap();
+    deliver(&mut follower, 2, 2, append(8, 6)).unwrap();
     follower.handle_appended(entry(8, 2));
     assert_eq!(follower.membership(), &durable);
     follower.handle_stored(6 * 64);
-    assert!(follower.may_forget(), "batch 7 was confirmed from memory");
+    assert!(
+        follower.has_unsynced_acks(),
+        "batch 7 was confirmed from memory"
+    );
     follower.handle_stored(8 * 64);
-    assert!(!follower.may_forget());
+    assert!(!follower.has_unsynced_acks());
 }
 
 /// Story: the journals of a group lay in memory. It changed to `durable`, said so, and each node refused its next start.
@@ -288,26 +291,26 @@ fn a_group_with_a_volatile_disk_cannot_become_durable() {
             buffered: LogIndex(6),
             stored: LogIndex(6),
             commit: LogIndex(5),
-            state: MemberState {
+            state: NodeState {
                 is_volatile,
-                ..MemberState::default()
+                ..NodeState::default()
             },
         })
     };
-    tell(&mut leader, 2, 2, reply(true));
-    tell(&mut leader, 3, 2, reply(false));
+    deliver(&mut leader, 2, 2, reply(true));
+    deliver(&mut leader, 3, 2, reply(false));
     assert_eq!(committed(&mut leader), 6);
     let change = MembershipChange::SetPolicy(AcknowledgePolicy::Durable);
     let refused = Err(ChangeRefused::Volatile(NodeId(2)));
     assert_eq!(leader.propose_change(change), refused);
-    tell(&mut leader, 2, 2, reply(false));
+    deliver(&mut leader, 2, 2, reply(false));
     assert!(leader.propose_change(change).is_ok());
 }
 
 #[test]
-fn a_forgetful_node_votes_again_when_it_has_all_that_the_leader_had() {
+fn a_restricted_node_votes_again_when_it_has_caught_up() {
     let mut follower = member(3, AcknowledgePolicy::Replicated, true);
-    let votes = |member: &mut Member, term| {
+    let votes = |member: &mut RaftNode, term| {
         let request = VoteRequest {
             last_index: LogIndex(50),
             last_term: Term(term - 1),
@@ -316,8 +319,8 @@ fn a_forgetful_node_votes_again_when_it_has_all_that_the_leader_had() {
             handed_over: true,
         };
         // A preliminary vote, which leaves the term as it is. Until the node has caught up, it is a restricted one.
-        tell(member, 3, term, Body::PreVote(request));
-        let answers = said(member);
+        deliver(member, 3, term, Body::PreVote(request));
+        let answers = sent_by(member);
         answers
             .iter()
             .any(|out| matches!(out.message.body, Body::PreVoteReply(reply) if reply.granted))
@@ -330,8 +333,8 @@ fn a_forgetful_node_votes_again_when_it_has_all_that_the_leader_had() {
         })
     };
     // The leader sent this heartbeat before it heard of this start, so it proves nothing.
-    tell(&mut follower, 2, 2, heartbeat(0));
-    let answers = said(&mut follower);
+    deliver(&mut follower, 2, 2, heartbeat(0));
+    let answers = sent_by(&mut follower);
     let start = answers.iter().find_map(|out| match out.message.body {
         Body::HeartbeatReply(HeartbeatReply { start, state, .. }) => {
             assert!(state.is_recovering);
@@ -339,7 +342,7 @@ fn a_forgetful_node_votes_again_when_it_has_all_that_the_leader_had() {
         }
         _ => None,
     });
-    tell(&mut follower, 2, 2, heartbeat(start.unwrap()));
+    deliver(&mut follower, 2, 2, heartbeat(start.unwrap()));
     assert!(!votes(&mut follower, 3));
     let append = Append {
         previous: LogIndex(5),
@@ -348,7 +351,7 @@ fn a_forgetful_node_votes_again_when_it_has_all_that_the_leader_had() {
         batch_term: Term(2),
         commit: LogIndex(5),
     };
-    let taken = tell(&mut follower, 2, 2, Body::Append(append)).unwrap();
+    let taken = deliver(&mut follower, 2, 2, Body::Append(append)).unwrap();
     assert_eq!((taken.first, taken.last), (LogIndex(6), LogIndex(7)));
     follower.handle_appended(entry(6, 2));
     follower.handle_appended(entry(7, 2));
@@ -372,24 +375,24 @@ fn what_is_being_dropped_is_neither_confirmed_nor_committed() {
             commit: LogIndex(commit),
         })
     };
-    let buffered = |member: &mut Member| {
-        let replies = said(member).into_iter();
+    let buffered = |member: &mut RaftNode| {
+        let replies = sent_by(member).into_iter();
         let mut replies = replies.filter_map(|out| match out.message.body {
             Body::AppendReply(reply) => Some(reply.buffered.0),
             _ => None,
         });
         replies.next_back()
     };
-    tell(&mut follower, 2, 2, append(5, 1, 7, 2, 5)).unwrap();
+    deliver(&mut follower, 2, 2, append(5, 1, 7, 2, 5)).unwrap();
     follower.handle_appended(entry(6, 2));
     follower.handle_appended(entry(7, 2));
     assert_eq!(buffered(&mut follower), Some(7));
-    assert_eq!(tell(&mut follower, 3, 3, append(5, 1, 6, 3, 5)), None);
-    assert_eq!(follower.poll_drop(), Some(LogIndex(5)));
-    said(&mut follower);
+    assert_eq!(deliver(&mut follower, 3, 3, append(5, 1, 6, 3, 5)), None);
+    assert_eq!(follower.poll_truncation(), Some(LogIndex(5)));
+    sent_by(&mut follower);
 
     // The end is still in the log when the other leader asks for it and names it as committed.
-    assert_eq!(tell(&mut follower, 2, 4, append(7, 2, 7, 2, 7)), None);
+    assert_eq!(deliver(&mut follower, 2, 4, append(7, 2, 7, 2, 7)), None);
     assert!(buffered(&mut follower).is_none_or(|index| index == 5));
     let request = VoteRequest {
         last_index: LogIndex(7),
@@ -398,13 +401,13 @@ fn what_is_being_dropped_is_neither_confirmed_nor_committed() {
         commit_term: Term(2),
         handed_over: false,
     };
-    tell(&mut follower, 2, 5, Body::PreVote(request));
+    deliver(&mut follower, 2, 5, Body::PreVote(request));
     assert_eq!(committed(&mut follower), 5);
-    follower.handle_dropped();
+    follower.handle_truncated();
     assert_eq!(follower.last_index(), LogIndex(5));
 
     // It gets the same batches again.
-    tell(&mut follower, 2, 5, append(5, 1, 7, 2, 7)).unwrap();
+    deliver(&mut follower, 2, 5, append(5, 1, 7, 2, 7)).unwrap();
     follower.handle_appended(entry(6, 2));
     follower.handle_appended(entry(7, 2));
     assert_eq!(buffered(&mut follower), Some(7));
@@ -433,23 +436,23 @@ fn a_refusal_of_an_earlier_term_tells_who_still_votes() {
             commit: LogIndex(commit),
         })
     };
-    tell(&mut last, 2, 2, append(5, 1, 5)).unwrap();
+    deliver(&mut last, 2, 2, append(5, 1, 5)).unwrap();
     last.handle_appended_membership(entry(6, 2), joint);
-    tell(&mut last, 2, 2, append(6, 2, 6)).unwrap();
+    deliver(&mut last, 2, 2, append(6, 2, 6)).unwrap();
     last.handle_appended_membership(entry(7, 2), joint.completed());
     assert!(last.membership().is_joint());
     // Meanwhile it has seen a later term.
-    tell(&mut last, 2, 4, Body::TakeOver);
-    said(&mut last);
+    deliver(&mut last, 2, 4, Body::TakeOver);
+    sent_by(&mut last);
     let refusal = VoteReply {
         granted: false,
         commit: LogIndex(7),
         commit_term: Term(2),
     };
-    tell(&mut last, 2, 2, Body::PreVoteReply(refusal));
+    deliver(&mut last, 2, 2, Body::PreVoteReply(refusal));
     assert_eq!(committed(&mut last), 7);
     last.tick(200 * MS);
-    said(&mut last);
+    sent_by(&mut last);
     assert!(
         last.poll_leadership().is_some(),
         "its own vote is enough now"
@@ -463,26 +466,26 @@ fn members_change_one_at_a_time() {
     let add = |node| MembershipChange::AddLearner(NodeId(node));
     // The leader does not know yet whether an earlier leader left an unfinished change.
     assert_eq!(leader.propose_change(add(4)), Err(ChangeRefused::UnderWay));
-    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(6, 6, false)));
+    (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, confirm(6, 6, false)));
     let next = leader.propose_change(add(4)).unwrap();
     leader.handle_appended_membership(entry(7, 2), next);
     assert_eq!(leader.propose_change(add(5)), Err(ChangeRefused::UnderWay));
     assert!(!leader.membership().is_member(NodeId(4)));
-    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(7, 7, false)));
+    (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, confirm(7, 7, false)));
     assert!(leader.membership().is_member(NodeId(4)));
     assert!(leader.propose_change(add(5)).is_ok());
 }
 
 /// A leader of three voters that has committed batch 7, which removes the voter `node`.
-fn leader_in_joint_membership(node: u64) -> Member {
+fn leader_in_joint_membership(node: u64) -> RaftNode {
     let mut leader = member(3, AcknowledgePolicy::Durable, false);
     lead(&mut leader, 3);
-    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(6, 6, false)));
+    (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, confirm(6, 6, false)));
     let remove = MembershipChange::RemoveVoter(NodeId(node));
     let joint = leader.propose_change(remove).unwrap();
     leader.handle_appended_membership(entry(7, 2), joint);
     leader.handle_stored(7 * 64);
-    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(7, 7, false)));
+    (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, confirm(7, 7, false)));
     assert_eq!(committed(&mut leader), 7);
     leader
 }
@@ -512,10 +515,10 @@ fn a_leaving_leader_sends_the_commit_index_before_it_calls_its_successor() {
     let mut leader = leader_in_joint_membership(1);
     let last = leader.poll_membership(LogIndex(7)).unwrap();
     leader.handle_appended_membership(entry(8, 2), last);
-    said(&mut leader);
-    (2..=3).for_each(|from| _ = tell(&mut leader, from, 2, confirm(8, 8, false)));
+    sent_by(&mut leader);
+    (2..=3).for_each(|from| _ = deliver(&mut leader, from, 2, confirm(8, 8, false)));
     assert!(!leader.is_leader());
-    let sent = said(&mut leader);
+    let sent = sent_by(&mut leader);
     let call = sent
         .iter()
         .position(|out| out.message.body == Body::TakeOver);
@@ -557,7 +560,7 @@ fn contradictions_are_refused() {
     assert_eq!(refused(3, 2, append(5, 1, 5, 1)), second);
     assert_eq!(refused(1, 2, append(5, 1, 5, 1)), Refused::FromItself);
     let leap = refused(2, 1 << 40, append(5, 1, 5, 1));
-    assert!(matches!(leap, Refused::TermLeap { .. }));
+    assert!(matches!(leap, Refused::TermJump { .. }));
     assert_eq!(
         (follower.term(), follower.last_index()),
         (Term(2), LogIndex(5))
@@ -612,7 +615,7 @@ fn a_node_takes_any_membership_after_any_other() {
                 batch_term: Term(2),
                 commit: LogIndex(index),
             };
-            tell(&mut follower, 2, 2, Body::Append(append)).unwrap();
+            deliver(&mut follower, 2, 2, Body::Append(append)).unwrap();
             follower.handle_appended_membership(entry(index, 2), next);
         }
         assert_eq!((committed(&mut follower), follower.membership()), (7, to));
@@ -644,7 +647,7 @@ fn only_a_committed_and_synced_batch_is_reported_as_acknowledged() {
             commit: LogIndex(commit),
         })
     };
-    tell(&mut follower, 2, 2, append(5, 1, 8, 7)).unwrap();
+    deliver(&mut follower, 2, 2, append(5, 1, 8, 7)).unwrap();
     (6..=8).for_each(|index| follower.handle_appended(entry(index, 2)));
     assert_eq!(follower.acknowledged(), Some((Term(1), LogIndex(5))));
     follower.handle_stored(8 * 64);
@@ -653,6 +656,6 @@ fn only_a_committed_and_synced_batch_is_reported_as_acknowledged() {
     assert!(follower.is_behind((Term(2), LogIndex(9))));
     // A rolled-back log may be longer, with batches of an earlier term.
     assert!(follower.is_behind((Term(3), LogIndex(7))));
-    follower.handle_older_disk();
+    follower.handle_disk_rollback();
     assert_eq!(follower.acknowledged(), None);
 }

@@ -1,23 +1,23 @@
 //! One member of a group. Its node reports events to it, and asks it what to do.
 //!
-//! `elections.rs` has timers and votes, `following.rs` a follower's log, `leading.rs` what a leader sends and counts,
+//! `elections.rs` has timers and votes, `follower.rs` a follower's log, `leader.rs` what a leader sends and counts,
 //! `round.rs` which members keep up with it, `change.rs` the group's membership, `restriction.rs` elections after a
 //! possible loss of acknowledged batches.
 
 mod change;
 mod elections;
-mod following;
-mod leading;
+mod follower;
+mod leader;
 mod restriction;
 mod round;
 
 use crate::log::Log;
-use crate::message::{MemberState, Message, Outgoing};
+use crate::message::{Message, NodeState, Outgoing};
 use crate::store::Store;
 use crate::{Health, LogEnd, LogEntry, LogIndex, Membership, NodeId, Term};
-use following::{Recovery, Taking};
-use leading::Peer;
-pub use leading::TransferRefused;
+use follower::{Recovery, Taking};
+use leader::Peer;
+pub use leader::TransferRefused;
 use raft::{Raft, StateRole};
 use restriction::Ballot;
 pub use restriction::Restriction;
@@ -82,7 +82,7 @@ pub struct TailBatch {
 }
 
 /// The batches of a message that the node must write at the end of its log. After each one, call
-/// [`Member::handle_appended`]; make no other call before the last one. The leader sends missing batches again, but if
+/// [`RaftNode::handle_appended`]; make no other call before the last one. The leader sends missing batches again, but if
 /// the log buffer is full, it is better to stop reading from the leader's connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Batches {
@@ -97,7 +97,7 @@ pub enum Refused {
     #[error("it names this node as its sender")]
     FromItself,
     #[error("its term {found} is impossibly far above ours ({ours})")]
-    TermLeap { ours: Term, found: Term },
+    TermJump { ours: Term, found: Term },
     #[error("node {other} leads term {term} already")]
     SecondLeader { term: Term, other: NodeId },
     #[error(
@@ -129,7 +129,7 @@ const SILENT_HEARTBEATS: usize = 3;
 const OUTBOX_MAX: usize = 1024;
 
 /// One member of a group.
-pub struct Member {
+pub struct RaftNode {
     config: Config,
     raft: Raft<Store>,
     /// Role and term at the last call.
@@ -137,7 +137,7 @@ pub struct Member {
     membership: Membership,
     /// Index of the batch that brought this membership; 0 if it is known from the start.
     membership_at: u64,
-    /// See [`Member::set_memory_counts`].
+    /// See [`RaftNode::set_memory_counts`].
     memory_counts: bool,
     /// The last batch that others may have counted because this node's log buffer had it.
     claimed: u64,
@@ -147,7 +147,7 @@ pub struct Member {
     start: u64,
     now_ns: u64,
     ticked_ns: u64,
-    hard_state_asked: HardState,
+    hard_state_requested: HardState,
     hard_state_stored: HardState,
     expected: Option<Expected>,
     outbox: VecDeque<Outgoing>,
@@ -164,8 +164,8 @@ pub struct Member {
     matched: u64,
     leader_commit: u64,
     taking: Option<Taking>,
-    dropping: Option<u64>,
-    drop_asked: bool,
+    truncating: Option<u64>,
+    truncation_requested: bool,
     reply_due: bool,
     reply_stale: bool,
     recovery: Option<Recovery>,
@@ -179,10 +179,10 @@ pub struct Member {
     /// When an unfit leader may try again to hand over leadership.
     next_attempt_ns: u64,
     /// Term and [`Self::membership_at`] for which the second batch of a change of voters was requested.
-    completion_asked: (u64, u64),
+    completion_requested: (u64, u64),
 }
 
-impl Member {
+impl RaftNode {
     /// `seed` must be different at every start of every node. `now_ns` comes from a monotonic clock, as everywhere
     /// here.
     pub fn new(
@@ -207,7 +207,7 @@ impl Member {
             start,
             now_ns,
             ticked_ns: now_ns,
-            hard_state_asked: hard_state,
+            hard_state_requested: hard_state,
             hard_state_stored: hard_state,
             expected: None,
             outbox: VecDeque::with_capacity(OUTBOX_MAX),
@@ -220,8 +220,8 @@ impl Member {
             matched: log.committed.index.0,
             leader_commit: 0,
             taking: None,
-            dropping: None,
-            drop_asked: false,
+            truncating: None,
+            truncation_requested: false,
             reply_due: false,
             reply_stale: false,
             recovery: log.restriction.map(Recovery::new),
@@ -230,7 +230,7 @@ impl Member {
             awaits_commit: false,
             successor: None,
             next_attempt_ns: 0,
-            completion_asked: (0, 0),
+            completion_requested: (0, 0),
         };
         for batch in &log.tail {
             if let Some(membership) = batch.membership {
@@ -275,8 +275,8 @@ impl Member {
     pub fn handle_sequencer_stopped(&mut self) {
         if std::mem::take(&mut self.sequencer_runs) {
             // It may not have written the second batch of a change.
-            self.completion_asked = (0, 0);
-            self.ask_again();
+            self.completion_requested = (0, 0);
+            self.request_retransmission();
             self.call_transferee();
             self.settle();
         }
@@ -284,7 +284,10 @@ impl Member {
 
     /// Reports a batch in this node's log buffer. The sequencer sealed it, or the node took it from the leader.
     pub fn handle_appended(&mut self, entry: LogEntry) {
-        assert!(self.dropping.is_none(), "a batch while the end is dropped");
+        assert!(
+            self.truncating.is_none(),
+            "a batch while the end is dropped"
+        );
         self.log_mut().push(entry);
         self.log_changed();
         if self.raft.state == StateRole::Leader {
@@ -328,7 +331,7 @@ impl Member {
             self.committed = self.log_mut().commit(committed);
             if std::mem::take(&mut self.awaits_commit) && self.is_leader() {
                 // Clients are let in when the others have applied this batch too.
-                self.tell_commit();
+                self.send_commit();
             }
             self.settle();
         }
@@ -339,14 +342,14 @@ impl Member {
     /// no message is sent and no other state is returned, so writes cannot overtake each other.
     pub fn poll_hard_state(&mut self) -> Option<HardState> {
         let current = self.hard_state();
-        let is_being_written = self.hard_state_asked != self.hard_state_stored;
+        let is_being_written = self.hard_state_requested != self.hard_state_stored;
         let expected = self.expected.map(|expected| expected.state);
         let next = expected.filter(|state| state.term > current.term);
         let next = next.unwrap_or(current);
         if is_being_written || next == self.hard_state_stored {
             return None;
         }
-        self.hard_state_asked = next;
+        self.hard_state_requested = next;
         Some(next)
     }
 
@@ -356,7 +359,7 @@ impl Member {
     fn is_hard_state_safe(&self) -> bool {
         let current = self.hard_state();
         // While the disk writes, it may have either state.
-        let states = [self.hard_state_stored, self.hard_state_asked];
+        let states = [self.hard_state_stored, self.hard_state_requested];
         let is_safe = |state: &HardState| current == *state || current.term < state.term;
         states.iter().all(is_safe)
     }
@@ -378,12 +381,12 @@ impl Member {
     }
 
     /// Returns an index after which all batches must be removed, as the journal's format demands. Then call
-    /// [`Self::handle_dropped`].
-    pub fn poll_drop(&mut self) -> Option<LogIndex> {
-        if std::mem::replace(&mut self.drop_asked, true) {
+    /// [`Self::handle_truncated`].
+    pub fn poll_truncation(&mut self) -> Option<LogIndex> {
+        if std::mem::replace(&mut self.truncation_requested, true) {
             return None;
         }
-        self.dropping.map(LogIndex)
+        self.truncating.map(LogIndex)
     }
 
     /// Returns the next message to a peer.
@@ -404,7 +407,7 @@ impl Member {
         if health != self.health {
             self.health = health;
             self.reply_stale = true;
-            self.leave_if_unfit();
+            self.transfer_if_unhealthy();
             self.settle();
         }
     }
@@ -426,15 +429,16 @@ impl Member {
 
     /// Whether others may rely on batches that only this node's log buffer has. The node must remember this on stable storage,
     /// because a power cut takes such batches. What it said once may be counted later, so this stays true until all of it is stored.
-    pub fn may_forget(&self) -> bool {
+    pub fn has_unsynced_acks(&self) -> bool {
         self.membership.policy == AcknowledgePolicy::Replicated
             || self.log().stored() < self.claimed
     }
 
-    /// Reports what stable storage says about [`Self::may_forget`]; not while that is being written. The log buffer of this node
+    /// Reports what stable storage says about [`Self::has_unsynced_acks`]; not while that is being written. The log buffer of this node
     /// counts under [`AcknowledgePolicy::Replicated`] only if it is true.
-    pub fn set_memory_counts(&mut self, may_forget: bool) {
-        let memory_counts = may_forget && self.membership.policy == AcknowledgePolicy::Replicated;
+    pub fn set_memory_counts(&mut self, has_unsynced_acks: bool) {
+        let memory_counts =
+            has_unsynced_acks && self.membership.policy == AcknowledgePolicy::Replicated;
         if !memory_counts {
             self.end_claims();
         } else if !self.memory_counts {
@@ -486,7 +490,7 @@ impl Member {
     }
 
     /// Another member has seen a later state of this node than its disk has. So it may have confirmed more than it knows.
-    pub fn handle_older_disk(&mut self) {
+    pub fn handle_disk_rollback(&mut self) {
         self.recovery = Some(Recovery::new(Restriction::DataLoss));
         self.reply_stale = true;
         self.step_down();
@@ -560,8 +564,8 @@ impl Member {
         }
     }
 
-    fn state(&self) -> MemberState {
-        MemberState {
+    fn state(&self) -> NodeState {
+        NodeState {
             health: self.health,
             is_recovering: self.recovery.is_some(),
             memory_counts: self.memory_counts,
@@ -595,14 +599,14 @@ impl Member {
 
     /// Call it after every input that may change role, term or membership.
     fn settle(&mut self) {
-        self.notice_role();
+        self.handle_role_change();
         self.apply_memberships();
         self.translate_messages();
         self.draw_timeout();
     }
 }
 
-impl std::fmt::Debug for Member {
+impl std::fmt::Debug for RaftNode {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Member")
             .field("node", &self.config.node)

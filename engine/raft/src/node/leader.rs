@@ -2,9 +2,9 @@
 
 use super::elections::raft_message;
 use super::round::Rounds;
-use super::{AcknowledgePolicy, Member, Refused};
+use super::{AcknowledgePolicy, RaftNode, Refused};
 use crate::message::{
-    APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatReply, MemberState, Mismatch,
+    APPEND_BATCHES_MAX, Append, AppendReply, Body, HeartbeatReply, Mismatch, NodeState,
 };
 use crate::status::{PeerStatus, Role, Status};
 use crate::{LogIndex, NodeId, NodeSet, Term};
@@ -20,7 +20,7 @@ const UNCONFIRMED_BATCHES_MAX: u64 = 4096;
 const ATTEMPT_PAUSE: u64 = 20;
 /// In heartbeats: how long a leader waits at most until the voters have stored their votes for its successor. It works on
 /// meanwhile.
-const HANDOVER_NOTICE: u64 = 2;
+const HANDOVER_LEAD_HEARTBEATS: u64 = 2;
 /// In election timeouts: a member that needs longer to get all that the log has at a moment cannot take over yet. While the members
 /// change, clients may have to wait that long.
 const ROUND_TIMEOUTS: u64 = 5;
@@ -47,9 +47,9 @@ pub(super) struct Peer {
     buffered: u64,
     stored: u64,
     heard_ns: Option<u64>,
-    state: MemberState,
+    state: NodeState,
     start: u64,
-    commit_told: u64,
+    commit_sent: u64,
     must_be_filled: bool,
     rounds: Rounds,
     /// It has said, on the present connection, that it lacks a batch.
@@ -65,9 +65,9 @@ impl Peer {
             buffered: 0,
             stored: 0,
             heard_ns: None,
-            state: MemberState::default(),
+            state: NodeState::default(),
             start: 0,
-            commit_told: 0,
+            commit_sent: 0,
             must_be_filled: false,
             rounds: Rounds::default(),
             has_refused: false,
@@ -89,7 +89,7 @@ impl Peer {
     }
 }
 
-impl Member {
+impl RaftNode {
     /// Updates the list of other members.
     pub(super) fn list_peers(&mut self) {
         let (membership, this) = (self.membership, self.config.node);
@@ -185,7 +185,7 @@ impl Member {
         if reply.buffered.0 > last {
             if self.membership.voters.as_slice() == [self.config.node] {
                 // It elected itself, without asking a member that knows more. What is missing here was committed, and the other member has it.
-                self.handle_older_disk();
+                self.handle_disk_rollback();
             }
             let (index, last) = (reply.buffered, LogIndex(last));
             return Err(Refused::BeyondLog { index, last });
@@ -249,33 +249,33 @@ impl Member {
         let restarted = peer.start != reply.start && peer.start != 0;
         peer.start = reply.start;
         if restarted {
-            self.forget_what_is_sent(node);
+            self.reset_in_flight(node);
         }
         let mut answer = raft_message(node, self.raft.term, MessageType::MsgHeartbeatResponse);
         answer.commit = reply.commit.0;
         self.step(answer);
-        self.ask_for_the_end(at);
+        self.probe_log_end(at);
         self.send_due = true;
     }
 
     /// Asks whether the peer has the last batch that was sent. Messages can be lost even if the connection stays.
-    fn ask_for_the_end(&mut self, at: usize) {
+    fn probe_log_end(&mut self, at: usize) {
         let peer = &self.peers[at];
         let Some(progress) = self.raft.prs().get(peer.node.0) else {
             return;
         };
         let sent = progress.next_idx - 1;
         if progress.state == ProgressState::Replicate && peer.buffered < sent {
-            self.send_question(at, sent);
+            self.send_probe(at, sent);
         }
     }
 
     /// Reports a new connection to `peer`. Messages on the old one may be lost.
     pub fn handle_messages_lost(&mut self, peer: NodeId) {
-        self.forget_what_is_sent(peer);
+        self.reset_in_flight(peer);
     }
 
-    pub(super) fn forget_what_is_sent(&mut self, peer: NodeId) {
+    pub(super) fn reset_in_flight(&mut self, peer: NodeId) {
         if !self.is_leader() {
             return;
         }
@@ -322,11 +322,11 @@ impl Member {
                 progress.become_probe();
                 progress.pause();
                 self.peers[at].must_be_filled = true;
-                return self.send_question(at, first_to_send - 1);
+                return self.send_probe(at, first_to_send - 1);
             }
             if progress.state == ProgressState::Probe {
                 progress.pause();
-                return self.send_question(at, next - 1);
+                return self.send_probe(at, next - 1);
             }
             if next > last || next > self.peers[at].buffered + UNCONFIRMED_BATCHES_MAX {
                 return;
@@ -340,7 +340,7 @@ impl Member {
     }
 
     /// Asks whether the peer has batch `previous`.
-    fn send_question(&mut self, at: usize, previous: u64) {
+    fn send_probe(&mut self, at: usize, previous: u64) {
         self.send_append(at, previous, previous);
     }
 
@@ -354,16 +354,16 @@ impl Member {
             batch_term: term(last),
             commit: LogIndex(commit),
         };
-        self.peers[at].commit_told = commit;
-        self.say(self.peers[at].node, Body::Append(append));
+        self.peers[at].commit_sent = commit;
+        self.send_body(self.peers[at].node, Body::Append(append));
     }
 
     /// Tells followers the commit index, if no message with batches has done so.
-    pub(super) fn tell_commit(&mut self) {
+    pub(super) fn send_commit(&mut self) {
         let commit = self.raft.raft_log.committed;
         for at in 0..self.peers.len() {
             let peer = &self.peers[at];
-            if peer.commit_told >= commit || peer.buffered <= peer.commit_told {
+            if peer.commit_sent >= commit || peer.buffered <= peer.commit_sent {
                 continue;
             }
             let progress = self.raft.prs().get(peer.node.0);
@@ -371,7 +371,7 @@ impl Member {
                 .filter(|p| p.state == ProgressState::Replicate)
                 .map(|p| p.next_idx - 1)
             {
-                self.send_question(at, sent);
+                self.send_probe(at, sent);
             }
         }
     }
@@ -392,11 +392,11 @@ impl Member {
         if !is_under_way {
             for at in 0..self.peers.len() {
                 self.peers[at].is_ready = false;
-                self.say(self.peers[at].node, Body::Successor(node));
+                self.send_body(self.peers[at].node, Body::Successor(node));
             }
             self.expect_vote(self.raft.term + 1, node);
-            let notice_ns = HANDOVER_NOTICE * self.config.heartbeat_ns;
-            self.successor = Some((node, self.now_ns + notice_ns));
+            let lead_ns = HANDOVER_LEAD_HEARTBEATS * self.config.heartbeat_ns;
+            self.successor = Some((node, self.now_ns + lead_ns));
         }
         Ok(())
     }
@@ -473,29 +473,29 @@ impl Member {
     }
 
     fn may_succeed(&self, peer: &Peer) -> bool {
-        self.membership.voters.contains(peer.node) && self.answers(peer)
+        self.membership.voters.contains(peer.node) && self.is_responsive(peer)
     }
 
     /// Whether a peer counts and was heard lately.
-    fn answers(&self, peer: &Peer) -> bool {
+    fn is_responsive(&self, peer: &Peer) -> bool {
         let silence_max = self.config.election_timeout_ns;
         let is_recent = |at| self.now_ns.saturating_sub(at) <= silence_max;
         peer.counts() && peer.heard_ns.is_some_and(is_recent)
     }
 
     /// The voter with the longest log. Fit voters come first.
-    fn successor(&self, only_fit: bool) -> Option<usize> {
+    fn successor(&self, only_healthy: bool) -> Option<usize> {
         let candidates = self.peers.iter().enumerate();
         candidates
             .filter(|(_, peer)| self.may_succeed(peer))
-            .filter(|(_, peer)| !only_fit || peer.state.health.is_fit())
-            .max_by_key(|(_, peer)| (peer.state.health.is_fit(), peer.buffered, peer.stored))
+            .filter(|(_, peer)| !only_healthy || peer.state.health.is_healthy())
+            .max_by_key(|(_, peer)| (peer.state.health.is_healthy(), peer.buffered, peer.stored))
             .map(|(at, _)| at)
     }
 
-    pub(super) fn leave_if_unfit(&mut self) {
+    pub(super) fn transfer_if_unhealthy(&mut self) {
         let wants = self.is_leader()
-            && !self.health.is_fit()
+            && !self.health.is_healthy()
             && !self.is_leaving()
             && self.now_ns >= self.next_attempt_ns;
         if wants && let Some(at) = self.successor(true) {
@@ -545,7 +545,7 @@ impl Member {
 
     /// Reports that this node can send batches before the oldest one that it knew, because an archive has them. `terms`: as in
     /// [`LogState::terms`](crate::LogState::terms).
-    pub fn handle_history(&mut self, terms: &[(LogIndex, Term)]) {
+    pub fn handle_archived_terms(&mut self, terms: &[(LogIndex, Term)]) {
         self.log_mut().learn(terms);
         // What was impossible may work now.
         for peer in &mut self.peers {
@@ -555,7 +555,7 @@ impl Member {
     }
 
     /// Whether a follower needs batches that this leader cannot send.
-    pub fn lacks_history(&self) -> bool {
+    pub fn needs_archived_terms(&self) -> bool {
         self.is_leader() && self.peers.iter().any(|peer| peer.must_be_filled)
     }
 
@@ -569,7 +569,7 @@ impl Member {
 
     /// Whether a majority of `voters` answers and counts.
     pub(super) fn is_majority_up(&self, voters: &NodeSet) -> bool {
-        let is_up = |peer: &&Peer| voters.contains(peer.node) && self.answers(peer);
+        let is_up = |peer: &&Peer| voters.contains(peer.node) && self.is_responsive(peer);
         let others = self.peers.iter().filter(is_up).count();
         others + usize::from(voters.contains(self.config.node)) > voters.len() / 2
     }
@@ -578,20 +578,20 @@ impl Member {
     pub(super) fn silent_of(&self, voters: NodeSet) -> NodeSet {
         let mut silent = voters;
         silent.remove(self.config.node);
-        let answering = self.peers.iter().filter(|peer| self.answers(peer));
-        answering.for_each(|peer| silent.remove(peer.node));
+        let responsive = self.peers.iter().filter(|peer| self.is_responsive(peer));
+        responsive.for_each(|peer| silent.remove(peer.node));
         silent
     }
 
     /// Whether another member answers and has the whole log. Only the leader knows.
-    pub fn has_filled(&self, node: NodeId) -> bool {
+    pub fn is_caught_up(&self, node: NodeId) -> bool {
         let mut peers = self.peers.iter();
-        let answers = peers.any(|peer| peer.node == node && self.answers(peer));
-        self.is_leader() && answers && self.peer_is_filled(node)
+        let is_responsive = peers.any(|peer| peer.node == node && self.is_responsive(peer));
+        self.is_leader() && is_responsive && self.peer_is_caught_up(node)
     }
 
     /// Whether a node has the whole log, except for what is on its way, and its state machine too (S15, S16).
-    pub(super) fn peer_is_filled(&self, node: NodeId) -> bool {
+    pub(super) fn peer_is_caught_up(&self, node: NodeId) -> bool {
         let peer = self.peers.iter().find(|peer| peer.node == node);
         let round_ns = ROUND_TIMEOUTS * self.config.election_timeout_ns;
         peer.is_some_and(|peer| {

@@ -1,6 +1,6 @@
 //! Timers, votes and changes of role.
 
-use super::{Batches, Config, HardState, LogState, Member, Refused};
+use super::{Batches, Config, HardState, LogState, RaftNode, Refused};
 use crate::log::Log;
 use crate::message::{Body, Heartbeat, HeartbeatReply, Message, VoteReply, VoteRequest};
 use crate::store::Store;
@@ -15,7 +15,7 @@ const TICK_NS: u64 = 1_000_000;
 /// The most append messages in flight to one peer. Further batches wait and are then sent together.
 const APPENDS_IN_FLIGHT_MAX: usize = 256;
 /// Elections cannot raise a term by more than this.
-const TERM_LEAP_MAX: u64 = 1 << 32;
+const TERM_JUMP_MAX: u64 = 1 << 32;
 /// How many elections an unfit node leaves to others before it tries itself.
 const PASSED_OVER_MAX: u32 = 4;
 /// When the leader is lost: the number of quick attempts to be elected, and the ticks between them. Others may notice the loss
@@ -71,7 +71,7 @@ pub(super) fn new_raft(config: &Config, hard_state: HardState, log: &LogState) -
     raft
 }
 
-impl Member {
+impl RaftNode {
     /// Reports the time. Call it at least every few milliseconds, after handling all messages that have arrived.
     pub fn tick(&mut self, now_ns: u64) {
         self.now_ns = now_ns;
@@ -89,9 +89,9 @@ impl Member {
         self.reply_due |= std::mem::take(&mut self.reply_stale);
         self.expected.take_if(|expected| now_ns > expected.until_ns);
         if self.is_leader() {
-            self.leave_if_unfit();
+            self.transfer_if_unhealthy();
             self.begin_handover();
-            self.tell_commit();
+            self.send_commit();
         }
     }
 
@@ -118,7 +118,7 @@ impl Member {
         if !self.may_lead() {
             return false;
         }
-        if self.health.is_fit() || self.passed_over >= PASSED_OVER_MAX {
+        if self.health.is_healthy() || self.passed_over >= PASSED_OVER_MAX {
             return true;
         }
         self.passed_over += 1;
@@ -131,7 +131,7 @@ impl Member {
             && !self.health.lacks_cluster_time
             && !self.is_stopping
             && !self.sequencer_runs
-            && self.dropping.is_none()
+            && self.truncating.is_none()
     }
 
     /// Whether this node's log and votes count for others.
@@ -143,7 +143,7 @@ impl Member {
     /// does not. If `peer` led, the others now try to be elected, one after another. Call it after handling the
     /// messages that came over this connection.
     pub fn handle_link_lost(&mut self, peer: NodeId) {
-        self.forget_what_is_sent(peer);
+        self.reset_in_flight(peer);
         if self.raft.leader_id != peer.0 || self.is_leader() {
             return;
         }
@@ -173,9 +173,9 @@ impl Member {
         if from == self.config.node || from.0 == 0 {
             return Err(Refused::FromItself);
         }
-        if message.term.0 > ours.0 + TERM_LEAP_MAX {
+        if message.term.0 > ours.0 + TERM_JUMP_MAX {
             let found = message.term;
-            return Err(Refused::TermLeap { ours, found });
+            return Err(Refused::TermJump { ours, found });
         }
         let result = self.follow(from, message);
         self.settle();
@@ -303,7 +303,7 @@ impl Member {
             .is_some_and(|expected| expected.state == stored);
         match stored.vote.filter(|_| is_stored && leader.0 != 0) {
             Some(_) if self.is_leader() => self.note_ready(leader),
-            Some(node) => self.say(leader, Body::Successor(node)),
+            Some(node) => self.send_body(leader, Body::Successor(node)),
             None => {}
         }
     }
@@ -333,7 +333,7 @@ impl Member {
     }
 
     /// Begins or ends leadership after `raft` has changed the role or the term.
-    pub(super) fn notice_role(&mut self) {
+    pub(super) fn handle_role_change(&mut self) {
         let now = (self.raft.state, self.raft.term);
         if now == self.known {
             return;

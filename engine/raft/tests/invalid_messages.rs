@@ -1,12 +1,12 @@
 //! Other members send nonsense. The member must answer or refuse it, and never abort.
 
 use lockstep_raft::message::{
-    Append, AppendReply, Body, Heartbeat, HeartbeatReply, MemberState, Mismatch, VoteReply,
+    Append, AppendReply, Body, Heartbeat, HeartbeatReply, Mismatch, NodeState, VoteReply,
     VoteRequest,
 };
 use lockstep_raft::{
-    AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Member,
-    Membership, Message, NodeId, Restriction, Term,
+    AcknowledgePolicy, Config, HardState, Health, LogEnd, LogEntry, LogIndex, LogState, Membership,
+    Message, NodeId, RaftNode, Restriction, Term,
 };
 
 const MS: u64 = 1_000_000;
@@ -34,12 +34,12 @@ impl Random {
 }
 
 /// A message that can be decoded but need not be true.
-fn lie(random: &mut Random, member: &Member) -> Option<Message> {
+fn lie(random: &mut Random, member: &RaftNode) -> Option<Message> {
     let status = member.status();
     let (last, term) = (status.last.0, status.term.0);
     let any_index = [last, status.committed.0, status.stored.0][random.below(3) as usize];
     let index = |random: &mut Random| LogIndex(random.near(any_index));
-    let state = MemberState {
+    let state = NodeState {
         health: Health::default(),
         is_recovering: random.is(5),
         memory_counts: random.is(2),
@@ -124,7 +124,7 @@ fn entry(index: u64, term: Term) -> LogEntry {
 }
 
 /// The node does its part correctly.
-fn serve(member: &mut Member, begun: &mut Option<Term>, random: &mut Random) {
+fn serve(member: &mut RaftNode, begun: &mut Option<Term>, random: &mut Random) {
     if let Some(state) = member.poll_hard_state() {
         member.handle_hard_state_stored(state);
     }
@@ -137,8 +137,8 @@ fn serve(member: &mut Member, begun: &mut Option<Term>, random: &mut Random) {
         }
         None => member.handle_sequencer_stopped(),
     }
-    if member.poll_drop().is_some() {
-        member.handle_dropped();
+    if member.poll_truncation().is_some() {
+        member.handle_truncated();
     }
     while member.poll_message().is_some() {}
     if random.is(2) {
@@ -169,8 +169,8 @@ fn listen(seed: u64) -> usize {
         heartbeat_ns: 10 * MS,
         election_timeout_ns: 30 * MS,
     };
-    let mut member = Member::new(config, HardState::default(), &log, seed + 1, 0);
-    member.set_memory_counts(member.may_forget());
+    let mut member = RaftNode::new(config, HardState::default(), &log, seed + 1, 0);
+    member.set_memory_counts(member.has_unsynced_acks());
     let (mut now, mut begun, mut terms_led) = (0, None, 0);
     for _ in 0..2_000 {
         now += random.below(3 * MS);

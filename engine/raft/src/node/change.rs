@@ -1,13 +1,13 @@
 //! Changes of the group's members and policy: one at a time. Each one is a batch of the log, and is valid when that is
 //! committed.
 
-use super::Member;
+use super::RaftNode;
 use crate::{
     AcknowledgePolicy, ChangeRefused, Health, LogIndex, Membership, MembershipChange, Term,
 };
 use raft::eraftpb::{ConfChangeSingle, ConfChangeTransition, ConfChangeType, ConfChangeV2};
 
-impl Member {
+impl RaftNode {
     /// Returns the membership after a change. The sequencer must write it in a batch of its own, and the node then
     /// passes both to [`Self::handle_appended_membership`]. The node must not call this before
     /// [`Self::covers_membership`] holds for the commit index that it writes into headers.
@@ -22,9 +22,12 @@ impl Member {
         }
         let next = self.membership.with(change)?;
         if matches!(change, MembershipChange::SwitchSite)
-            && let Some(lagging) = next.voters.iter().find(|node| !self.peer_is_filled(*node))
+            && let Some(lagging) = next
+                .voters
+                .iter()
+                .find(|node| !self.peer_is_caught_up(*node))
         {
-            return Err(ChangeRefused::NotFilled(lagging));
+            return Err(ChangeRefused::NotCaughtUp(lagging));
         }
         if next.policy == AcknowledgePolicy::Durable
             && self.membership.policy != next.policy
@@ -34,9 +37,9 @@ impl Member {
         }
         match change {
             MembershipChange::Promote(new) | MembershipChange::Replace { new, .. }
-                if !self.peer_is_filled(new) =>
+                if !self.peer_is_caught_up(new) =>
             {
-                Err(ChangeRefused::NotFilled(new))
+                Err(ChangeRefused::NotCaughtUp(new))
             }
             // The second batch of the change could never be committed.
             _ if next.is_joint() && !self.is_majority_up(&next.voters) => {
@@ -51,14 +54,14 @@ impl Member {
     pub fn poll_membership(&mut self, published: LogIndex) -> Option<Membership> {
         let asked = (self.raft.term, self.membership_at);
         let is_due = self.membership.is_joint()
-            && self.completion_asked != asked
+            && self.completion_requested != asked
             && self.leadership().is_some()
             && self.is_settled()
             && self.covers_membership(published, self.term());
         if !is_due {
             return None;
         }
-        self.completion_asked = asked;
+        self.completion_requested = asked;
         Some(self.membership.completed())
     }
 
@@ -75,7 +78,7 @@ impl Member {
     ///
     /// The sequencer must write the returned membership in a batch of its own, and nothing may be applied before that batch is
     /// committed. After a restart without it, this node is again what it was. It will lead in `term_min` or a later term.
-    pub fn go_on_alone(&mut self, lineage: u64, term_min: Term) -> Membership {
+    pub fn force_promote(&mut self, lineage: u64, term_min: Term) -> Membership {
         assert!(!self.is_leader(), "a leader has a majority");
         if self.raft.term + 1 < term_min.0 {
             self.raft.become_follower(term_min.0 - 1, 0);
@@ -84,7 +87,7 @@ impl Member {
         let latest = self.pending_membership().unwrap_or(self.membership);
         // They are in the log and are superseded by the one that follows them.
         self.store_mut().memberships.clear();
-        let mut next = self.membership.alone(self.config.node, lineage);
+        let mut next = self.membership.with_sole_voter(self.config.node, lineage);
         next.highest_node = next.highest_node.max(latest.highest_node);
         next.policy = self.policy_after_promotion();
         self.apply_membership(next);
@@ -145,7 +148,7 @@ impl Member {
         if is_leaving {
             // Otherwise the successor would still need a quorum of the old voters, which may be switched off next. This comes
             // first, because the change resets what `raft` knows of the peers that lose their vote.
-            self.tell_commit();
+            self.send_commit();
         }
         for change in steps_between(&self.membership, &next) {
             self.raft

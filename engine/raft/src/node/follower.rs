@@ -1,7 +1,7 @@
 //! The log of a follower: what it takes from the leader, what it removes, and what it confirms.
 
 use super::elections::raft_message;
-use super::{Batches, Member, Refused, Restriction};
+use super::{Batches, RaftNode, Refused, Restriction};
 use crate::message::{Append, AppendReply, Body, Heartbeat, Message, Mismatch};
 use crate::{LogEntry, LogIndex, NodeId, Term};
 use raft::eraftpb::MessageType;
@@ -30,7 +30,7 @@ impl Recovery {
     }
 }
 
-impl Member {
+impl RaftNode {
     pub(super) fn begin_term(&mut self) {
         // Committed batches are the same on all nodes. About later ones, the new leader has said nothing yet.
         self.matched = self.raft.raft_log.committed;
@@ -56,7 +56,7 @@ impl Member {
         asked.index = append.previous.0;
         asked.log_term = append.previous_term.0;
         self.step(asked);
-        self.notice_role();
+        self.handle_role_change();
         let answer = self.raft.msgs.pop().expect("an answer to each append");
         debug_assert_eq!(answer.get_msg_type(), MessageType::MsgAppendResponse);
         if answer.reject {
@@ -67,7 +67,7 @@ impl Member {
                 commit: LogIndex(self.raft.raft_log.committed),
                 state: self.state(),
             };
-            self.say(from, Body::Mismatch(mismatch));
+            self.send_body(from, Body::Mismatch(mismatch));
             return Ok(None);
         }
         self.take(append)
@@ -102,11 +102,11 @@ impl Member {
             self.reply_due = true;
             return Ok(None);
         }
-        if self.sequencer_runs || self.dropping.is_some() {
+        if self.sequencer_runs || self.truncating.is_some() {
             return Ok(None);
         }
         if parts {
-            self.drop_after(held);
+            self.truncate_after(held);
             return Ok(None);
         }
         self.taking = Some(Taking { last, term });
@@ -118,9 +118,9 @@ impl Member {
 
     /// Decides that the log ends with the batch `after`. From now on, this node knows nothing of later batches, although the log
     /// buffer and the disk still have them. They are not committed, so it harms nobody if a crash brings them back.
-    fn drop_after(&mut self, after: u64) {
+    fn truncate_after(&mut self, after: u64) {
         debug_assert!(self.matched <= after, "what is dropped is not confirmed");
-        (self.dropping, self.drop_asked) = (Some(after), false);
+        (self.truncating, self.truncation_requested) = (Some(after), false);
         self.log_mut().truncate(after);
         self.store_mut().memberships.retain(|(at, _)| *at <= after);
         self.claimed = self.claimed.min(after);
@@ -129,21 +129,21 @@ impl Member {
 
     /// Drops the batches after `after`, which nobody else has and which are not committed. Call it before the first message of another
     /// node.
-    pub fn drop_end(&mut self, after: LogIndex) {
+    pub fn truncate(&mut self, after: LogIndex) {
         if after.0 < self.log().last() && after.0 >= self.raft.raft_log.committed {
-            self.drop_after(after.0);
+            self.truncate_after(after.0);
         }
     }
 
-    /// Reports that the batches after the index from [`Self::poll_drop`] are removed, also from stable storage. From
+    /// Reports that the batches after the index from [`Self::poll_truncation`] are removed, also from stable storage. From
     /// now on, [`Self::handle_stored`] refers to the shorter log.
-    pub fn handle_dropped(&mut self) {
-        assert!(self.dropping.take().is_some(), "no end to drop");
-        self.ask_again();
+    pub fn handle_truncated(&mut self) {
+        assert!(self.truncating.take().is_some(), "no end to drop");
+        self.request_retransmission();
     }
 
     /// Asks the leader to send batches again that this node could not take.
-    pub(super) fn ask_again(&mut self) {
+    pub(super) fn request_retransmission(&mut self) {
         if self.raft.leader_id == 0 || self.is_leader() {
             return;
         }
@@ -155,7 +155,7 @@ impl Member {
             commit: LogIndex(self.raft.raft_log.committed),
             state: self.state(),
         };
-        self.say(NodeId(self.raft.leader_id), Body::Mismatch(mismatch));
+        self.send_body(NodeId(self.raft.leader_id), Body::Mismatch(mismatch));
     }
 
     pub(super) fn handle_heartbeat(&mut self, from: NodeId, term: u64, heartbeat: &Heartbeat) {
@@ -166,7 +166,7 @@ impl Member {
         // The commit index is valid only up to where this log is known to match the leader's. After the end of the log,
         // `raft` would abort.
         self.step(raft_message(from, term, MessageType::MsgHeartbeat));
-        self.notice_role();
+        self.handle_role_change();
         self.leader_commit = self.leader_commit.max(heartbeat.commit.0);
         self.follow_commit();
         if let Some(recovery) = &mut self.recovery {
@@ -234,10 +234,10 @@ impl Member {
             commit: LogIndex(self.raft.raft_log.committed),
             state: self.state(),
         };
-        self.say(leader, Body::AppendReply(reply));
+        self.send_body(leader, Body::AppendReply(reply));
     }
 
-    pub(super) fn say(&mut self, to: NodeId, body: Body) {
+    pub(super) fn send_body(&mut self, to: NodeId, body: Body) {
         let term = Term(self.raft.term);
         self.send(to, Message { term, body });
     }

@@ -4,7 +4,7 @@
 //! up: its acknowledgements do not count, and its vote counts only in a unanimous election. The winner of such an election has a log
 //! at least as up to date as that of every voter, so it has each committed batch of which one copy is left.
 
-use super::Member;
+use super::RaftNode;
 use crate::message::{Body, RestrictedVote, VoteReply};
 use crate::{LogIndex, NodeId, NodeSet, Term};
 use raft::StateRole;
@@ -24,7 +24,7 @@ pub enum Restriction {
 /// The votes that a candidate has received in its present role and term, with the restriction of each voter.
 pub(super) type Ballot = Vec<(NodeId, Option<Restriction>)>;
 
-impl Member {
+impl RaftNode {
     /// Why this node may have lost batches that it acknowledged. The node must keep this on stable storage.
     pub fn restriction(&self) -> Option<Restriction> {
         self.recovery.map(|recovery| recovery.restriction)
@@ -39,7 +39,7 @@ impl Member {
             && self.restriction() == Some(Restriction::TruncatedTail)
             && self.is_behind(batch)
         {
-            self.handle_older_disk();
+            self.handle_disk_rollback();
         }
     }
 

@@ -2,8 +2,8 @@
 //! list of stories; docs/simulator.md says which other tests tell them.
 
 use crate::node::{Disk, MS};
-use crate::world::{Plant, World};
-use lockstep_raft::message::{Body, HeartbeatReply, MemberState};
+use crate::world::{Mutant, World};
+use lockstep_raft::message::{Body, HeartbeatReply, NodeState};
 use lockstep_raft::{
     AcknowledgePolicy, Health, LogIndex, MembershipChange, Message, NodeId, Role, Term,
 };
@@ -153,7 +153,7 @@ fn s7_a_node_that_lost_its_log_catches_up_before_it_counts() {
         world.kill(emptied);
         let disk = &mut world.node_mut(emptied).disk;
         *disk = Disk {
-            may_have_forgotten: true,
+            has_data_loss: true,
             hard_state: disk.hard_state,
             ..Disk::new(disk.first_membership)
         };
@@ -175,7 +175,7 @@ fn s7_a_node_with_an_old_vote_has_voted_for_the_leader_that_fills_it() {
         world.kill(restored);
         let disk = &mut world.node_mut(restored).disk;
         *disk = Disk {
-            may_have_forgotten: true,
+            has_data_loss: true,
             ..Disk::new(disk.first_membership)
         };
         world.start(restored);
@@ -192,7 +192,7 @@ fn s7_a_node_with_an_old_vote_has_voted_for_the_leader_that_fills_it() {
 /// S7, second part: until it has caught up, such a node must not help another node to lead which lacks confirmed
 /// batches.
 #[test]
-fn s7_who_may_have_forgotten_does_not_vote() {
+fn s7_a_node_with_data_loss_does_not_vote() {
     for (voters, seed) in groups(20) {
         let (mut world, leader) = serving(voters, REPLICATED, seed);
         let followers = others(&world, leader);
@@ -289,7 +289,7 @@ fn s9_a_term_that_is_only_seen_is_no_vote() {
         let reply = HeartbeatReply {
             commit: LogIndex(0),
             start: 1,
-            state: MemberState::default(),
+            state: NodeState::default(),
         };
         let message = Message {
             term: seen,
@@ -357,7 +357,7 @@ fn s13_a_leader_whose_disk_hangs_delays_nobody_and_hands_over() {
 
 /// The only fit node does not take over. Each attempt stops the sequencer, so there must be few of them.
 #[test]
-fn an_unfit_leader_without_a_successor_goes_on() {
+fn an_unhealthy_leader_without_a_successor_stays() {
     let (mut world, leader) = serving(3, DURABLE, 3);
     let (fit, gone) = (others(&world, leader)[0], others(&world, leader)[1]);
     world.kill(gone);
@@ -448,7 +448,7 @@ fn links_that_break_in_one_direction_keep_nobody_from_going_on() {
 
 /// S16. A replica that was still getting its data counted as if it had it already (tigerbeetle#2221).
 #[test]
-fn s16_a_node_that_is_being_filled_does_not_count() {
+fn s16_a_node_in_state_sync_does_not_count() {
     for (voters, seed) in groups(20) {
         let (mut world, leader) = serving(voters, DURABLE, seed);
         let lost = others(&world, leader)[0];
@@ -456,7 +456,7 @@ fn s16_a_node_that_is_being_filled_does_not_count() {
         world.kill(lost);
         world.change(MembershipChange::AddLearner(new)).unwrap();
         let mut disk = Disk::new(world.node(lost).disk.first_membership);
-        disk.may_have_forgotten = false;
+        disk.has_data_loss = false;
         world.add_node(new, disk);
         let filling = Health {
             is_being_filled: true,
@@ -494,22 +494,22 @@ fn s16_a_node_that_is_being_filled_does_not_count() {
 #[test]
 fn an_older_batch_at_a_majority_is_not_yet_committed() {
     for seed in 0..10 {
-        older_term(seed, Plant::None);
+        older_term(seed, Mutant::None);
     }
 }
 
 #[test]
 fn a_leader_that_commits_it_is_found() {
-    let broken = |seed| std::panic::catch_unwind(|| older_term(seed, Plant::CommitOfOlderTerm));
+    let broken = |seed| std::panic::catch_unwind(|| older_term(seed, Mutant::CommitOfOlderTerm));
     let found = (0..50).find_map(|seed| broken(seed).err());
     let text = found.expect("some seed finds it");
     let text = text.downcast_ref::<String>().expect("a rule's text");
     assert!(text.contains("RULE"), "{text}");
 }
 
-fn older_term(seed: u64, plant: Plant) {
+fn older_term(seed: u64, mutant: Mutant) {
     let (mut world, first) = serving(5, DURABLE, seed);
-    world.plant = plant;
+    world.mutant = mutant;
     // The first leader sends its last batches to only one other node.
     let second = others(&world, first)[0];
     let rest = others(&world, first)[1..].to_vec();

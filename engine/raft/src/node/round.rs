@@ -37,10 +37,10 @@ mod tests {
     const MS: u64 = 1_000_000;
 
     /// The log grows by 1,000 batches a millisecond from 1,000,000 on, and the member says every 10 ms what it has.
-    fn keeps_up(says: impl Fn(u64) -> u64) -> bool {
+    fn keeps_up(reports: impl Fn(u64) -> u64) -> bool {
         let mut rounds = Rounds::default();
         for ms in (0..2_000).step_by(10) {
-            rounds.note(says(ms), 1_000_000 + 1_000 * ms, ms * MS);
+            rounds.note(reports(ms), 1_000_000 + 1_000 * ms, ms * MS);
         }
         rounds.are_short(2_000 * MS, 400 * MS)
     }

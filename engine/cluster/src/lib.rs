@@ -7,6 +7,7 @@
 //! | `startup` | derives the replica's initial state from the configuration and the recovered log |
 //! | `state_sync` | copies a peer's snapshot and segments before a new node's first start |
 //! | `replica` | the duty cycle, which drives all modules below |
+//! | `lifecycle` | the state machine that says whether the replica may commit |
 //! | `admin` | requests from the admin server, and their responses |
 //! | `membership` | bootstrapping, membership changes, forced recovery and promotion |
 //! | `health` | health checks, state digests, cluster time |
@@ -25,6 +26,7 @@ mod admin;
 pub mod fencing;
 pub mod handshake;
 mod health;
+mod lifecycle;
 mod mailbox;
 pub mod membership;
 pub mod protocol;
@@ -42,5 +44,6 @@ pub use membership::loss::{LossRefused, Outlook};
 pub use membership::promotion::{Demand as PromotionDemand, PromotionRefused};
 pub use protocol::capabilities::BuildVersion;
 pub use protocol::control::Place;
-pub use replica::{Replica, ReplicaParts};
+pub use replica::Replica;
+pub use replica::parts::ReplicaParts;
 pub use transport::{LinkCounters, LinkStatus, limits};

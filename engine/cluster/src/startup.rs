@@ -8,9 +8,9 @@ use crate::health::cluster_time::ClusterTime;
 use crate::mailbox;
 use crate::membership::bootstrap::{configured_membership, may_bootstrap, previous_node_id};
 use crate::protocol::members;
-use crate::replica::ReplicaParts;
+use crate::replica::parts::{AdminLink, Fencing, Host, MembershipState, Persistence, ReplicaParts};
 use crate::replication::catch_up::CatchUpReader;
-use crate::replication::hard_state::HardStateWriter;
+use crate::replication::hard_state::{HardStateWriter, PersistentState};
 use crate::transport::{LinkCounters, PeerEndpoint};
 use lockstep_api::config::Config;
 use lockstep_journal::filling::Offer;
@@ -136,8 +136,8 @@ pub fn prepare<S: Storage>(
         true => truncate_after(changed_at, lineage, ends, log)?,
         false => None,
     };
-    let was = previous_node_id(config);
-    let may_bootstrap = may_bootstrap(config, was, stored.group.is_group())?;
+    let previous_id = previous_node_id(config);
+    let may_bootstrap = may_bootstrap(config, previous_id, stored.group.is_group())?;
     let superseded_by = marker::read(&log.storage)?;
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
     let was_single = !stored.group.is_group()
@@ -149,7 +149,7 @@ pub fn prepare<S: Storage>(
     let state = log_state((changed_at, membership), &recovered, ends, log)?;
     recovered.follower.set_lineage(lineage);
     let cut_off = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
-    let (votes, to_writer) =
+    let (writer, to_writer) =
         HardStateWriter::new(recovered.hard_state, log.storage.clone(), cut_off);
     let offer = Offer::new(
         log.storage.clone(),
@@ -157,7 +157,7 @@ pub fn prepare<S: Storage>(
         log.meta,
         Arc::clone(&log.buffer),
     );
-    let (past, to_catch_up) =
+    let (reader, to_catch_up) =
         CatchUpReader::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
     let (requests, from_admin) = mailbox::create();
     for peer in &config.cluster.members {
@@ -167,11 +167,13 @@ pub fn prepare<S: Storage>(
             clients: peer.clients.clone(),
         });
     }
+    let current = members::to_stored(changed_at, &membership);
+    let election_timeout_ns = config.cluster.election_timeout_ms * 1_000_000;
     let parts = ReplicaParts {
         config: lockstep_raft::Config {
             node: NodeId(this.node),
             heartbeat_ns: config.cluster.heartbeat_ms * 1_000_000,
-            election_timeout_ns: config.cluster.election_timeout_ms * 1_000_000,
+            election_timeout_ns,
         },
         identity: Identity {
             node: NodeId(this.node),
@@ -179,7 +181,7 @@ pub fn prepare<S: Storage>(
             journal_id: log.meta.journal_id,
             segment_data_length: log.meta.segment_data_length,
             ring_length: log.buffer.identity().ring_length,
-            group: members::to_stored(changed_at, &membership),
+            group: current,
             lineage: members::has_timeline(&stored.group, NodeId(this.node))
                 .then_some(membership.lineage),
             records_log2: 0,
@@ -187,45 +189,64 @@ pub fn prepare<S: Storage>(
             key,
         },
         listen: this.address,
-        others: others(config, &membership),
-        hard_state: HardState {
-            term: Term(stored.term),
-            vote: (stored.vote != 0).then_some(NodeId(stored.vote)),
-        },
-        loss_term,
-        journals: stored.members,
-        first_timeline: log.meta.lineage,
-        truncate_after,
-        may_bootstrap,
-        is_member_in_log,
+        peers: peer_endpoints(config, &membership),
         is_drill: drill.is_some(),
-        was,
-        has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
         is_volatile: !config.acknowledge.allow_volatile
             && matches!(log.storage.volatility(), Ok(Volatility::Volatile(_))),
-        cut_off,
-        group: stored.group,
-        log: state,
+        superseded_by,
         committed: ends.committed,
+        truncate_after,
         follower: recovered.follower,
         window_bytes: (config.journal.log_buffer_bytes / WINDOW_SHARE) as usize,
-        platform,
-        superseded_by,
-        marker: marker::Marker::new(&log.storage),
-        status,
+        catch_up: to_catch_up,
         time: shared.time,
         digests: shared.digests,
-        logins: shared.logins,
-        report: shared.report,
-        operator_waker: shared.operator,
-        votes: to_writer,
-        past: to_catch_up,
-        operator: from_admin,
         counters: shared.counters,
+        persistence: Persistence {
+            writer: to_writer,
+            stored: PersistentState {
+                hard_state: HardState {
+                    term: Term(stored.term),
+                    vote: (stored.vote != 0).then_some(NodeId(stored.vote)),
+                },
+                restriction: state.restriction,
+                has_unsynced_acks: stored.policy != Some(AcknowledgementPolicy::Durable),
+                loss_term,
+                journals: stored.members,
+                group: stored.group,
+                cut_off,
+            },
+            clean_inputs: None,
+        },
+        log: state,
+        membership: MembershipState {
+            current,
+            may_bootstrap,
+            is_member_in_log,
+            early_addresses: Vec::new(),
+        },
+        fencing: Fencing {
+            nodes: cut_off,
+            marker: marker::Marker::new(&log.storage),
+            previous_id,
+            first_timeline: log.meta.lineage,
+        },
+        admin: AdminLink {
+            requests: from_admin,
+            waker: shared.operator,
+            leading: None,
+            silence_ns: election_timeout_ns,
+        },
+        host: Host {
+            status,
+            platform,
+            logins: shared.logins,
+            capabilities: shared.report,
+        },
     };
     Ok(Prepared {
         parts,
-        helpers: vec![Box::new(votes), Box::new(past)],
+        helpers: vec![Box::new(writer), Box::new(reader)],
         requests,
     })
 }
@@ -331,7 +352,7 @@ fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, Re
 
 /// All members except this node. A node that joins the group learns its members from the log, and knows only those of its
 /// configuration before.
-fn others(config: &Config, membership: &Membership) -> Vec<PeerEndpoint> {
+fn peer_endpoints(config: &Config, membership: &Membership) -> Vec<PeerEndpoint> {
     let mut others = membership.nodes();
     let configured = &config.cluster.members;
     if !membership.is_member(NodeId(config.cluster.node)) {

@@ -47,7 +47,7 @@ pub fn build<S: Storage, N: Network + 'static>(
         helpers,
         requests,
     } = startup::prepare(config, status, recovered, ends, &files, shared, host)?;
-    let limits = lockstep_cluster::limits(parts.others.len());
+    let limits = parts.driver_limits();
     let agent: MakeAgent = Box::new(move || {
         let driver = network.driver(&limits);
         let driver =

@@ -9,7 +9,6 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::JOURNAL_FOLDER;
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::storage::{MemoryStorage, Storage};
-use lockstep_node::member;
 use lockstep_runtime::fatal::ExitCode;
 use std::time::Duration;
 

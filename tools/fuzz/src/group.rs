@@ -3,9 +3,9 @@
 /// A node that is broken, or somebody who pretends to be one, sends any bytes. What is taken for a greeting, a message or a
 /// notice encodes to the same bytes, and frames are found however the input is cut into pieces.
 pub mod member_link {
-    use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
     use lockstep_cluster::handshake::{HELLO_LENGTH, Hello};
-    use lockstep_cluster::protocol::control::{ControlMessage};
+    use lockstep_cluster::protocol::control::ControlMessage;
+    use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
     use lockstep_journal::Checksum;
     use lockstep_raft::Message;
     use lockstep_raft::message::MESSAGE_LENGTH;

@@ -23,7 +23,7 @@ impl<D: Driver> Replica<D> {
     /// Too many nodes may have forgotten what they confirmed. An operator says that the group goes on with what is left.
     fn accept_loss(&mut self, accepted: AcceptedLoss, now: Now) -> Result<(), LossRefused> {
         loss::check_recovery(&self.health, &self.log)?;
-        let known = self.known(now);
+        let known = self.cluster_state(now);
         LossExceeded::check(accepted, &known.outlook())?;
         tracing::warn!(
             "cluster: an operator accepts the loss of what this group may have forgotten"
@@ -44,7 +44,12 @@ impl<D: Driver> Replica<D> {
     /// Leaves the audit record of an accepted command to the next leader, if it is not in the log.
     fn send_audit_entry(&mut self) {
         let connections = self.driver.connections();
-        for fragment in self.status.audit.accept(self.log.last_tail().term as u32) {
+        for fragment in self
+            .host
+            .status
+            .audit
+            .accept(self.log.last_tail().term as u32)
+        {
             self.peers
                 .send_control(connections, |_| Some(ControlMessage::Audit(fragment)));
         }
@@ -53,15 +58,17 @@ impl<D: Driver> Replica<D> {
     /// Goes on without the others, if an operator may demand it.
     fn promote(&mut self, demand: Demand, now: Now) -> Result<Outlook, PromotionRefused> {
         let contacts = self.probe_members(demand.since_ns);
-        let outlook = self.known(now).check(&self.log, &demand, &contacts)?;
+        let outlook = self
+            .cluster_state(now)
+            .check(&self.log, &demand, &contacts)?;
         if demand.only_judge {
             return Ok(outlook);
         }
-        let random = self.platform.random_id();
+        let random = self.host.platform.random_id();
         let random = random.map_err(|_| PromotionRefused::Busy)?;
         let random = u64::from_le_bytes(*random.first_chunk().expect("sixteen bytes"));
         let group = *self.log.raft.membership();
-        let lineage = timeline::next_timeline(group.lineage, self.platform.wall_ns(), random);
+        let lineage = timeline::next_timeline(group.lineage, self.host.platform.wall_ns(), random);
         tracing::warn!(
             after_sequence = outlook.sequence,
             cut_off = demand.cut_off,
@@ -69,24 +76,31 @@ impl<D: Driver> Replica<D> {
             lineage,
             "cluster: an operator makes this node go on alone, in a new lineage"
         );
-        let known = self.status.addresses.all();
+        let known = self.host.status.addresses.all();
         let address = |node: NodeId| {
             let known = known.iter().find(|known| known.node == node.0);
             known.map(|known| known.link)
         };
-        self.cut_off.remove_invalid(group.lineage);
+        self.fencing.nodes.remove_invalid(group.lineage);
         let begins = (lineage, outlook.sequence);
         if !self.peers.is_drill {
-            self.cut_off
+            self.fencing
+                .nodes
                 .add_membership(&group, self.node, begins, address);
         }
         self.health.time.handle_promotion();
         self.peers.isolate(&mut self.driver);
-        let id = self.first_timeline.numbered(lineage);
+        let id = self.fencing.first_timeline.numbered(lineage);
         // In a term below the loss term, the next leader would start another timeline for the same loss.
         let term_min = Term(self.peers.loss_term);
         self.log.force_promote(lineage, id, term_min);
-        self.promotion = Some(Promotion::new(lineage, demand));
+        assert_eq!(
+            self.log.raft.membership().nodes(),
+            [self.node],
+            "a promoted node has no peers"
+        );
+        self.lifecycle
+            .begin_promotion(Promotion::new(lineage, demand));
         Ok(outlook)
     }
 
@@ -98,7 +112,7 @@ impl<D: Driver> Replica<D> {
         }
         let membership = self.log.raft.membership();
         let mut nodes = membership.nodes();
-        for known in self.status.addresses.all() {
+        for known in self.host.status.addresses.all() {
             let node = NodeId(known.node);
             if node > membership.highest_node && node != self.node {
                 self.peers.set_address(node, known.link);
@@ -114,7 +128,7 @@ impl<D: Driver> Replica<D> {
     /// Nodes that were cut off and not brought back yet, for people.
     fn fenced_nodes(&self) -> Vec<CutOffNode> {
         let lineage = self.log.raft.membership().lineage;
-        let waiting = self.cut_off.valid(lineage);
+        let waiting = self.fencing.nodes.valid(lineage);
         let waiting = waiting.filter(|known| known.knows != Knows::Settled);
         waiting.copied().collect()
     }
@@ -124,7 +138,7 @@ impl<D: Driver> Replica<D> {
         if !self.log.raft.is_leader() || self.log.raft.membership().is_member(node) {
             return false;
         }
-        let update = self.cut_off.note(node, Knows::Settled);
+        let update = self.fencing.nodes.note(node, Knows::Settled);
         if let Some(update) = &update {
             tracing::warn!(%node, "cluster: an operator has taken this node off the list of those that were cut off. If it ever comes back, it is still told");
             self.handle_fenced_node_changed(update);
@@ -135,9 +149,9 @@ impl<D: Driver> Replica<D> {
     /// Updates the counters that say what the loss of a site would cost now.
     #[cold]
     pub(super) fn update_standby_metrics(&mut self, now: Now) {
-        self.standbys_ns = now.monotonic_ns;
+        self.standbys.updated_ns = now.monotonic_ns;
         let members = *self.log.raft.membership();
-        let wall_ns = self.platform.wall_ns();
+        let wall_ns = self.host.platform.wall_ns();
         let (mut ready, mut least) = (0, None);
         if self.log.raft.is_leader() {
             let peers = self.log.raft.status().peers;
@@ -153,15 +167,15 @@ impl<D: Driver> Replica<D> {
                 }
             }
         } else if members.standbys.contains(self.node) {
-            let outlook = self.known(now).outlook();
+            let outlook = self.cluster_state(now).outlook();
             ready = u64::from(self.log.raft.health().is_healthy());
             least = Some((outlook.lacks, outlook.lacks_ns / 1_000_000));
         }
         let (records, ms) = least.unwrap_or_default();
-        self.had_standbys = !members.standbys.is_empty();
-        self.standbys.ready.set(ready);
-        self.standbys.lacks_records.set(records);
-        self.standbys.lacks_ms.set(ms);
+        self.standbys.had_standbys = !members.standbys.is_empty();
+        self.standbys.counters.ready.set(ready);
+        self.standbys.counters.lacks_records.set(records);
+        self.standbys.counters.lacks_ms.set(ms);
     }
 
     /// What each other member lacks of this leader's log.
@@ -189,37 +203,38 @@ impl<D: Driver> Replica<D> {
     }
 
     /// What this node knows when an operator wants it to go on alone.
-    fn known(&self, now: Now) -> ClusterState {
-        let is_member = self.is_member_in_log || members::is_member(&self.stored.group, self.node);
+    fn cluster_state(&self, now: Now) -> ClusterState {
+        let is_member = self.membership.is_member_in_log
+            || members::is_member(&self.persistence.stored.group, self.node);
         let is_up = |node| self.peers.is_up(node);
         ClusterState::new(&self.health, &self.log, now, is_member, is_up)
     }
 
     /// The highest id that any node has had. After a promotion, this node may have met nodes that its log does not name.
     fn highest_node_id(&self) -> NodeId {
-        let cut_off = self.cut_off.iter().map(|known| known.node);
+        let cut_off = self.fencing.nodes.iter().map(|known| known.node);
         let met = NodeId(self.peers.journals().highest());
         let logged = self.log.raft.membership().highest_node;
         cut_off.fold(met.max(logged), NodeId::max)
     }
 
     #[cold]
-    pub(super) fn answer(&mut self, request: Question, now: Now) -> Answer {
+    pub(super) fn execute(&mut self, request: Question, now: Now) -> Answer {
         match request {
             Question::AcceptLoss(accepted) => Answer::AcceptLoss(self.accept_loss(accepted, now)),
             Question::Status => Answer::Status(Box::new(GroupStatus {
                 consensus: self.log.raft.status(),
                 links: self.peers.links(),
-                report: self.report,
+                report: self.host.capabilities,
                 place: self.health.place(&self.log),
                 others: self.health.others.iter().copied().collect(),
-                outlook: self.known(now).outlook(),
+                outlook: self.cluster_state(now).outlook(),
                 lags: self.lags(),
                 cut_off: self.fenced_nodes(),
                 switch_refused: self.switch_refused(),
                 is_drill: self.peers.is_drill,
                 now_ns: now.monotonic_ns,
-                silence_ns: self.silence_ns,
+                silence_ns: self.admin.silence_ns,
             })),
             Question::Transfer(to) => {
                 let begun = self.log.raft.transfer(to);
@@ -242,7 +257,7 @@ impl<D: Driver> Replica<D> {
             }
             Question::Join(_) if self.peers.is_drill => Answer::Join(Err(ChangeRefused::Drill)),
             Question::Join(asked) => {
-                let (now_ns, silence_ns) = (now.monotonic_ns, self.silence_ns);
+                let (now_ns, silence_ns) = (now.monotonic_ns, self.admin.silence_ns);
                 let highest = self.highest_node_id();
                 let log = &mut self.log;
                 let others = &self.health.others;

@@ -75,6 +75,8 @@ pub struct ReplicatedLog {
     /// Whether another node may write to this log, through `follower`.
     is_following: bool,
     is_truncating: bool,
+    /// Batches after this one belong to a forced promotion that a crash has undone, and are still to be truncated.
+    truncate_after: Option<LogIndex>,
     /// Whether the node stops, so that the journal writes no new batches.
     is_stopping: bool,
     buffer: Arc<LogBuffer>,
@@ -133,6 +135,7 @@ impl ReplicatedLog {
         raft: RaftNode,
         follower: Follower,
         committed: LogTail,
+        truncate_after: Option<LogIndex>,
         window: Window,
         catch_up: Requester<ReadRequest, ReadResponse>,
     ) -> Self {
@@ -144,6 +147,7 @@ impl ReplicatedLog {
             follower,
             is_following: true,
             is_truncating: false,
+            truncate_after,
             is_stopping: false,
             waiting: None,
             window,
@@ -151,6 +155,17 @@ impl ReplicatedLog {
             archived_terms: ArchivedTerms::Unknown,
             tails,
             changes: Changes::default(),
+        }
+    }
+
+    /// Truncates the batches of an undone promotion, as soon as all recovered batches were handled.
+    #[inline]
+    pub fn truncate_undone_promotion(&mut self) {
+        if let Some(after) = self.truncate_after
+            && self.last_tail().index >= self.raft.last_index().0
+        {
+            self.truncate_after = None;
+            self.raft.truncate(after);
         }
     }
 
@@ -175,6 +190,10 @@ impl ReplicatedLog {
 
     /// See [`RaftNode::force_promote`]. `id`: of the new lineage, for the headers of the batches.
     pub fn force_promote(&mut self, lineage: u64, id: Lineage, term_min: Term) {
+        assert!(
+            self.may_force_promote(),
+            "the end of the log may still change"
+        );
         self.follower.set_lineage(id);
         self.changes = Changes {
             wanted: Some(self.raft.force_promote(lineage, term_min)),
@@ -251,9 +270,15 @@ impl ReplicatedLog {
         if self.is_truncating || entry.index <= self.raft.last_index() {
             return;
         }
+        // Raft already knows recovered and replicated batches, so this one is from the sequencer.
+        assert!(
+            !self.is_following,
+            "batch {} was appended by no leader",
+            entry.index
+        );
         match self.changes.written.take() {
             Some((header, next)) if header.index == entry.index.0 => {
-                // Only this node's sequencer gets here, and the batch has not been sent yet.
+                // The batch has not been sent yet.
                 let commit = LogIndex(header.commit_index);
                 assert!(
                     std::mem::take(&mut self.changes.is_forced)
@@ -279,6 +304,7 @@ impl ReplicatedLog {
     }
 
     pub fn handle_sequencer_stopped(&mut self) {
+        assert!(!self.is_following, "the sequencer did not run");
         let resumed = self.follower.resume();
         resumed.unwrap_or_else(|error| unreachable!("the sequencer rests: {error}"));
         self.is_following = true;

@@ -273,7 +273,7 @@ impl Outbox {
         };
         connections.send(to, &frame::encode(self.frames + 1, &message, length));
         for index in append.previous.0 + 1..=last {
-            let bytes = batch(index).unwrap_or_default();
+            let bytes = batch(index).expect("the batch was measured above");
             let sent = connections.send(to, bytes);
             debug_assert_eq!(sent, bytes.len(), "the room was checked");
         }

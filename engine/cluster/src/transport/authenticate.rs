@@ -326,6 +326,7 @@ impl Peers {
         to: &mut Connections,
         log: &mut ReplicatedLog,
     ) {
+        assert!(!self.is_isolated, "a peer connected during a promotion");
         let connection = self.find(id).copied();
         let Some((at, address)) = connection.and_then(|c| Some((c.peer?, c.address))) else {
             return;

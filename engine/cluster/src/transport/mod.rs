@@ -434,6 +434,11 @@ impl Peers {
         std::mem::take(&mut self.events)
     }
 
+    /// Whether [`Self::isolate`] is in effect.
+    pub fn is_isolated(&self) -> bool {
+        self.is_isolated
+    }
+
     /// Members with a connection.
     pub fn up_count(&self) -> usize {
         self.peers.iter().filter(|peer| peer.is_up).count()

@@ -1,0 +1,93 @@
+//! Both sides of fencing: a replica of the new timeline keeps the list of fenced nodes, and a fenced replica informs its site and exits.
+
+use super::Replica;
+use crate::fencing::fenced_nodes::CutOffNode;
+use crate::fencing::timeline::TimelineRank;
+use crate::protocol::control::ControlMessage;
+use crate::protocol::members;
+use crate::transport::PeerEvent;
+use lockstep_net::Driver;
+use lockstep_raft::NodeId;
+use lockstep_runtime::agent::Now;
+use lockstep_runtime::fatal::Fatal;
+
+impl<D: Driver> Replica<D> {
+    /// The duty cycle of a fenced node. It informs the other nodes of its site, which the new timeline may not reach, and then exits.
+    #[cold]
+    pub(super) fn do_fenced_work(&mut self, by: TimelineRank, now: Now) -> Result<usize, Fatal> {
+        let is_first = !self.lifecycle.is_fenced();
+        if is_first {
+            // First of all, clients get no more responses.
+            self.host.status.set_silent(true);
+            // The marker is on disk before any peer is informed, because the process may be killed at any time.
+            let _ = self.fencing.marker.end(self.node, by);
+            self.lifecycle.fence(now.monotonic_ns);
+        }
+        if self.lifecycle.has_timed_out(now.monotonic_ns) {
+            return Err(self.fencing.marker.end(self.node, by));
+        }
+        let work = self.poll_network();
+        let is_connection = |event: &PeerEvent| matches!(event, PeerEvent::Connection(_));
+        if self.peers.take_events().iter().any(is_connection) || is_first {
+            let connections = self.driver.connections();
+            self.peers
+                .send_control(connections, |_| Some(ControlMessage::Superseded(by)));
+        }
+        self.driver.flush();
+        Ok(work)
+    }
+
+    /// Sends the list of fenced nodes to one peer, or to all.
+    pub(super) fn send_fenced_nodes(&mut self, to: Option<NodeId>) {
+        let connections = self.driver.connections();
+        let lineage = self.log.raft.membership().lineage;
+        for known in self.fencing.nodes.valid(lineage) {
+            self.peers.send_control(connections, |node| {
+                let is_addressed = to.is_none_or(|to| to == node);
+                is_addressed.then_some(ControlMessage::Fenced(*known))
+            });
+        }
+    }
+
+    /// Updates which fenced nodes the transport keeps contacting. An address that now belongs to a member is skipped.
+    pub(super) fn update_fenced_peers(&mut self) {
+        let lineage = self.log.raft.membership().lineage;
+        let known = self.host.status.addresses.all();
+        let members = known.iter().map(|known| (NodeId(known.node), known.link));
+        let members: Vec<_> = members
+            .filter(|(node, _)| members::is_member(&self.membership.current, *node))
+            .collect();
+        let has_moved_in =
+            |known: &CutOffNode| members.iter().any(|(_, address)| *address == known.address);
+        // Also one that an operator has taken off the list: it may come back against all expectation.
+        let mut waiting = self.fencing.nodes.valid(lineage).collect::<Vec<_>>();
+        waiting.retain(|known| known.address.port() != 0 && !has_moved_in(known));
+        let waiting = waiting.iter().map(|known| (known.node, known.address));
+        let waiting: Vec<_> = waiting.collect();
+        self.peers.set_fenced(&waiting);
+        self.peers.set_member_addresses(members);
+    }
+
+    /// Counts the records since the last promotion, as far as this node has them.
+    pub(super) fn update_timeline_rank(&mut self) {
+        let lineage = self.log.raft.membership().lineage;
+        if lineage == 0 {
+            return;
+        }
+        let own = self.log.last_tail().next_sequence.saturating_sub(1);
+        let others = self.health.others.iter().filter_map(|other| other.place);
+        let last = others.map(|place| place.sequence).fold(own, u64::max);
+        let records = last.saturating_sub(self.fencing.nodes.since(lineage));
+        let timeline_rank = TimelineRank::new(lineage, records);
+        self.peers.set_records_log2(timeline_rank.records_log2);
+    }
+
+    /// Has a change to the list of fenced nodes stored, and sends it to all peers.
+    pub(super) fn handle_fenced_node_changed(&mut self, update: &CutOffNode) {
+        self.persistence.clean_inputs = None;
+        self.update_fenced_peers();
+        let connections = self.driver.connections();
+        self.peers
+            .send_control(connections, |_| Some(ControlMessage::Fenced(*update)));
+    }
+}

@@ -1,0 +1,139 @@
+//! The state of a replica, grouped by concern, and the parts from which it is built.
+
+use crate::admin::{Answer, Question};
+use crate::fencing::fenced_nodes::FencedNodes;
+use crate::fencing::marker::Marker;
+use crate::fencing::timeline::TimelineRank;
+use crate::handshake::Identity;
+use crate::health::cluster_time::ClusterTime;
+use crate::mailbox::{Requester, Responder};
+use crate::protocol::control::GossipAddress;
+use crate::replication::catch_up::{ReadRequest, ReadResponse};
+use crate::replication::hard_state::{PersistentState, WriteResult};
+use crate::transport::{self, LinkCounters, PeerEndpoint, StandbyCounters};
+use lockstep_journal::folder::GroupMembers;
+use lockstep_journal::{Follower, Lineage, LogTail};
+use lockstep_net::{Limits, Waker};
+use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::logins::SharedLogins;
+use lockstep_pipeline::status::Status;
+use lockstep_raft::{Config, LogIndex, LogState, NodeId, Restriction};
+use lockstep_record::Term;
+use lockstep_record::command::ReportMember;
+use lockstep_runtime::platform::SharedPlatform;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// Everything that a replica needs except its driver, which is created on the agent's thread.
+#[derive(Debug)]
+pub struct ReplicaParts {
+    pub(crate) config: Config,
+    pub(crate) identity: Identity,
+    /// The address to which peers connect.
+    pub(crate) listen: SocketAddr,
+    pub(crate) peers: Vec<PeerEndpoint>,
+    /// The journal was restored for a drill.
+    pub(crate) is_drill: bool,
+    /// A power loss erases this node's storage, and the configuration does not allow that.
+    pub(crate) is_volatile: bool,
+    /// The timeline that has fenced this node in an earlier run.
+    pub(crate) superseded_by: Option<TimelineRank>,
+    pub(crate) log: LogState,
+    /// The end of the log at `log.committed`.
+    pub(crate) committed: LogTail,
+    /// Later batches belong to a forced promotion of this node that a crash has undone.
+    pub(crate) truncate_after: Option<LogIndex>,
+    /// It must be active.
+    pub(crate) follower: Follower,
+    pub(crate) window_bytes: usize,
+    pub(crate) catch_up: Requester<ReadRequest, ReadResponse>,
+    pub(crate) time: ClusterTime,
+    pub(crate) digests: Arc<DigestTrail>,
+    pub(crate) counters: LinkCounters,
+    pub(crate) persistence: Persistence,
+    pub(crate) membership: MembershipState,
+    pub(crate) fencing: Fencing,
+    pub(crate) admin: AdminLink,
+    pub(crate) host: Host,
+}
+
+impl ReplicaParts {
+    /// The limits of the driver that the replica needs.
+    pub fn driver_limits(&self) -> Limits {
+        transport::limits(self.peers.len())
+    }
+}
+
+/// The hard state on disk, and the way to the worker that writes it.
+#[derive(Debug)]
+pub(crate) struct Persistence {
+    pub writer: Requester<PersistentState, WriteResult>,
+    pub stored: PersistentState,
+    /// The inputs at the last comparison that found nothing to write. While they are unchanged, the comparison is skipped.
+    pub clean_inputs: Option<PersistInputs>,
+}
+
+/// Everything that can change the hard state, apart from term, vote and fenced nodes.
+#[derive(Clone, Copy, PartialEq, Eq, Debug)]
+pub(crate) struct PersistInputs {
+    pub peer_set_version: u64,
+    pub membership_index: u64,
+    /// The batch with the membership is on this node's disk.
+    pub is_membership_synced: bool,
+    pub restriction: Option<Restriction>,
+    pub has_unsynced_acks: bool,
+    pub loss_term: u64,
+}
+
+#[derive(Debug)]
+pub(crate) struct MembershipState {
+    /// The membership in effect. The hard state may still have an earlier one.
+    pub current: GroupMembers,
+    /// Whether this node may bootstrap a new cluster. One that comes from a fenced site may only join.
+    pub may_bootstrap: bool,
+    /// The recovered log names this node as a member, even if the hard state does not: it was restored from a backup.
+    pub is_member_in_log: bool,
+    /// Addresses that peers sent before this node's log named their nodes as members. They are not sent again.
+    pub early_addresses: Vec<GossipAddress>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Fencing {
+    /// The nodes that forced promotions have fenced.
+    pub nodes: FencedNodes,
+    /// Records on disk that this node is fenced.
+    pub marker: Marker,
+    /// The id that this machine had in a fenced site, if it has rejoined from there.
+    pub previous_id: Option<NodeId>,
+    /// The timeline of the log's first batch, from which the ids of later ones are derived.
+    pub first_timeline: Lineage,
+}
+
+/// The way to the admin server's thread.
+#[derive(Debug)]
+pub(crate) struct AdminLink {
+    pub requests: Responder<Question, Answer>,
+    /// Wakes that thread, which admits clients when this node becomes the leader.
+    pub waker: Waker,
+    /// The term in which this node led when that thread was last woken.
+    pub leading: Option<Term>,
+    /// A peer that is silent for longer does not count as alive.
+    pub silence_ns: u64,
+}
+
+/// What the replica gets from the node that runs it.
+#[derive(Debug)]
+pub(crate) struct Host {
+    pub status: Arc<Status>,
+    pub platform: SharedPlatform,
+    pub logins: Arc<SharedLogins>,
+    pub capabilities: ReportMember,
+}
+
+#[derive(Debug)]
+pub(crate) struct StandbyMetrics {
+    pub counters: StandbyCounters,
+    pub updated_ns: u64,
+    /// There were standbys at the last update, so the counters must be cleared if there are none now.
+    pub had_standbys: bool,
+}

@@ -1,0 +1,151 @@
+//! Keeps the hard state on disk up to date: term, vote, restriction, membership, and the peers' journals and starts.
+//!
+//! **Invariant:** one write is in flight at a time, and no peer sees a term, vote or timeline before it is on disk.
+
+use super::Replica;
+use super::parts::PersistInputs;
+use crate::protocol::members;
+use crate::replication::hard_state::PersistentState;
+use lockstep_journal::folder::MemberJournals;
+use lockstep_net::Driver;
+use lockstep_pipeline::journal::storage_fatal;
+use lockstep_raft::HardState;
+use lockstep_runtime::fatal::Fatal;
+
+impl<D: Driver> Replica<D> {
+    /// Handles a finished write, and requests the next one if anything has changed.
+    pub(super) fn persist(&mut self) -> Result<(), Fatal> {
+        if let Some(stored) = self.persistence.writer.poll() {
+            self.handle_persisted_state(stored.map_err(|e| storage_fatal(&e))?);
+        }
+        if self.persistence.writer.is_waiting() {
+            return Ok(());
+        }
+        let next = self.log.raft.poll_hard_state();
+        let changed_at = self.log.raft.membership_index().0;
+        if changed_at > self.membership.current.index {
+            self.adopt_membership(changed_at);
+        }
+        let (raft, stored) = (&mut self.log.raft, &self.persistence.stored);
+        raft.set_memory_counts(stored.has_unsynced_acks);
+        let membership_index = self.membership.current.index;
+        let inputs = PersistInputs {
+            peer_set_version: self.peers.peer_set_version(),
+            membership_index,
+            is_membership_synced: raft.stored_index().0 >= membership_index,
+            restriction: raft.restriction(),
+            has_unsynced_acks: raft.has_unsynced_acks(),
+            loss_term: self.peers.loss_term,
+        };
+        // The fast path: the full comparison would take a good part of each duty cycle.
+        if next.is_none() && self.persistence.clean_inputs == Some(inputs) {
+            return Ok(());
+        }
+        let state = self.state_to_store(next, &inputs);
+        assert!(
+            state.loss_term >= stored.loss_term,
+            "the loss term went back"
+        );
+        if next.is_some() || state != *stored {
+            self.persistence.writer.ask(state);
+        } else {
+            self.persistence.clean_inputs = Some(inputs);
+        }
+        Ok(())
+    }
+
+    fn handle_persisted_state(&mut self, stored: PersistentState) {
+        if stored.journals != self.persistence.stored.journals {
+            self.health.report_soon();
+        }
+        (self.persistence.stored, self.persistence.clean_inputs) = (stored, None);
+        let timeline = stored.group.lineage;
+        if self
+            .lifecycle
+            .promotion()
+            .is_some_and(|promotion| promotion.lineage == timeline)
+        {
+            self.lifecycle.finish_promotion(timeline);
+        }
+        let is_promoting = self.lifecycle.promotion().is_some();
+        if !is_promoting && members::has_timeline(&stored.group, self.node) {
+            self.peers.set_lineage(timeline);
+        }
+        assert_eq!(
+            self.peers.is_isolated(),
+            is_promoting,
+            "a node is isolated exactly while it is promoted"
+        );
+        self.log.raft.handle_hard_state_stored(stored.hard_state);
+        self.update_fenced_peers();
+    }
+
+    /// Puts the membership into effect that Raft has committed in batch `index`.
+    #[cold]
+    fn adopt_membership(&mut self, index: u64) {
+        self.membership.current = members::to_stored(index, self.log.raft.membership());
+        self.peers.set_group(self.membership.current);
+        self.update_fenced_peers();
+        // A node that has just joined may have missed the list.
+        self.send_fenced_nodes(None);
+        for address in std::mem::take(&mut self.membership.early_addresses) {
+            self.learn_address(address);
+        }
+    }
+
+    /// What the disk should have now. `next`: term and vote, if they have changed.
+    fn state_to_store(&self, next: Option<HardState>, inputs: &PersistInputs) -> PersistentState {
+        let (current, stored) = (&self.membership.current, &self.persistence.stored);
+        let journals = *self.peers.journals();
+        let is_settled = if current.index == 0 {
+            // Until a bootstrapping node has reached all voters, its configuration may still turn out to be wrong. A joining node
+            // learns the membership from the log.
+            self.membership.may_bootstrap
+                && self.peers.peer_membership_index() == 0
+                && self.knows_all_voters(&journals)
+        } else {
+            // A membership ahead of the log would survive a power loss without its batch, and hide later ones at lower indices.
+            inputs.is_membership_synced
+        };
+        // A node does not store its own removal, so that it still knows at its next start that it was a member.
+        let has_left =
+            members::is_member(&stored.group, self.node) && !members::is_member(current, self.node);
+        let group = if is_settled && !has_left {
+            *current
+        } else {
+            stored.group
+        };
+        // A crash undoes a promotion whose membership is not stored, so the restriction must outlast it.
+        let promotion = self.lifecycle.promotion();
+        let restriction = if promotion.is_some_and(|promotion| promotion.lineage != group.lineage) {
+            stored.restriction
+        } else {
+            inputs.restriction
+        };
+        PersistentState {
+            hard_state: next.unwrap_or(stored.hard_state),
+            restriction,
+            has_unsynced_acks: inputs.has_unsynced_acks,
+            loss_term: inputs.loss_term,
+            journals,
+            cut_off: self.fencing.nodes,
+            group,
+        }
+    }
+
+    /// Whether this node has yet to store who the voters are, or the journal of one of them. Only they can detect that it once had
+    /// another journal. Nobody relies on a node without a vote.
+    pub(super) fn is_new(&self) -> bool {
+        let (membership, stored) = (self.log.raft.membership(), &self.persistence.stored);
+        if membership.voters.as_slice() == [self.node] {
+            return false;
+        }
+        members::of_stored(&stored.group).is_none()
+            || membership.is_voter(self.node) && !self.knows_all_voters(&stored.journals)
+    }
+
+    fn knows_all_voters(&self, journals: &MemberJournals) -> bool {
+        let mut voters = self.log.raft.membership().voters.iter();
+        voters.all(|voter| voter == self.node || journals.get(voter.0).is_some())
+    }
+}

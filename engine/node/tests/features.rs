@@ -202,7 +202,7 @@ fn a_node_without_the_agent_says_that_no_order_was_tried() {
     let migration = r#"{"check_feature":{"name":"reduced_percent_min","value":"10"}}"#;
     let checked = venue.ask("uid 1", migration).unwrap();
     let why = checked["not_checked"].as_str().unwrap();
-    assert!(why.contains("--journal"), "{why}");
+    assert!(why.contains("--dir"), "{why}");
 }
 
 /// Story: a highest price of 130 was raised to 1,000 with a guard, and the answer did not say what the guard would do. It removed the

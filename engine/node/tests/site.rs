@@ -6,7 +6,7 @@ use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
 use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, PromotionView, RemoveNode,
-    TransferView,
+    SwitchView,
 };
 use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
@@ -404,7 +404,7 @@ fn a_group_moves_to_its_standby_and_back_and_loses_nothing() {
     let mut venue = Venue::with_standby();
     let leader = venue.group.leader().unwrap();
     let moved = |venue: &mut Venue, at, to| match venue.group.command(at, switch_to(to)) {
-        Outcome::Ok(view) => TransferView::try_from(view).unwrap(),
+        Outcome::Ok(view) => SwitchView::try_from(view).unwrap(),
         Outcome::Error(problem) => panic!("{problem:?}"),
     };
     assert_eq!(moved(&mut venue, leader, 4).to, 4);

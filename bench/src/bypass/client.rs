@@ -1,10 +1,10 @@
 //! The side that measures: sends a message, and spins until the answer is here.
 
-use super::server::driver;
+use super::server::{driver, few_connections};
 use super::{BYPASS, KERNEL, MESSAGE_BYTES, TIMEOUT};
 use anyhow::{Result, anyhow, bail};
 use lockstep_net::{CloseReason, ConnectionId, Connections, Driver, Handler, ListenerId};
-use lockstep_xdp::HostDriver;
+use lockstep_xdp::{BypassRequests, HostDriver};
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
@@ -12,13 +12,13 @@ use std::time::{Duration, Instant};
 type Message = [u8; MESSAGE_BYTES];
 
 pub struct Client {
-    way: Way,
+    transport: Transport,
     message: Message,
     /// The last answer by the kernel although the client had chosen the bypass.
     refused: Option<Message>,
 }
 
-enum Way {
+enum Transport {
     /// An ordinary client.
     Socket(TcpStream),
     /// A client with kernel bypass of its own.
@@ -55,21 +55,25 @@ impl Handler for Answers {
 impl Client {
     /// `interface`: the network card for kernel bypass on this side.
     pub fn connect(address: SocketAddr, interface: Option<&str>) -> Result<Self> {
-        let way = match interface {
-            None => Way::Socket(patiently(address, || {
+        let transport = match interface {
+            None => Transport::Socket(retry_connect(address, || {
                 let stream = TcpStream::connect_timeout(&address, TIMEOUT)?;
                 stream.set_nodelay(true)?;
                 stream.set_nonblocking(true)?;
                 Ok(stream)
             })?),
             Some(interface) => {
-                let mut driver = Box::new(driver(interface)?);
-                let (id, answers) = patiently(address, || open(&mut driver, address))?;
-                Way::Bypass(driver, id, answers)
+                let mut driver = Box::new(driver(
+                    interface,
+                    &few_connections(),
+                    BypassRequests::default(),
+                )?);
+                let (id, answers) = retry_connect(address, || open(&mut driver, address))?;
+                Transport::Bypass(driver, id, answers)
             }
         };
         Ok(Self {
-            way,
+            transport,
             message: [b' '; MESSAGE_BYTES],
             refused: None,
         })
@@ -77,17 +81,22 @@ impl Client {
 
     /// The driver of this side, for the report.
     pub fn driver(&self) -> &'static str {
-        match &self.way {
-            Way::Socket(_) => "none",
-            Way::Bypass(driver, ..) => driver.name(),
+        match &self.transport {
+            Transport::Socket(_) => "none",
+            Transport::Bypass(driver, ..) => driver.name(),
         }
     }
 
+    /// Whether this side of the connection bypasses the kernel now.
+    pub fn is_bypassed(&self) -> bool {
+        matches!(&self.transport, Transport::Bypass(driver, ..) if driver.bypass_stats().is_some_and(|stats| stats.bypassed > 0))
+    }
+
     /// Chooses kernel or bypass for the connection from now on, on both sides.
-    pub fn choose(&mut self, carrier: u8) {
-        self.message[0] = carrier;
-        if let Way::Bypass(driver, id, _) = &mut self.way {
-            match carrier {
+    pub fn choose(&mut self, data_path: u8) {
+        self.message[0] = data_path;
+        if let Transport::Bypass(driver, id, _) = &mut self.transport {
+            match data_path {
                 BYPASS => driver.enable_bypass(Some(*id)),
                 _ => driver.fall_back(Some(*id)),
             }
@@ -98,9 +107,9 @@ impl Client {
     pub fn round(&mut self) -> Result<(u64, u8)> {
         let mut answer = [0; MESSAGE_BYTES];
         let sent_at = Instant::now();
-        let exchanged = match &mut self.way {
-            Way::Socket(stream) => exchange(stream, &self.message, &mut answer),
-            Way::Bypass(driver, id, answers) => {
+        let exchanged = match &mut self.transport {
+            Transport::Socket(stream) => exchange(stream, &self.message, &mut answer),
+            Transport::Bypass(driver, id, answers) => {
                 driver.send(*id, &self.message);
                 answers.exchange(driver, &mut answer)
             }
@@ -124,7 +133,7 @@ impl Client {
 
 /// Connects, and tries again while there is no way to the other machine. Some cards reset their link when kernel bypass
 /// starts, on either side.
-fn patiently<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result<T>) -> Result<T> {
+fn retry_connect<T>(address: SocketAddr, mut connect: impl FnMut() -> io::Result<T>) -> Result<T> {
     use ErrorKind::{HostUnreachable, NetworkDown, NetworkUnreachable};
     const PAUSE: Duration = Duration::from_millis(100);
     let began = Instant::now();

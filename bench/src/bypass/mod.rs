@@ -12,6 +12,7 @@
 
 mod client;
 mod server;
+pub mod targets;
 
 use crate::measure::latency::{Latency, Summary};
 use crate::measure::setting::Setting;
@@ -37,9 +38,9 @@ const MESSAGE_BYTES: usize = 60;
 const KERNEL: u8 = 0;
 const BYPASS: u8 = 1;
 
-const TURN: Duration = Duration::from_millis(20);
+const ROUND: Duration = Duration::from_millis(20);
 /// After a change, the first round trips are not counted, except for the longest one.
-const CHANGE: Duration = Duration::from_millis(5);
+const SWITCH_TIME: Duration = Duration::from_millis(5);
 /// No answer takes longer, unless the connection is broken.
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -209,12 +210,12 @@ fn measure(
         for chosen in [KERNEL, BYPASS] {
             client.choose(chosen);
             let changed = Instant::now();
-            while changed.elapsed() < CHANGE {
+            while changed.elapsed() < SWITCH_TIME {
                 changes.record(client.round()?.0);
             }
-            while changed.elapsed() < CHANGE + TURN {
-                let (ns, carrier) = client.round()?;
-                match carrier == chosen {
+            while changed.elapsed() < SWITCH_TIME + ROUND {
+                let (ns, data_path) = client.round()?;
+                match data_path == chosen {
                     true => times[usize::from(chosen)].record(ns),
                     false => uncounted += 1,
                 }

@@ -62,6 +62,9 @@ enum BenchCommand {
     /// Measure the commit latency of a cluster, and the leader's cost per record
     #[command(hide = true)]
     Cluster(cluster::ClusterArgs),
+    /// Check kernel bypass against its design targets, on virtual NICs
+    #[command(hide = true)]
+    BypassTargets(bypass::targets::TargetsArgs),
     /// Measure the latency impact of activating a feature
     #[command(hide = true)]
     Activation(activation::ActivationArgs),
@@ -124,6 +127,9 @@ fn run_to(args: &BenchArgs, stdout: &mut dyn Write) -> Result<Verdict> {
         BenchCommand::Layout(args) => out.report("layout", &layout::run(args)?),
         BenchCommand::Ring(args) => out.report("ring", &ring::run(args)?),
         BenchCommand::Codec(args) => out.report("codec", &codec::run(args)?),
+        BenchCommand::BypassTargets(args) => {
+            out.report("bypass-targets", &bypass::targets::run(args)?)
+        }
         BenchCommand::Flow(args) => {
             let files: Vec<_> = args.files.iter().map(PathBuf::as_path).collect();
             out.report("flow", &flow::compare::compare(&files, args.seed)?)

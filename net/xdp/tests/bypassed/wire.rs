@@ -4,7 +4,7 @@
 
 pub use crate::common::wire::*;
 use lockstep_net::sockopt;
-use lockstep_xdp::VirtualWire;
+use lockstep_xdp::{SynFlood, VirtualWire};
 use rustix::io::Errno;
 use rustix::net::sockopt::{set_socket_linger, set_socket_reuseaddr, set_tcp_quickack};
 use rustix::net::{AddressFamily, Protocol, SendFlags, SocketFlags, SocketType, ipproto};
@@ -49,70 +49,16 @@ pub fn try_run(line: &str) -> Result<(), String> {
     }
 }
 
-/// Keeps this thread on one core, so that two threads which spin never wait for each other.
-pub fn stay_on_core(core: usize) {
-    let mut set = rustix::thread::CpuSet::new();
-    set.set(core);
-    rustix::thread::sched_setaffinity(None, &set).unwrap();
-}
-
-/// Sends requests to open a connection, from addresses that never answer.
-pub struct Strangers {
-    socket: OwnedFd,
-    to: SocketAddrV4,
-    pub sent: u64,
-}
-
-impl Strangers {
-    pub fn new(to: SocketAddrV4) -> Self {
-        Self {
-            socket: socket(SocketType::RAW, Some(ipproto::RAW)),
-            to,
-            sent: 0,
-        }
-    }
-
-    /// Sends one request. When this returns, the kernel on the venue's side has handled it.
-    pub fn knock(&mut self) {
-        let _ = send_raw(&self.socket, &opening(self.to, self.sent), self.to);
-        self.sent += 1;
-    }
-}
-
 /// Sends up to 10,000 requests a second to open a connection, until `stop` is set. Returns their number.
 pub fn flood(to: SocketAddrV4, stop: &AtomicBool) -> u64 {
-    let mut strangers = Strangers::new(to);
+    let mut flood = SynFlood::new(to).unwrap();
     while !stop.load(Ordering::Relaxed) {
         for _ in 0..10 {
-            strangers.knock();
+            flood.send();
         }
         thread::sleep(Duration::from_millis(1));
     }
-    strangers.sent
-}
-
-/// An IP packet with the first segment of a connection. The kernel writes the checksum of IP.
-fn opening(to: SocketAddrV4, number: u64) -> [u8; 40] {
-    let mut packet = [0; 40];
-    let stranger = [10, 77, 0, 3 + (number % 250) as u8];
-    packet[0] = 0x45;
-    packet[2..4].copy_from_slice(&40u16.to_be_bytes());
-    packet[8..10].copy_from_slice(&[64, 6]);
-    packet[12..16].copy_from_slice(&stranger);
-    packet[16..20].copy_from_slice(&to.ip().octets());
-    packet[20..22].copy_from_slice(&(1_024 + (number / 250 % 60_000) as u16).to_be_bytes());
-    packet[22..24].copy_from_slice(&to.port().to_be_bytes());
-    packet[32..36].copy_from_slice(&[0x50, 2, 0xff, 0xff]);
-    // The checksum of TCP covers the addresses, the protocol (6) and the length (20), too.
-    let words = packet[12..].chunks(2);
-    let mut sum: u32 = words
-        .map(|w| u32::from(u16::from_be_bytes([w[0], w[1]])))
-        .sum();
-    sum += 6 + 20;
-    sum = (sum & 0xffff) + (sum >> 16);
-    sum = (sum & 0xffff) + (sum >> 16);
-    packet[36..38].copy_from_slice(&(!sum as u16).to_be_bytes());
-    packet
+    flood.sent()
 }
 
 /// A counter of this side's network stack, with the names of `nstat`.
@@ -251,7 +197,7 @@ pub fn forge_at(
     flags: u8,
     is_damaged: bool,
 ) {
-    let mut packet = opening(to, 0);
+    let mut packet = SynFlood::packet(to, 0);
     packet[12..16].copy_from_slice(&from.ip().octets());
     packet[20..22].copy_from_slice(&from.port().to_be_bytes());
     packet[24..28].copy_from_slice(&sequence.to_be_bytes());

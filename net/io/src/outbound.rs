@@ -88,13 +88,11 @@ mod tests {
         let mut position = OutPosition::default();
         let mut ring = [0u8; CAPACITY];
         let mut model = VecDeque::new();
-        let mut random = 0x9e37_79b9_7f4a_7c15u64;
+        let mut generator = lockstep_random::Random(1);
         let mut next_byte = 0u8;
         let mut wraps = 0;
         for _ in 0..100_000 {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
+            let random = generator.next();
             let flight = position.front(CAPACITY, 1 + (random >> 8) as usize % CAPACITY);
             let wanted = (random >> 16) as usize % (CAPACITY + 3);
             let (first, second) = position.append(CAPACITY, wanted);

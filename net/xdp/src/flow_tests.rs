@@ -5,6 +5,7 @@
 use super::flow::{ANSWER_WAIT_US, Arrival, Flow};
 use super::frame::{ACKNOWLEDGE, FINISH, FallbackReason, Header, RESET, Segment};
 use super::repair::{Agreed, Saved, Scale};
+use lockstep_random::Random;
 
 /// A simple TCP end: it accepts segments only in order, and sends everything again when its peer is silent. It stands
 /// for the client, and for the kernel on our side.
@@ -83,13 +84,6 @@ impl Plain {
     }
 }
 
-fn random(state: &mut u64, below: u64) -> u64 {
-    *state ^= *state << 13;
-    *state ^= *state >> 7;
-    *state ^= *state << 17;
-    (*state >> 20) % below
-}
-
 const MACS: [[u8; 6]; 2] = [[1; 6], [2; 6]];
 
 fn segment(sent: &Sent) -> Segment<'_> {
@@ -142,9 +136,9 @@ struct Network(Vec<(u64, Sent)>);
 
 impl Network {
     /// Carries segments. One in fifty is lost, repeated or late.
-    fn carry(&mut self, segments: Vec<Sent>, now: u64, chance: &mut u64) {
+    fn carry(&mut self, segments: Vec<Sent>, now: u64, random: &mut Random) {
         for segment in segments {
-            match random(chance, 150) {
+            match random.below(150) {
                 0 => {}
                 1 => self
                     .0
@@ -169,7 +163,7 @@ impl Network {
 fn no_byte_is_lost_doubled_or_reordered() {
     let (mut taken, mut returned) = (0, 0);
     for seed in 1..=20u64 {
-        let mut chance = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mut random = Random(seed);
         // Near the end of the sequence numbers, so that they wrap around.
         let (ours_at, theirs_at) = (0xffff_ff00, 0xffff_f000);
         let mut client = Plain::of(&saved(theirs_at, ours_at), 0);
@@ -186,8 +180,8 @@ fn no_byte_is_lost_doubled_or_reordered() {
                     (&mut out, &mut written),
                     (&mut client_out, &mut client_written),
                 ] {
-                    let length = random(&mut chance, 40) * 30 * (random(&mut chance, 9) / 8);
-                    let bytes = (0..length).map(|_| random(&mut chance, 256) as u8);
+                    let length = random.below(40) * 30 * (random.below(9) / 8);
+                    let bytes = (0..length).map(|_| random.below(256) as u8);
                     let bytes: Vec<u8> = bytes.collect();
                     out.extend(&bytes);
                     written.extend(bytes);
@@ -197,7 +191,7 @@ fn no_byte_is_lost_doubled_or_reordered() {
                 let count = client.receive(&sent, &mut client_input);
                 client_out.drain(..count);
             }
-            to_venue.carry(client.send(&client_out, now), now + 20, &mut chance);
+            to_venue.carry(client.send(&client_out, now), now + 20, &mut random);
             for sent in to_venue.arrived(now) {
                 let segment = segment(&sent);
                 if let Ours::Kernel(kernel) = &mut ours {
@@ -232,10 +226,7 @@ fn no_byte_is_lost_doubled_or_reordered() {
                 Ours::Kernel(kernel) => kernel.send(&out, now),
                 Ours::User(flow) => {
                     let is_late = flow.next_deadline() <= now && flow.handle_time(now).is_err();
-                    if is_late
-                        || flow.wants_to_leave(now).is_some()
-                        || random(&mut chance, 500) == 0
-                    {
+                    if is_late || flow.wants_to_leave(now).is_some() || random.below(500) == 0 {
                         ours = Ours::Kernel(Plain::of(&flow.save(now), flow.in_flight()));
                         returned += 1;
                         continue;
@@ -249,7 +240,7 @@ fn no_byte_is_lost_doubled_or_reordered() {
                         .collect()
                 }
             };
-            to_client.carry(segments, now + 20, &mut chance);
+            to_client.carry(segments, now + 20, &mut random);
         }
         assert!(input == client_written, "seed {seed}: the venue's bytes");
         assert!(client_input == written, "seed {seed}: the client's bytes");
@@ -319,16 +310,16 @@ fn every_reason_to_fall_back_leaves_the_state_as_it_was() {
 /// up to a minute. The kernel ignores such packets, because their sequence numbers are wrong (RFC 5961).
 #[test]
 fn a_stranger_who_does_not_know_the_sequence_numbers_changes_nothing() {
-    let mut chance = 7;
+    let mut random = Random(7);
     let mut flow = bypassed();
     for _ in 0..10_000 {
         let forged = Sent {
             header: Header {
-                sequence: 75_000u32.wrapping_add(random(&mut chance, (1 << 32) - 140_000) as u32),
-                flags: random(&mut chance, 256) as u8,
-                ..header(0, random(&mut chance, u32::MAX.into()) as u32, 0)
+                sequence: 75_000u32.wrapping_add(random.below((1 << 32) - 140_000) as u32),
+                flags: random.below(256) as u8,
+                ..header(0, random.below(u32::MAX.into()) as u32, 0)
             },
-            payload: vec![1; random(&mut chance, 20) as usize],
+            payload: vec![1; random.below(20) as usize],
         };
         let mut segment = segment(&forged);
         segment.source_mac = [9; 6];

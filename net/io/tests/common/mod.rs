@@ -353,18 +353,15 @@ pub fn pattern(start: usize, length: usize) -> Vec<u8> {
         .collect()
 }
 
-/// xorshift64* with a seed: the only source of random numbers in these tests.
-pub struct Random(u64);
+/// The only source of random numbers in these tests.
+pub struct Random(lockstep_random::Random);
 
 impl Random {
     pub fn new(seed: u64) -> Self {
-        Self(seed | 1)
+        Self(lockstep_random::Random(seed))
     }
 
     pub fn below(&mut self, bound: usize) -> usize {
-        self.0 ^= self.0 >> 12;
-        self.0 ^= self.0 << 25;
-        self.0 ^= self.0 >> 27;
-        (self.0.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 33) as usize % bound
+        self.0.below(bound as u64) as usize
     }
 }

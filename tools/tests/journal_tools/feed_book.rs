@@ -146,7 +146,7 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (Made, Vec<Moment>, Volume
     while !rest.is_empty() {
         let (now, later) = rest.split_at((*sizes.next().unwrap()).min(rest.len()));
         rest = later;
-        if now[0].twist % 16 == 15 {
+        if now[0].variation % 16 == 15 {
             builder.pause(u64::from(now[0].pick) * 100_000);
         }
         let mut now = now.iter();

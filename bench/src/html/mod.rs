@@ -176,11 +176,11 @@ fn throughput(series: Vec<Series>) -> Chart {
 fn histogram(runs: &[(String, &LoadReport)]) -> Chart {
     let series = runs.first().map(|(name, run)| {
         // A bar ends where the next one begins, so one more point is needed for the last.
-        let ends = run.buckets.last().map(|bar| (bar.to_ns as f64, 1.0));
+        let ends = run.buckets.last().map(|bucket| (bucket.to_ns as f64, 1.0));
         let points = run
             .buckets
             .iter()
-            .map(|bar| (bar.from_ns.max(1) as f64, bar.count as f64));
+            .map(|bucket| (bucket.from_ns.max(1) as f64, bucket.count as f64));
         Series {
             name: name.clone(),
             mark: Mark::Bars,

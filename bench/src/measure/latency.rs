@@ -96,7 +96,7 @@ impl Latency {
         }
         let first = buckets
             .iter()
-            .position(|bar| bar.count > 0)
+            .position(|bucket| bucket.count > 0)
             .unwrap_or(buckets.len());
         buckets.split_off(first)
     }
@@ -127,7 +127,7 @@ pub struct CurvePoint {
     pub ns: u64,
 }
 
-/// One bar of a histogram, including both ends.
+/// One bucket of a histogram, including both ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Serialize)]
 pub struct Bucket {
     pub from_ns: u64,
@@ -135,7 +135,7 @@ pub struct Bucket {
     pub count: u64,
 }
 
-/// End of the first bar, and ratio between the ends of two neighbouring buckets.
+/// End of the first bucket, and ratio between the ends of two neighbouring buckets.
 const BUCKET_NS_MIN: u64 = 500;
 const BUCKET_FACTOR: f64 = 1.2;
 
@@ -208,7 +208,10 @@ mod tests {
         );
         assert_eq!(curve.last().map(|point| point.one_in), Some(100_000));
         let buckets = latency.buckets();
-        assert_eq!(buckets.iter().map(|bar| bar.count).sum::<u64>(), 100_000);
+        assert_eq!(
+            buckets.iter().map(|bucket| bucket.count).sum::<u64>(),
+            100_000
+        );
         assert!(
             buckets
                 .windows(2)

@@ -5,6 +5,7 @@ use crate::rules::options::{Halt, Options};
 use crate::rules::outbox::Outbox;
 use crate::state::bounds::Bounds;
 use crate::state::machine::StateMachine;
+use crate::state::schedule::AuctionRules;
 use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ConfirmFeature, DayClose, DayOpen,
     DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect, EnableEntry, EnterOrder,
@@ -220,7 +221,7 @@ impl StateMachine {
         match header.policy {
             Policy::Ignore => Ok(()),
             Policy::Reject if header.source.session == SessionId::NONE => {
-                self.check_parts(record, OPERATOR_PARTS)?;
+                self.check_parts(record, is_operator_part)?;
                 self.report_operator_result(record, Some(Refusal::UnknownKind), out);
                 Ok(())
             }
@@ -339,7 +340,7 @@ impl StateMachine {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out);
         };
-        self.check_parts(record, &[])?;
+        self.check_parts(record, |_| false)?;
         handle(self, record, body, out);
         Ok(())
     }
@@ -359,7 +360,7 @@ impl StateMachine {
         let Some(body) = record.body::<B>() else {
             return self.no_body::<B, S>(record, out);
         };
-        let known = self.check_parts(record, OPERATOR_PARTS)?;
+        let known = self.check_parts(record, is_operator_part)?;
         // A record from a client's session cannot be an operator's command.
         let refusal = if !known {
             Some(Refusal::UnknownPart)
@@ -418,10 +419,10 @@ impl StateMachine {
     pub(crate) fn check_parts(
         &self,
         record: &Record<'_>,
-        known: &[PartTag],
+        is_known: fn(PartTag) -> bool,
     ) -> Result<bool, ApplyError> {
         let mut readable = true;
-        for part in record.parts().filter(|part| !known.contains(&part.tag)) {
+        for part in record.parts().filter(|part| !is_known(part.tag)) {
             match part.policy {
                 Policy::Ignore => {}
                 Policy::Reject => readable = false,
@@ -449,7 +450,8 @@ impl StateMachine {
         let Some(body) = record.body::<SetBounds>() else {
             return self.no_body::<SetBounds, S>(record, out);
         };
-        let known = self.check_parts(record, &[PartTag::OPERATOR, PartTag::OPERATOR_REQUEST])?;
+        let is_signature = |tag| matches!(tag, PartTag::OPERATOR | PartTag::OPERATOR_REQUEST);
+        let known = self.check_parts(record, is_signature)?;
         let bounds = Bounds::of(body);
         let refusal = if !known {
             Some(Refusal::UnknownPart)
@@ -477,7 +479,12 @@ impl StateMachine {
     }
 }
 
-/// Parts that operator records may carry.
+/// Returns whether an operator's record may carry this part.
+fn is_operator_part(tag: PartTag) -> bool {
+    OPERATOR_PARTS.contains(&tag) || AuctionRules::tags().any(|rule| rule == tag)
+}
+
+/// The parts of operators' records, except those of [`AuctionRules`].
 const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::OPERATOR,
     PartTag::OPERATOR_REQUEST,
@@ -490,12 +497,6 @@ const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::TOP_SHARE,
     PartTag::RANDOM_SEED,
     PartTag::AFTER_OUTAGE,
-    PartTag::STATIC_COLLAR,
-    PartTag::DYNAMIC_COLLAR,
-    PartTag::COLLAR_ACTION,
-    PartTag::AUCTION_DURATION,
-    PartTag::AUCTION_RANDOM_END,
-    PartTag::INDICATION_INTERVAL,
     PartTag::FEATURE_NAME,
     PartTag::FEATURE_TEXT,
     PartTag::FEATURE_RELEASE,

@@ -83,8 +83,8 @@ impl StateMachine {
         check_tradable(
             feature,
             value,
-            || instruments.largest_lot(),
-            || instruments.largest_tick(),
+            || instruments.largest(|instrument| instrument.lot_size),
+            || instruments.largest(|instrument| instrument.tick_size),
         )
     }
 

@@ -323,20 +323,10 @@ impl Instruments {
         }
     }
 
-    /// The largest lot of an instrument that is not retired; 0 = there is none.
-    pub fn largest_lot(&self) -> u64 {
+    /// The maximum of a field over the instruments that are not retired; 0 if there are none.
+    pub fn largest(&self, field: fn(&Instrument) -> u32) -> u64 {
         let live = self.table.iter().filter(|i| i.is_defined() && !i.retired);
-        live.map(|instrument| u64::from(instrument.lot_size))
-            .max()
-            .unwrap_or(0)
-    }
-
-    /// The largest tick size of an instrument that is not retired; 0 if there is none.
-    pub fn largest_tick(&self) -> u64 {
-        let live = self.table.iter().filter(|i| i.is_defined() && !i.retired);
-        live.map(|instrument| u64::from(instrument.tick_size))
-            .max()
-            .unwrap_or(0)
+        live.map(field).max().unwrap_or(0).into()
     }
 
     /// Ids of the defined instruments, in ascending order.

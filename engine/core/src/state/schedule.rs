@@ -5,6 +5,7 @@ use crate::book::pool::Book;
 use crate::state::day::DayTimes;
 use crate::state::instrument::BookKind;
 use crate::state::trading_state::TradingState;
+use alloc::vec::Vec;
 use lockstep_record::command::ArchivedSetSchedule;
 use lockstep_record::{PartTag, Record, Timestamp};
 
@@ -107,6 +108,45 @@ pub struct AuctionRules {
     pub indication_interval_ms: u32,
 }
 
+/// Accessor for a field of [`AuctionRules`]. The variant is the width of its record part.
+#[derive(Clone, Copy)]
+enum Field {
+    U8(fn(&mut AuctionRules) -> &mut u8),
+    U32(fn(&mut AuctionRules) -> &mut u32),
+}
+
+/// The record part of each field, in the order in which a definition stores the parts.
+#[rustfmt::skip]
+const FIELDS: &[(PartTag, Field)] = &[
+    (PartTag::STATIC_COLLAR, Field::U32(|rules| &mut rules.static_collar)),
+    (PartTag::DYNAMIC_COLLAR, Field::U32(|rules| &mut rules.dynamic_collar)),
+    (PartTag::AUCTION_DURATION, Field::U32(|rules| &mut rules.duration_ms)),
+    (PartTag::AUCTION_RANDOM_END, Field::U32(|rules| &mut rules.random_end_ms)),
+    (PartTag::INDICATION_INTERVAL, Field::U32(|rules| &mut rules.indication_interval_ms)),
+    (PartTag::COLLAR_ACTION, Field::U8(|rules| &mut rules.collar_action)),
+];
+
+impl Field {
+    fn of(tag: PartTag) -> Option<Self> {
+        let row = FIELDS.iter().find(|(known, _)| *known == tag);
+        row.map(|(_, field)| *field)
+    }
+
+    fn get(self, mut rules: AuctionRules) -> u64 {
+        match self {
+            Self::U8(field) => u64::from(*field(&mut rules)),
+            Self::U32(field) => u64::from(*field(&mut rules)),
+        }
+    }
+
+    fn encode(self, mut rules: AuctionRules) -> Vec<u8> {
+        match self {
+            Self::U8(field) => field(&mut rules).to_le_bytes().to_vec(),
+            Self::U32(field) => field(&mut rules).to_le_bytes().to_vec(),
+        }
+    }
+}
+
 impl AuctionRules {
     pub const NONE: Self = Self {
         static_collar: 0,
@@ -120,23 +160,42 @@ impl AuctionRules {
     /// Reads the rules from an instrument's definition. `None` if a part is malformed or out of
     /// range.
     pub(crate) fn of(record: &Record<'_>) -> Option<Self> {
-        let number = |tag| match record.parts().find(tag) {
-            None => Some(0),
-            Some(part) => part.u32(),
-        };
-        let collar_action = match record.parts().find(PartTag::COLLAR_ACTION) {
-            None => b'R',
-            Some(part) => part.u8()?,
-        };
-        let rules = Self {
-            static_collar: number(PartTag::STATIC_COLLAR)?,
-            dynamic_collar: number(PartTag::DYNAMIC_COLLAR)?,
-            collar_action,
-            duration_ms: number(PartTag::AUCTION_DURATION)?,
-            random_end_ms: number(PartTag::AUCTION_RANDOM_END)?,
-            indication_interval_ms: number(PartTag::INDICATION_INTERVAL)?,
-        };
+        let mut rules = Self::NONE;
+        for (tag, field) in FIELDS {
+            match (record.parts().find(*tag), field) {
+                (None, _) => {}
+                (Some(part), Field::U8(field)) => *field(&mut rules) = part.u8()?,
+                (Some(part), Field::U32(field)) => *field(&mut rules) = part.u32()?,
+            }
+        }
         rules.is_legal().then_some(rules)
+    }
+
+    /// The record parts that store these rules. A field with its default value has no part.
+    pub fn parts(self) -> impl Iterator<Item = (PartTag, Vec<u8>)> {
+        let fields = FIELDS.iter();
+        let set = fields.filter(move |(_, field)| field.get(self) != field.get(Self::NONE));
+        set.map(move |(tag, field)| (*tag, field.encode(self)))
+    }
+
+    /// The tags of all fields.
+    pub fn tags() -> impl Iterator<Item = PartTag> {
+        FIELDS.iter().map(|(tag, _)| *tag)
+    }
+
+    /// The value of the field that `tag` stores. `None` if there is no such field.
+    pub fn get(self, tag: PartTag) -> Option<u64> {
+        Some(Field::of(tag)?.get(self))
+    }
+
+    /// These rules with a new value in the field that `tag` stores. `None` if there is no such field or the value
+    /// overflows it.
+    pub fn with(mut self, tag: PartTag, value: u64) -> Option<Self> {
+        match Field::of(tag)? {
+            Field::U8(field) => *field(&mut self) = value.try_into().ok()?,
+            Field::U32(field) => *field(&mut self) = value.try_into().ok()?,
+        }
+        Some(self)
     }
 
     /// Returns whether a definition may have these values.

@@ -1,60 +1,24 @@
 //! Durations with their unit, and times of day.
 
 use super::{NotationError, TimeOfDay};
-use std::fmt::Write;
+use jiff::fmt::friendly::{Spacing, SpanParser, SpanPrinter};
+use jiff::{SignedDuration, SpanRelativeTo};
 
-/// Units by their length in ns, longest first.
-const UNITS: [(&str, u64); 7] = [
-    ("d", 86_400_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-    ("us", 1_000),
-    ("ns", 1),
-];
-
-/// A duration in ns as text: `30s`, `1m30s`, `500ms`.
+/// Formats nanoseconds in jiff's friendly format: `30s`, `1m30s`, `500ms`.
 pub fn duration(ns: u64) -> String {
-    let mut text = String::new();
-    let mut left = ns;
-    for (unit, length) in UNITS {
-        if left >= length {
-            // Writing to a String cannot fail.
-            let _ = write!(text, "{}{unit}", left / length);
-            left %= length;
-        }
-    }
-    if text.is_empty() {
-        text.push_str("0s");
-    }
-    text
+    const PRINTER: SpanPrinter = SpanPrinter::new().spacing(Spacing::None);
+    let text = PRINTER.duration_to_string(&SignedDuration::from_nanos_i128(ns.into()));
+    // ASCII, so that the text can be typed on any keyboard.
+    text.replace('µ', "u")
 }
 
-/// Reads a duration as ns: whole numbers, each with its unit, `1m30s` or `1m 30s`.
+/// Parses a duration in jiff's friendly format, such as `1m30s` or `1.5s`, into nanoseconds. A day is 24 hours.
 pub fn parse_duration(text: &str) -> Result<u64, NotationError> {
-    let wrong = || NotationError::NotDuration(text.to_owned());
-    let too_large = || NotationError::TooLarge(text.to_owned());
-    let mut total = 0u64;
-    let mut rest = text.trim();
-    if rest.is_empty() {
-        return Err(wrong());
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(wrong)?;
-        let (count, behind) = rest.split_at(digits);
-        let letters = behind
-            .find(|c: char| !c.is_ascii_alphabetic())
-            .unwrap_or(behind.len());
-        let (name, behind) = behind.split_at(letters);
-        let found = UNITS.iter().find(|(unit, _)| *unit == name);
-        let (_, length) = found.filter(|_| !count.is_empty()).ok_or_else(wrong)?;
-        let count: u64 = count.parse().map_err(|_| too_large())?;
-        let part = count.checked_mul(*length).ok_or_else(too_large)?;
-        total = total.checked_add(part).ok_or_else(too_large)?;
-        rest = behind.trim_start();
-    }
-    Ok(total)
+    let span = SpanParser::new().parse_span(text.trim());
+    let duration = span.and_then(|span| span.to_duration(SpanRelativeTo::days_are_24_hours()));
+    let duration = duration.ok().filter(|duration| !duration.is_negative());
+    let duration = duration.ok_or_else(|| NotationError::NotDuration(text.to_owned()))?;
+    u64::try_from(duration.as_nanos()).map_err(|_| NotationError::TooLarge(text.to_owned()))
 }
 
 const DAY_MS: u32 = 86_400_000;
@@ -91,31 +55,35 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn durations_carry_their_unit() {
+    fn parses_and_formats_durations() {
         let pairs = [
             ("30s", 30_000_000_000),
             ("500ms", 500_000_000),
             ("1m30s", 90_000_000_000),
             ("0s", 0),
-            ("1d", 86_400_000_000_000),
+            ("50us", 50_000),
+            ("24h", 86_400_000_000_000),
         ];
         for (text, ns) in pairs {
             assert_eq!(parse_duration(text), Ok(ns), "{text}");
             assert_eq!(duration(ns), text);
         }
         assert_eq!(parse_duration(" 1h 30m "), Ok(5_400_000_000_000));
-        for text in [
+        assert_eq!(parse_duration("1.5s"), Ok(1_500_000_000));
+        assert_eq!(parse_duration("1d"), Ok(86_400_000_000_000));
+        let bad = [
             "",
             "30",
             "s",
-            "1.5s",
             "-1s",
-            "5 s",
-            "5 weeks",
+            "1s ago",
+            "5 months",
             "1s5",
+            "999999d",
             "99999999999999d",
             "5é",
-        ] {
+        ];
+        for text in bad {
             assert!(parse_duration(text).is_err(), "{text}");
         }
     }
@@ -166,7 +134,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_shown_can_be_typed_again(ns: u64) {
+        fn formatted_values_parse_again(ns: u64) {
             prop_assert_eq!(parse_duration(&duration(ns)), Ok(ns));
             let time = (ns % 172_800_000) as u32;
             prop_assert_eq!(parse_clock_time(&clock_time(time)), Ok(time));

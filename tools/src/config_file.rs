@@ -181,7 +181,7 @@ mod tests {
             "speed = 1\n",
             "[[session]]\nid = \n",
             "[[session]\nid = 1\n",
-            "[bounds]\nfirms_max = 1__0\nsessions_max = \"\n",
+            "[capacity]\nfirms_max = 1__0\nsessions_max = \"\n",
             "<<<<<<< HEAD\n",
         ] {
             assert_eq!(at(&format!("{good}{broken}")), usual, "after: {broken}");

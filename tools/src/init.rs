@@ -10,23 +10,14 @@ use std::fmt::Write as _;
 use std::fs::OpenOptions;
 use std::io::{ErrorKind, Write as _};
 use std::os::unix::fs::OpenOptionsExt;
+use toml_edit::DocumentMut;
 
-/// The commented example of the documents. Its users all have the password `test-only`.
+/// The documented example. All its users have the password `test-only`.
 const EXAMPLE: &str = include_str!("../../docs/venue.toml");
-/// The example's comment about its passwords, which is wrong for the copy.
-const PASSWORD_COMMENT: &str =
-    "# The password of both members is `test-only`. Replace it before anybody else can connect:
-# `lockstep admin hash-password` reads one and prints its hash.
-";
-const NEW_COMMENT: &str =
-    "# Only hashes of passwords stand here. `lockstep admin hash-password` reads a password and prints its hash.
-";
-const CALENDAR_COMMENT: &str =
-    "# When the venue trades. Times of day are those of the clocks in this zone.
-";
-/// Replaces the example's calendar, because people try a venue at any time of day.
-const NEW_CALENDAR_COMMENT: &str = "# When the venue trades. Without these lines: at any hour, each day from midnight to midnight UTC.
-";
+/// Replaces the example's comment on its passwords.
+const PASSWORD_COMMENT: &str = "\n# Only password hashes are stored here. `lockstep admin hash-password` reads a password and prints its hash.\n";
+/// Replaces the example's comment on its calendar, which is disabled so that the venue can be tried at any hour.
+const CALENDAR_COMMENT: &str = "\n# Trading hours. Without these keys, the venue trades every day from midnight to midnight UTC.\n";
 /// Letters that cannot be confused with each other. Case does not matter in a password.
 const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz23456789x";
 const PASSWORD_LENGTH: usize = 10;
@@ -71,37 +62,32 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
 /// The example with a new password for each user, and these passwords.
 fn configuration() -> Result<(String, Vec<(String, String)>), Fatal> {
     let failed = |what: String| Fatal::new(ExitCode::Setup, what);
-    let mut text = String::with_capacity(EXAMPLE.len());
-    let mut passwords = Vec::new();
-    let mut user = String::new();
-    let mut section = "";
-    let example = EXAMPLE
-        .replace(PASSWORD_COMMENT, NEW_COMMENT)
-        .replace(CALENDAR_COMMENT, NEW_CALENDAR_COMMENT);
-    for line in example.lines() {
-        if line.starts_with('[') {
-            section = line;
-        }
-        if section == "[day]" && line.contains('=') {
-            let _ = writeln!(text, "#{line}");
-            continue;
-        }
-        if let Some(name) = line.strip_prefix("user = ") {
-            user = name.trim_matches('"').to_owned();
-        }
-        if line.starts_with("password_argon2id = ") {
-            let random = random_id().map_err(|e| failed(format!("random numbers: {e}")))?;
-            let letter = |byte: &u8| char::from(LETTERS[usize::from(byte % 32)]);
-            let chosen: String = random.iter().take(PASSWORD_LENGTH).map(letter).collect();
-            let password = Password::new(&chosen).map_err(|e| failed(e.to_string()))?;
-            let hash = hash_password(&password, HashCost::DEFAULT).map_err(failed)?;
-            let _ = writeln!(text, "password_argon2id = \"{hash}\"");
-            passwords.push((user.clone(), chosen));
-        } else {
-            let _ = writeln!(text, "{line}");
-        }
+    let malformed = || failed("the built-in example configuration is malformed".to_owned());
+    let mut document: DocumentMut = EXAMPLE.parse().map_err(|_| malformed())?;
+    let day = document["day"].as_table_mut().ok_or_else(malformed)?;
+    day.decor_mut().set_prefix(CALENDAR_COMMENT);
+    for (mut key, _) in day.iter_mut() {
+        // The prefix is written verbatim, so this comments out the line.
+        key.leaf_decor_mut().set_prefix("#");
     }
-    Ok((text, passwords))
+    let sessions = document["session"]
+        .as_array_of_tables_mut()
+        .ok_or_else(malformed)?;
+    let mut passwords = Vec::new();
+    for session in sessions.iter_mut() {
+        if passwords.is_empty() {
+            session.decor_mut().set_prefix(PASSWORD_COMMENT);
+        }
+        let random = random_id().map_err(|e| failed(format!("random numbers: {e}")))?;
+        let letter = |byte: &u8| char::from(LETTERS[usize::from(byte % 32)]);
+        let chosen: String = random.iter().take(PASSWORD_LENGTH).map(letter).collect();
+        let password = Password::new(&chosen).map_err(|e| failed(e.to_string()))?;
+        let hash = hash_password(&password, HashCost::DEFAULT).map_err(failed)?;
+        session["password_argon2id"] = toml_edit::value(hash);
+        let user = session["user"].as_str().ok_or_else(malformed)?;
+        passwords.push((user.to_owned(), chosen));
+    }
+    Ok((document.to_string(), passwords))
 }
 
 #[cfg(test)]
@@ -117,7 +103,7 @@ mod tests {
         let config = Config::parse(&text).unwrap();
         assert_eq!(config.sessions.len(), passwords.len());
         assert!(!text.contains("test-only"), "{text}");
-        assert!(text.contains(NEW_CALENDAR_COMMENT) && text.contains(NEW_COMMENT));
+        assert!(text.contains(CALENDAR_COMMENT) && text.contains(PASSWORD_COMMENT));
         assert_eq!(
             config.day,
             Config::parse(MINIMAL).unwrap().day,

@@ -131,7 +131,7 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     lockstep_node::refuse_second_start(&config)?;
     // From here on only the log's thread writes to standard output and standard error.
     event_log::start(&config.log)?;
-    let _ = JOURNAL.set(config::journal_folder(&config));
+    let _ = JOURNAL.set(config::journal_directory(&config));
     abort_on_panic();
     event_log::say(&effective);
     let preloaded = std::env::var_os("LD_PRELOAD");
@@ -143,14 +143,14 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         signals::end_with_parent()
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("parent's end: {e}")))?;
     }
-    if config.cluster.is_group()
+    if config.cluster.is_enabled()
         && let Err(error) = quick_close::start()
     {
         event_log::say(&format!(
             "warning: if this process is killed, the other nodes will notice it later: {error}"
         ));
     }
-    if arguments.create_journal && !config::journal_folder(&config).exists() {
+    if arguments.create_journal && !config::journal_directory(&config).exists() {
         lockstep_node::format_journal(&config, None)?;
     }
     let options = NodeOptions {

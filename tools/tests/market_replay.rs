@@ -38,7 +38,7 @@ fn configuration(instruments: &str) -> String {
          [acknowledge]\npolicy = \"local\"\n\
          [network]\nlisten = \"127.0.0.1:0\"\n\
          [journal]\nsegment_bytes = 16777216\nlog_buffer_bytes = 16777216\n\
-         [bounds]\nopen_orders_max = 65536\n\
+         [capacity]\nopen_orders_max = 65536\n\
          [[thread]]\nidle = \"yield\"\n\
          agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n\

@@ -85,10 +85,10 @@ class Group:
             "[network]", f'listen = "10.87.2.{node.number}:{PORT}"',
             "[journal]", f"segment_bytes = {4 << 20}", f"log_buffer_bytes = {4 << 20}",
             "[day]", f'time_zone = "Etc/GMT{self.zone:+d}"', 'after_outage = "trade"',
-            "[bounds]", "open_orders_max = 100000", "instruments_max = 4", "sessions_max = 16",
+            "[capacity]", "open_orders_max = 100000", "instruments_max = 4", "sessions_max = 16",
             "firms_max = 4", "price_levels_max = 10000",
             "[cluster]", f"node = {node.number}", 'key_file = "../cluster.key"',
-            f"members = [\n  {members},\n]",
+            f"nodes = [\n  {members},\n]",
             # One machine runs all nodes: a healthy leader may be silent for a while.
             'heartbeat = "20ms"', 'election_timeout = "300ms"',
             "[[thread]]", 'idle = "park"', 'agents = ["consensus", "journal"]',

@@ -2,7 +2,7 @@
 
 use crate::harness::Ends;
 use anyhow::{Result, anyhow, bail};
-use lockstep_api::config::{Config, JOURNAL_FOLDER};
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::protocol::capabilities;
 use lockstep_cluster::startup::{LogEnds, SharedParts};
 use lockstep_cluster::{ClusterTime, LinkCounters, OperatorRequests};
@@ -55,7 +55,7 @@ pub(super) fn config(
          [journal]\nsegment_bytes = 16777216\nlog_buffer_bytes = 16777216\n\
          [day]\nopening = \"operator\"\nafter_outage = \"trade\"\n\
          [cluster]\nnode = {node}\nkey_file = \"none\"\nheartbeat = \"300ms\"\nelection_timeout = \"3s\"\n\
-         members = [{list}]\n"
+         nodes = [{list}]\n"
     );
     Config::parse(&text).map_err(|error| anyhow!("configuration: {error}"))
 }
@@ -91,7 +91,7 @@ impl<S: Storage> Node<S> {
         let mut options = FormatOptions::new_cluster(0)?;
         (options.cluster_id, options.lineage) = lockstep_cluster::startup::ids(&key);
         options.segment_data_length = config.journal.segment_bytes;
-        format(&data.create_folder(JOURNAL_FOLDER)?, &options)?;
+        format(&data.create_folder(JOURNAL_DIRECTORY)?, &options)?;
         let mut parts = Parts {
             platform: Arc::clone(&platform),
             network,

@@ -1,6 +1,6 @@
 //! `lockstep bench restore`: how long it takes until a venue trades again of which only the cold copy is left.
 //!
-//! A log is made, and a venue copies it as `archive.live` says. Then the data folder is deleted, and the steps of docs/disaster.md are
+//! A log is made, and a venue copies it as `archive.continuous` says. Then the data folder is deleted, and the steps of docs/disaster.md are
 //! timed: restore, verify, start.
 
 use super::{call, venue};
@@ -17,7 +17,7 @@ use std::fs;
 use std::path::Path;
 use std::time::{Duration, Instant};
 
-const LIVE_COPY: &str = "\n[archive]\ndirectory = \"copy\"\nlive = true\n";
+const LIVE_COPY: &str = "\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n";
 const PAUSE: Duration = Duration::from_millis(20);
 
 #[derive(Clone, Debug, Args)]

@@ -112,7 +112,10 @@ impl Page {
             }
             Some("object") => format!("map to {}", self.type_of(&schema["additionalProperties"])),
             Some("integer") => schema["format"].as_str().unwrap_or("integer").to_owned(),
-            Some(other) => other.to_owned(),
+            Some(other) => match schema["format"].as_str() {
+                Some(format) => format!("{other} ({format})"),
+                None => other.to_owned(),
+            },
             None => panic!("a schema without a type: {schema}"),
         }
     }
@@ -211,7 +214,8 @@ fn every_command_is_described_and_rejects_unknown_fields() {
     } in commands
     {
         assert!(!description.is_empty(), "{name}");
-        let json = format!(r#"{{"{name}":{{"no_such_field":1}}}}"#);
+        // A command with flattened fields reports a missing `id` before an unknown field.
+        let json = format!(r#"{{"{name}":{{"no_such_field":1,"id":1}}}}"#);
         let error = serde_json::from_str::<Command>(&json)
             .unwrap_err()
             .to_string();

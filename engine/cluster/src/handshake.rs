@@ -66,7 +66,7 @@ pub enum HandshakeError {
     )]
     OtherPolicy,
     #[error(
-        "its group has the nodes {0:?}, and ours has others: a new group needs the same `cluster.members` everywhere; an \
+        "its group has the nodes {0:?}, and ours has others: a new group needs the same `cluster.nodes` everywhere; an \
          existing one keeps its members, whatever the file says"
     )]
     OtherMembers(NodeSet),

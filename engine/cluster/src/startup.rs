@@ -101,7 +101,7 @@ pub fn prepare<S: Storage>(
     shared: SharedParts,
     (platform, key): (SharedPlatform, SealKey),
 ) -> Result<Prepared, Fatal> {
-    let Some(this) = config.cluster.this_member() else {
+    let Some(this) = config.cluster.this_node() else {
         unreachable!("the configuration was checked");
     };
     let drill = Drill::read(&log.storage).map_err(|e| storage_fatal(&e))?;
@@ -121,7 +121,7 @@ pub fn prepare<S: Storage>(
     // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
     if is_member_in_log && !stored.group.is_group() && recovered.members.is_none() {
         recovered.members = last_membership(ends, log).unwrap_or_else(|error| {
-            tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.members` is used");
+            tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.nodes` is used");
             None
         });
         assumed.lineage = last_timeline(ends, log).map_err(|e| read_fatal(&e))?;
@@ -160,7 +160,7 @@ pub fn prepare<S: Storage>(
     let (reader, to_catch_up) =
         CatchUpReader::new(log.storage.clone(), log.archive.clone(), log.meta, offer);
     let (requests, from_admin) = mailbox::create();
-    for peer in &config.cluster.members {
+    for peer in &config.cluster.nodes {
         status.addresses.learn(NodeAddress {
             node: peer.node,
             link: peer.address,
@@ -305,7 +305,7 @@ fn membership<S: Storage>(
     if configured.voters != membership.voters {
         tracing::warn!(
             voters = ?membership.voters,
-            "cluster: `cluster.members` names other nodes than those that vote. Those that vote count; correct the file. \
+            "cluster: `cluster.nodes` names other nodes than those that vote. Those that vote count; correct the file. \
              `lockstep cluster replace` changes them"
         );
     }
@@ -354,7 +354,7 @@ fn last_timeline<S: Storage>(ends: LogEnds, log: &LogFiles<S>) -> Result<u64, Re
 /// configuration before.
 fn peer_endpoints(config: &Config, membership: &Membership) -> Vec<PeerEndpoint> {
     let mut others = membership.nodes();
-    let configured = &config.cluster.members;
+    let configured = &config.cluster.nodes;
     if !membership.is_member(NodeId(config.cluster.node)) {
         others.extend(configured.iter().map(|peer| NodeId(peer.node)));
     }
@@ -509,7 +509,7 @@ pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
         .cluster
         .key_file
         .as_ref()
-        .filter(|_| config.cluster.is_group())
+        .filter(|_| config.cluster.is_enabled())
     else {
         return Ok(None);
     };

@@ -218,7 +218,7 @@ impl SpaceWatch {
             is_cancel_only,
             entry: Entry {
                 is_cancel_only,
-                is_of_group: config.cluster.is_group(),
+                is_of_group: config.cluster.is_enabled(),
                 had_time: false,
             },
             growth: 0,

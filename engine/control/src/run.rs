@@ -215,7 +215,7 @@ impl Side {
         begun: LogIndex,
     ) {
         let mut has_begun = false;
-        let is_group = context.config.cluster.is_group();
+        let is_group = context.config.cluster.is_enabled();
         let mut prepared = None;
         if is_group {
             // Clients are told who leads.
@@ -354,7 +354,7 @@ impl Side {
 
 /// Reloads because of SIGHUP, like `lockstep admin reload --apply`. The result is in the event log.
 async fn reload_on_signal(context: &mut CommandContext) {
-    if context.config.cluster.is_group() && !context.status.is_serving() {
+    if context.config.cluster.is_enabled() && !context.status.is_serving() {
         tracing::info!(
             "this node does not lead; it reads the configuration file again when it does"
         );

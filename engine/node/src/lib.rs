@@ -13,7 +13,7 @@ use crate::host::run_thread;
 use crate::pipeline::{HelperParts, Parts, Pipeline};
 use crate::stage::MakeAgent;
 use lockstep_api::config::{
-    AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_folder,
+    AgentName, Config, SPARE_CONNECTIONS, ThreadConfig, counters_file, journal_directory,
 };
 use lockstep_control::admin::AdminServer;
 use lockstep_journal::folder::{self, FormatOptions, JournalMeta};
@@ -75,7 +75,7 @@ pub struct Node {
 /// Creates the journal folder. Refuses a folder that is not empty. `like`: `journal.meta` of a node with the same log.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, Fatal> {
-    let path = journal_folder(config);
+    let path = journal_directory(config);
     let storage = DirectStorage::create(&path)
         .map_err(|e| Fatal::new(journal::storage_code(&e), e.to_string()))?;
     let mut options = FormatOptions::new_cluster(system_time_ns())
@@ -109,7 +109,7 @@ const LOCK_PAUSE: Duration = Duration::from_millis(2);
 /// its log file, so that the running venue is not affected.
 #[expect(clippy::disallowed_methods, reason = "only the real process runs this")]
 pub fn refuse_second_start(config: &Config) -> Result<(), Fatal> {
-    let folder = journal_folder(config);
+    let folder = journal_directory(config);
     if !folder.join(folder::LOCK_NAME).is_file() {
         return Ok(());
     }

@@ -207,6 +207,6 @@ fn spill_bytes(config: &Config, machine: &StateMachine) -> usize {
     let orders = machine
         .bounds()
         .open_orders_max
-        .max(config.bounds.open_orders_max) as usize;
+        .max(config.capacity.open_orders_max) as usize;
     (2 * orders + 8 * config.journal.batch_records_max as usize) * (FRAME_MAX + 8)
 }

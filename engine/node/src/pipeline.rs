@@ -186,7 +186,7 @@ impl<S: Storage> Pipeline<S> {
 
 /// In a cluster, replaces the node's clock by one that follows cluster time, and returns its controller.
 fn cluster_time<N>(config: &Config, parts: &mut Parts<N>) -> Option<ClusterTime> {
-    config.cluster.is_group().then(|| {
+    config.cluster.is_enabled().then(|| {
         let clock = Arc::new(SteadyClock::new(Arc::clone(&parts.platform)));
         parts.platform = Arc::clone(&clock) as _;
         ClusterTime::new(clock, parts.accept_clock)

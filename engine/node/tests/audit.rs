@@ -3,7 +3,7 @@
 use super::group::Group;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{Command, Outcome};
-use lockstep_api::config::{AgentName, JOURNAL_FOLDER};
+use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::Storage;
@@ -20,7 +20,7 @@ const ANN: &str =
 /// Each record of this kind in a node's journal, as `COMMAND by OPERATOR`.
 fn recorded(group: &mut Group, at: usize, kind: Kind) -> Vec<String> {
     group.run_for(LONG);
-    let journal = group.nodes[at].disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     let mut reader = JournalReader::new(journal, &meta, ReadOptions::ALL);
     let mut found = Vec::new();

@@ -2,7 +2,7 @@
 //! controls.
 
 use lockstep_api::admin::protocol::{Command, Outcome, Reply};
-use lockstep_api::config::{Config, HashCost, JOURNAL_FOLDER, hash_password};
+use lockstep_api::config::{Config, HashCost, JOURNAL_DIRECTORY, hash_password};
 use lockstep_core::StateMachine;
 use lockstep_journal::folder::{self, FormatOptions};
 use lockstep_journal::seal::SealKey;
@@ -45,7 +45,7 @@ pub fn config_text(host: IpAddr, more: &str) -> String {
          [network]\nlisten = \"{host}:7000\"\n\
          [journal]\nsegment_bytes = 1048576\nlog_buffer_bytes = 1048576\nbatch_bytes_max = 65536\n\
          [day]\nafter_outage = \"trade\"\n\
-         [bounds]\nopen_orders_max = 1000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\nprice_levels_max = 100\n\
+         [capacity]\nopen_orders_max = 1000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\nprice_levels_max = 100\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n[[firm]]\nid = 2\ncode = \"BETA\"\n{}{}\
          [[instrument]]\nid = 1\nsymbol = \"AAAA\"\n{more}",
         session(1, "alice", "ACME"),
@@ -63,7 +63,7 @@ pub fn formatted(cluster: u8, journal: u8) -> MemoryStorage {
         segment_data_length: 1 << 20,
         created: TEN_O_CLOCK_NS,
     };
-    folder::format(&disk.create_folder(JOURNAL_FOLDER).unwrap(), &options).unwrap();
+    folder::format(&disk.create_folder(JOURNAL_DIRECTORY).unwrap(), &options).unwrap();
     disk
 }
 

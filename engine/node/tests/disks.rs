@@ -5,7 +5,7 @@ use super::group::{Group, Node};
 use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{MemberView, Outcome};
-use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
+use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
 use std::time::Duration;
@@ -24,7 +24,7 @@ fn trading(mut group: Group) -> (Group, [Client; 2], [usize; 3]) {
 /// Cuts the power, and flips a bit at this distance from the last byte of the log: 0 damages the last batch, 1,000 is a torn write.
 fn lose_power_and_flip(node: &mut Node, after_end: usize) {
     node.lose_power();
-    let journal = node.disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = node.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let mut bytes = journal.get(&segment_name(0)).unwrap();
     let last = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[last + after_end] ^= 1;

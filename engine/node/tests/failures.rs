@@ -4,7 +4,7 @@ use super::by_hand::formatted;
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
 use lockstep_api::admin::protocol::{AcceptLoss, AcceptedLoss, Command, Outcome, ProblemCode};
-use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER, ThreadConfig};
+use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_DIRECTORY, ThreadConfig};
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder;
@@ -258,7 +258,7 @@ pub fn stop_with_snapshot(group: &mut Group, at: usize) -> u64 {
     let committed = group.nodes[at].status().unwrap().commit_index();
     // A snapshot serves only if the stream files are complete.
     group.stop(at);
-    let journal = group.nodes[at].disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let meta = folder::read_meta(&journal).unwrap();
     let mut tell = |line: &str| panic!("{line}");
     let shadow = Shadow::start(&journal, &meta, Capacity::default(), &mut tell);

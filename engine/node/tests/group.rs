@@ -2,7 +2,7 @@
 
 use super::by_hand::{Client, Place, SESSION_MARK, STEP, TEN_O_CLOCK_NS, config_text, formatted};
 use lockstep_api::admin::protocol::{ClusterView, Command, Outcome, Request};
-use lockstep_api::config::{AgentName, Config, JOURNAL_FOLDER};
+use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -63,7 +63,7 @@ fn note_poison(disk: &MemoryStorage, machine: &MachineByHand, panic: Box<dyn Any
         boot: machine.boot_id().unwrap(),
         why: "a planted panic".to_owned(),
     };
-    let journal = disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     write_poison(&journal, &poison).unwrap();
 }
 
@@ -88,7 +88,7 @@ impl Node {
         };
         let members: Vec<_> = members.iter().map(member).collect();
         let cluster = format!(
-            "[cluster]\nnode = {number}\nkey_file = \"none\"\nmembers = [{}]\n",
+            "[cluster]\nnode = {number}\nkey_file = \"none\"\nnodes = [{}]\n",
             members.join(", ")
         );
         let text = config_text(host(number).into(), &cluster);

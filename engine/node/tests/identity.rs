@@ -117,9 +117,9 @@ fn a_node_that_is_only_in_the_file_has_no_vote() {
     let members = [1, 2, 3, 4, 5];
     group.add(4, &members);
     group.add(5, &members);
-    let written = group.nodes[3].config.cluster.members.clone();
+    let written = group.nodes[3].config.cluster.nodes.clone();
     for node in &mut group.nodes[..3] {
-        node.config.cluster.members.clone_from(&written);
+        node.config.cluster.nodes.clone_from(&written);
     }
     group.nodes[first].start();
     nobody_leads(&mut group);
@@ -197,7 +197,7 @@ fn a_node_learns_from_the_others_where_a_member_is() {
     group.trade(&mut clients, 1);
     group.agree();
     group.stop(2);
-    let members = &mut group.nodes[2].config.cluster.members;
+    let members = &mut group.nodes[2].config.cluster.nodes;
     members.retain(|member| member.node != 1);
     group.nodes[2].start();
     group.run_for(LONG);

@@ -6,7 +6,7 @@ use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{ChangeState, Command, RemoveNode, ReplaceNode};
-use lockstep_api::config::{AgentName, JOURNAL_FOLDER};
+use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Poison, write_poison};
 use lockstep_runtime::counters::CounterId;
@@ -87,7 +87,7 @@ fn crash_a_follower_in_a_replacement(has_poison: bool) {
             boot: node.machine.boot_id().unwrap(),
             why: "a test".to_owned(),
         };
-        write_poison(&node.disk.open_folder(JOURNAL_FOLDER).unwrap(), &poison).unwrap();
+        write_poison(&node.disk.open_folder(JOURNAL_DIRECTORY).unwrap(), &poison).unwrap();
     }
     partition(&group, &[follower, old], &[leader, new]);
     group.nodes[old].may_end = true;

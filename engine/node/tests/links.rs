@@ -60,7 +60,7 @@ struct Stranger {
 
 /// Where a node listens for others.
 fn address(group: &Group, at: usize) -> SocketAddr {
-    let member = group.nodes[at].config.cluster.this_member();
+    let member = group.nodes[at].config.cluster.this_node();
     member.unwrap().address
 }
 

@@ -55,7 +55,7 @@ fn uncross_slowly(group: &mut Group, slow: usize, clients: &mut [Client; 2]) -> 
 #[test]
 fn a_long_batch_on_the_thread_of_consensus_causes_no_election() {
     for is_leader_slow in [true, false] {
-        let mut group = Group::with(|config| config.bounds.open_orders_max = 4 * ORDERS);
+        let mut group = Group::with(|config| config.capacity.open_orders_max = 4 * ORDERS);
         let mut clients = group.log_in(Default::default());
         let leader = group.leader().unwrap();
         let term = group.view(leader).term;

@@ -5,7 +5,6 @@ mod audit;
 mod by_hand;
 mod clocks;
 mod cluster;
-mod configuration_document;
 mod cut_off;
 mod disks;
 mod failures;

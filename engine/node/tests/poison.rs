@@ -3,7 +3,7 @@
 use super::by_hand::Client;
 use super::group::Group;
 use lockstep_api::admin::protocol::{Command, Outcome, SkipPoison};
-use lockstep_api::config::{AgentName, JOURNAL_FOLDER};
+use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::SKIPPED_NAME;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Poison, write_poison};
@@ -107,7 +107,7 @@ fn a_record_that_aborts_every_node_is_taken_out_of_the_log_and_of_every_later_re
     for at in 0..3 {
         group.nodes[at].running = None;
         if at == 2 {
-            let journal = group.nodes[at].disk.open_folder(JOURNAL_FOLDER).unwrap();
+            let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
             journal.delete(SKIPPED_NAME).unwrap();
         }
         group.run("one state", |group| {
@@ -144,7 +144,7 @@ fn a_record_that_the_others_have_applied_is_applied_again() {
         boot: node.machine.boot_id().unwrap(),
         why: "an impossible value".to_owned(),
     };
-    let journal = node.disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = node.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     write_poison(&journal, &poison).unwrap();
     node.start();
     assert_eq!(held(&group, at), Some(last - 1));

@@ -6,7 +6,7 @@ use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{
     AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode,
 };
-use lockstep_api::config::JOURNAL_FOLDER;
+use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::platform::Platform;
@@ -61,7 +61,7 @@ fn a_stray_copy_of_a_standby_does_not_go_on_alone() {
     stray.running = None;
     stray.disk = copy;
     stray.config.cluster.node = 4;
-    let mut members = stray.config.cluster.members.iter_mut();
+    let mut members = stray.config.cluster.nodes.iter_mut();
     members.find(|member| member.node == 9).unwrap().node = 4;
     stray.start();
     group.run_for(LONG);
@@ -75,7 +75,7 @@ fn a_stray_copy_of_a_standby_does_not_go_on_alone() {
 }
 
 fn lineage(group: &Group, at: usize) -> u64 {
-    let journal = group.nodes[at].disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     let load = HardStateLoad::read(&journal, &meta).unwrap();
     load.state.group.lineage

@@ -1,7 +1,7 @@
 //! A killed process whose connections something else still holds.
 
 use crate::by_hand::config_text;
-use lockstep_api::config::{Config, journal_folder};
+use lockstep_api::config::{Config, journal_directory};
 use lockstep_journal::folder::LOCK_NAME;
 use lockstep_journal::storage::{DirectStorage, Storage};
 use lockstep_node::refuse_second_start;
@@ -78,7 +78,7 @@ fn a_start_waits_for_the_lock_of_a_dead_process_and_not_for_that_of_a_living_one
     let data = tempfile::tempdir().unwrap();
     let mut config = Config::parse(&config_text(Ipv4Addr::LOCALHOST.into(), "")).unwrap();
     data.path().clone_into(&mut config.data.directory);
-    let journal = journal_folder(&config);
+    let journal = journal_directory(&config);
     let storage = DirectStorage::create(&journal).unwrap();
     let hold = |process: u32| {
         let lock = storage.lock(LOCK_NAME).unwrap();

@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
     AcceptLoss, AcceptedLoss, AddNode, ChangeState, ClusterPolicy, Command, Outcome, Problem,
     ProblemCode, PromoteNode, PromotionView, RemoveNode, SwitchSite, SwitchView,
 };
-use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_FOLDER};
+use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::ClusterId;
 use lockstep_journal::folder::{HARD_STATE_NAME, read_meta, remake};
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -85,7 +85,7 @@ fn waste_an_id(group: &mut Group, leader: usize) {
 /// The disk as `journal restore --rebuild` leaves it: a backup has no hard state.
 pub fn restored(disk: &MemoryStorage) -> MemoryStorage {
     let disk = disk.backup();
-    let journal = disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     journal.delete(HARD_STATE_NAME).unwrap();
     assert_eq!(
         remake(&journal, &read_meta(&journal).unwrap()).unwrap(),
@@ -120,10 +120,7 @@ fn start_copy(group: &mut Group, disk: MemoryStorage, address: u8, peers: &[u8])
     let copy = group.nodes.last_mut().unwrap();
     copy.lose_power();
     copy.disk = disk;
-    (
-        copy.config.cluster.node,
-        copy.config.cluster.members[0].node,
-    ) = (1, 1);
+    (copy.config.cluster.node, copy.config.cluster.nodes[0].node) = (1, 1);
     copy.start();
     group.nodes.len() - 1
 }
@@ -149,7 +146,7 @@ fn a_restored_backup_is_not_promoted_while_production_is_alive() {
 }
 
 /// Story: the only node of production that a restored backup could reach had joined after the backup. It was not probed, although
-/// `cluster.members` listed it.
+/// `cluster.nodes` listed it.
 #[test]
 fn a_promotion_probes_configured_nodes_that_joined_after_the_backup() {
     let mut venue = Venue::with_standby();
@@ -190,7 +187,7 @@ fn a_drill_neither_fences_nor_joins_production() {
         let (mut venue, backup) = production();
         let group = &mut venue.group;
         group.stop(0);
-        let journal = backup.open_folder(JOURNAL_FOLDER).unwrap();
+        let journal = backup.open_folder(JOURNAL_DIRECTORY).unwrap();
         Drill::mark(&journal, ClusterId([7; 16])).unwrap();
         group
             .network
@@ -221,9 +218,9 @@ fn a_restored_node_finds_the_membership_before_its_snapshot() {
     group.agree();
     stop_with_snapshot(group, leader);
     group.nodes.iter_mut().for_each(|node| node.lose_power());
-    let all = group.nodes[STANDBY].config.cluster.members.clone();
+    let all = group.nodes[STANDBY].config.cluster.nodes.clone();
     let node = &mut group.nodes[leader];
-    node.config.cluster.members = all;
+    node.config.cluster.nodes = all;
     node.disk = restored(&node.disk);
     node.start();
     let members = group.view(leader).members;

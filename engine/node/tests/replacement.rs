@@ -6,7 +6,7 @@ use super::group::Group;
 use lockstep_api::admin::protocol::{
     AddNode, ChangeState, Command, MembershipChange, Outcome, RemoveNode, ReplaceNode,
 };
-use lockstep_api::config::JOURNAL_FOLDER;
+use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::archive::{Archive, ArchiveKind};
 use lockstep_journal::storage::{MemoryStorage, Storage};
 use lockstep_runtime::fatal::ExitCode;
@@ -262,7 +262,7 @@ fn a_new_node_is_filled_from_the_archive() {
     for at in [other, leader] {
         stop_with_snapshot(&mut group, at);
         let node = &mut group.nodes[at];
-        let journal = node.disk.open_folder(JOURNAL_FOLDER).unwrap();
+        let journal = node.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
         let folder = MemoryStorage::new();
         let mut archive = Archive::open(folder.clone()).unwrap();
         archive.add(&journal, ArchiveKind::Segment, 0).unwrap();
@@ -366,7 +366,7 @@ fn a_removed_node_with_the_lowest_number_hears_it_when_it_comes_back() {
         ChangeState::Done,
     );
     for at in 1..4 {
-        let members = &mut group.nodes[at].config.cluster.members;
+        let members = &mut group.nodes[at].config.cluster.nodes;
         members.retain(|member| member.node != 1);
         group.nodes[at].running = None;
         group.nodes[at].start();

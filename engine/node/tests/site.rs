@@ -361,8 +361,8 @@ fn a_voter_whose_promotion_was_cut_off_wins_no_election_by_it() {
     venue.group.nodes[STANDBY].running = None;
     let leader = venue.group.leader().unwrap();
     let cut = (leader + 1) % STANDBY;
-    let all = venue.group.nodes[STANDBY].config.cluster.members.clone();
-    venue.group.nodes[cut].config.cluster.members = all;
+    let all = venue.group.nodes[STANDBY].config.cluster.nodes.clone();
+    venue.group.nodes[cut].config.cluster.nodes = all;
     for steps in 0..200 {
         venue.group.nodes[cut].running = None;
         venue.trade();

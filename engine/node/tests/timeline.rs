@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
     AcceptedLoss, ChangeState, Command, MemberView, OpenDay, Outcome, PromoteNode, Reply,
     SwitchSite,
 };
-use lockstep_api::config::{AcknowledgePolicy, AgentName, ClusterConfig, JOURNAL_FOLDER};
+use lockstep_api::config::{AcknowledgePolicy, AgentName, ClusterConfig, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
 use lockstep_record::SessionName;
@@ -203,14 +203,14 @@ fn an_accepted_loss_starts_a_timeline_whoever_leads_and_a_failover_does_not() {
 }
 
 fn hard_state(group: &Group, at: usize) -> HardState {
-    let journal = group.nodes[at].disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = group.nodes[at].disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     HardStateLoad::read(&journal, &meta).unwrap().state
 }
 
 /// Waits for the leader of a cluster. A single node reports no leadership.
 fn serving(group: &mut Group) -> usize {
-    if group.nodes[0].config.cluster.is_group() {
+    if group.nodes[0].config.cluster.is_enabled() {
         group.await_leader()
     } else {
         0
@@ -287,7 +287,7 @@ fn restored_nodes_without_an_intact_peer_always_start_a_timeline() {
         assert_eq!(group.leader(), None, "{way}");
         group.nodes[0].running = None;
         match way {
-            "edit the members" => group.nodes[0].config.cluster.members.truncate(1),
+            "edit the members" => group.nodes[0].config.cluster.nodes.truncate(1),
             "run alone" => group.nodes[0].config.cluster = ClusterConfig::default(),
             _ => {}
         }
@@ -501,7 +501,7 @@ fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
 
 /// Like `rsync --inplace --delete`: the files keep their inodes, so the directory does not look like a copy.
 fn overwrite_journal(disk: &MemoryStorage, older: &MemoryStorage) {
-    let [journal, older] = [disk, older].map(|disk| disk.open_folder(JOURNAL_FOLDER).unwrap());
+    let [journal, older] = [disk, older].map(|disk| disk.open_folder(JOURNAL_DIRECTORY).unwrap());
     for name in journal.list().unwrap() {
         match older.get(&name) {
             Some(bytes) => {

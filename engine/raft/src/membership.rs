@@ -168,7 +168,7 @@ pub enum ChangeRefused {
     Volatile(NodeId),
     #[error(
         "node {new} has never reached node {missing}, so its vote would not count, and the group could stand still: check that node \
-         {missing} runs, that each of the two has the other's address in `cluster.members`, and that no firewall separates them. If node \
+         {missing} runs, that each of the two has the other's address in `cluster.nodes`, and that no firewall separates them. If node \
          {missing} is lost, remove or replace it first"
     )]
     NotReached { new: NodeId, missing: NodeId },

@@ -8,7 +8,7 @@
 
 use crate::invariant::{Invariant, Violation};
 use crate::machine::Recovery;
-use lockstep_api::config::JOURNAL_FOLDER;
+use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::inspect::DayView;
 use lockstep_core::{Capacity, StateMachine};
@@ -226,7 +226,9 @@ impl Auditor {
                 format!("the log cannot be read: {e}"),
             )
         };
-        let journal = disk.open_folder(JOURNAL_FOLDER).map_err(|e| failed(&e))?;
+        let journal = disk
+            .open_folder(JOURNAL_DIRECTORY)
+            .map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
         let options = ReadOptions {
             from: self.tail,
@@ -419,7 +421,9 @@ impl Auditor {
                 format!("the log cannot be read: {e}"),
             )
         };
-        let journal = disk.open_folder(JOURNAL_FOLDER).map_err(|e| failed(&e))?;
+        let journal = disk
+            .open_folder(JOURNAL_DIRECTORY)
+            .map_err(|e| failed(&e))?;
         let meta = read_meta(&journal).map_err(|e| failed(&e))?;
         let options = ReadOptions {
             from: self.tail,

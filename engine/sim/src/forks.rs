@@ -3,7 +3,7 @@
 
 use crate::auditor::{Auditor, Key, StreamMessage};
 use crate::invariant::{Invariant, Violation};
-use lockstep_api::config::JOURNAL_FOLDER;
+use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::recovery::{Decides, RecoveryError, RecoveryOptions, cut_at, recover};
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -84,7 +84,7 @@ impl Meanings {
 
 /// What `journal repair --cut-at` does to a single node's log that is damaged after a power cut.
 pub fn cut_at_damage(disk: &MemoryStorage) -> Result<(), Box<dyn Error>> {
-    let journal = disk.open_folder(JOURNAL_FOLDER)?;
+    let journal = disk.open_folder(JOURNAL_DIRECTORY)?;
     let meta = read_meta(&journal)?;
     let options = RecoveryOptions {
         from: LogTail::EMPTY,

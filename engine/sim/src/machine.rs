@@ -5,7 +5,7 @@ use crate::log_observer::LogObserver;
 use crate::random::Random;
 use crate::release::Installed;
 use crate::venue;
-use lockstep_api::config::{AgentName, Config, JOURNAL_FOLDER};
+use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::folder::{
     self, FormatOptions, GroupMembers, HardState, HardStateLoad, read_meta,
@@ -136,7 +136,7 @@ fn formatted(node: u8, seed: u64) -> MemoryStorage {
         segment_data_length: SEGMENT_BYTES,
         created: venue::BEGIN_NS,
     };
-    let journal = storage.create_folder(JOURNAL_FOLDER);
+    let journal = storage.create_folder(JOURNAL_DIRECTORY);
     let formatted = journal.map(|journal| folder::format(&journal, &options));
     assert!(
         matches!(formatted, Ok(Ok(_))),
@@ -227,7 +227,7 @@ impl Machine {
 
     pub fn hard_state(&self) -> HardState {
         let read = || {
-            let journal = self.disk.inner().open_folder(JOURNAL_FOLDER).ok()?;
+            let journal = self.disk.inner().open_folder(JOURNAL_DIRECTORY).ok()?;
             let meta = read_meta(&journal).ok()?;
             Some(HardStateLoad::read(&journal, &meta).ok()?.state)
         };
@@ -262,7 +262,7 @@ impl Machine {
             boot: self.platform.boot_id().unwrap_or_default(),
             why: "an injected panic".to_owned(),
         };
-        let journal = self.disk.inner().open_folder(JOURNAL_FOLDER);
+        let journal = self.disk.inner().open_folder(JOURNAL_DIRECTORY);
         let noted = journal.and_then(|journal| write_poison(&journal, &poison));
         assert!(noted.is_ok(), "the disk has no faults here: {noted:?}");
         Fatal::new(
@@ -294,7 +294,7 @@ impl Machine {
             report: |_| (),
             accept_clock: false,
             uses_one_thread: true,
-            cluster_key: self.config.cluster.is_group().then(venue::cluster_key),
+            cluster_key: self.config.cluster.is_enabled().then(venue::cluster_key),
         };
         let counters = Counters::create(&self.memory.path().join("counters"))
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("counters: {e}")))?;
@@ -316,7 +316,7 @@ impl Machine {
         self.busy_until_ns = vec![0; node.agents.len() + node.helpers.len()];
         self.idle_cycles = vec![0; node.agents.len()];
         self.node = Some(node);
-        self.log = self.config.cluster.is_group().then_some(log);
+        self.log = self.config.cluster.is_enabled().then_some(log);
         (self.preempted, self.awaits_leadership) = (None, false);
         Ok(recovery)
     }
@@ -366,7 +366,7 @@ impl Machine {
     pub fn silent_corruptions(&self) -> usize {
         let silent_corruptions = [Fault::Flip, Fault::Misdirect, Fault::Lost];
         self.count(|hit| {
-            silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_FOLDER)
+            silent_corruptions.contains(&hit.fault) && hit.path.starts_with(JOURNAL_DIRECTORY)
         })
     }
 

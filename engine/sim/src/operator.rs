@@ -9,7 +9,8 @@ use lockstep_api::admin::protocol::{
     Auction, Command, MassCancel, Outcome, Scope, SetGrace, SetLimits, SetPosition, SetState,
     SetThrottle, StartAuction, State,
 };
-use lockstep_api::config::{AllocationConfig, CollarActionConfig, Config};
+use lockstep_api::config::Config;
+use lockstep_api::config::definition::{AllocationMethod, CollarAction};
 use lockstep_control::run::Commands;
 use std::sync::mpsc::{Receiver, TryRecvError};
 
@@ -120,16 +121,16 @@ impl Operator {
     /// Edits an instrument and a session of the configuration.
     pub fn edit(random: &mut Random, config: &mut Config) {
         let at = random.below(config.instruments.len() as u64) as usize;
-        let instrument = &mut config.instruments[at];
+        let instrument = &mut config.instruments[at].fields;
         instrument.lot_size = Some(*random.pick(&[1, 100]));
         instrument.allocation =
-            Some(*random.pick(&[AllocationConfig::PriceTime, AllocationConfig::ProRata]));
-        instrument.dynamic_collar = Some(*random.pick(&[0, 300]));
+            Some(*random.pick(&[AllocationMethod::PriceTime, AllocationMethod::ProRata]));
+        instrument.dynamic_collar = Some((*random.pick(&[0, 300])).into());
         instrument.collar_action =
-            Some(*random.pick(&[CollarActionConfig::Reject, CollarActionConfig::Auction]));
-        instrument.auction_duration_ms = Some(100 + random.below(2_000) as u32);
+            Some(*random.pick(&[CollarAction::Reject, CollarAction::Auction]));
+        instrument.auction_duration = Some((100 + random.below(2_000) as u32).into());
         let at = random.below(config.sessions.len() as u64) as usize;
-        config.sessions[at].cancel_on_disconnect = Some(random.happens(30));
+        config.sessions[at].fields.cancel_on_disconnect = Some(random.happens(30));
     }
 
     /// Commands that let every client trade, whatever was commanded before.

@@ -1,6 +1,6 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
-use lockstep_api::config::{AcknowledgePolicy, ClusterConfig, ClusterMember, Config};
+use lockstep_api::config::{AcknowledgePolicy, ClusterConfig, ClusterNode, Config};
 use lockstep_journal::seal::SealKey;
 use std::net::SocketAddr;
 
@@ -37,8 +37,8 @@ fn address(number: u8, port: u16) -> SocketAddr {
 }
 
 /// The node with this number, on host `host`.
-pub fn member(node: u64, host: u8) -> ClusterMember {
-    ClusterMember {
+pub fn member(node: u64, host: u8) -> ClusterNode {
+    ClusterNode {
         node,
         address: address(host, 9000),
         clients: address(host, 7000).to_string(),
@@ -79,7 +79,7 @@ pub fn config(policy: AcknowledgePolicy) -> Config {
          [journal]\nsegment_bytes = 1048576\nlog_buffer_bytes = 1048576\nbatch_bytes_max = 65536\nbatch_records_max = 64\n\
          [snapshot]\nevery_records = 700\n\
          [day]\nafter_outage = \"trade\"\n\
-         [bounds]\nopen_orders_max = 2000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\n\
+         [capacity]\nopen_orders_max = 2000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\n\
          price_levels_max = 200\npositions_max = 16\ntrades_max = 64\nprotections_max = 8\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n[[firm]]\nid = 2\ncode = \"BETA\"\n"
     );

@@ -7,7 +7,7 @@
 use super::drill::Drill;
 use crate::snapshot::Retry;
 use crate::streams::awaits_seal;
-use lockstep_api::config::{Config, journal_folder};
+use lockstep_api::config::{Config, journal_directory};
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{Archive, ArchiveError, Keeper};
 use lockstep_journal::folder::JournalMeta;
@@ -51,7 +51,7 @@ impl KeeperParts<DirectStorage> {
     pub fn open(config: &Config) -> Result<Self, Fatal> {
         let key_file = config.seal.key_file.as_ref();
         let key_file = key_file.filter(|_| config.seal.enabled);
-        let drill = Drill::read(&DirectStorage::at(&journal_folder(config)));
+        let drill = Drill::read(&DirectStorage::at(&journal_directory(config)));
         let is_drill = drill.map_err(|e| storage_fatal(&e))?.is_some();
         if is_drill {
             tracing::warn!(

@@ -1,4 +1,4 @@
-//! Keeps a copy of the whole venue in the archive, a second behind at most (`archive.live`).
+//! Keeps a copy of the whole venue in the archive, a second behind at most (`archive.continuous`).
 //!
 //! The archive's disk may be remote, slow or away for a while. So this helper has a thread of its own, and an error only delays it.
 

@@ -672,13 +672,13 @@ impl Refusal {
             Self::Full => {
                 "instruments already have 1024 feature values of their own, which is the fixed maximum: revert one with --symbol"
             }
-            Self::FirmCapacity => "the id is above bounds.firms_max",
-            Self::SessionCapacity => "the id is above bounds.sessions_max",
-            Self::InstrumentCapacity => "the id is above bounds.instruments_max",
-            Self::PositionCapacity => "it needs more positions than bounds.positions_max",
-            Self::ProtectionCapacity => "it needs more protections than bounds.protections_max",
+            Self::FirmCapacity => "the id is above capacity.firms_max",
+            Self::SessionCapacity => "the id is above capacity.sessions_max",
+            Self::InstrumentCapacity => "the id is above capacity.instruments_max",
+            Self::PositionCapacity => "it needs more positions than capacity.positions_max",
+            Self::ProtectionCapacity => "it needs more protections than capacity.protections_max",
             Self::TradeCapacity => {
-                "the trade is no longer stored, or a recovery lost it: the number of stored trades is bounds.trades_max"
+                "the trade is no longer stored, or a recovery lost it: the number of stored trades is capacity.trades_max"
             }
             Self::TradeBroken => "this trade is already broken",
             Self::TradeOfEarlierDay => {

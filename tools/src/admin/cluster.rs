@@ -93,7 +93,7 @@ fn remove(reach: &Reach, connection: &mut NodeConnection<'_>, node: u64) -> Resu
             });
             return print(reach, &change, || format!("node {node} {has_left}\n{note}"));
         }
-        has_left = "is no member any more. Stop it, and take it out of `cluster.members` of the other files.";
+        has_left = "is no member any more. Stop it, and take it out of `cluster.nodes` of the other files.";
         std::thread::sleep(STEP_PAUSE);
     }
 }
@@ -110,10 +110,10 @@ fn skip(reach: &Reach, connection: &mut NodeConnection<'_>, sequence: u64) -> Re
     // If the file cannot be read, the connection says so.
     // With `--socket`, a file that happens to be found may belong to another node.
     let config = reach.config.load().ok().filter(|_| reach.socket.is_none());
-    let Some(config) = config.filter(|config| !config.cluster.is_group()) else {
+    let Some(config) = config.filter(|config| !config.cluster.is_enabled()) else {
         return execute(reach, command, connection);
     };
-    let directory = config::journal_folder(&config);
+    let directory = config::journal_directory(&config);
     crate::output::announce_target(&directory);
     let journal = DirectStorage::open(&directory);
     let journal = journal.map_err(|e| Fatal::new(storage_code(&e), e.to_string()))?;
@@ -215,7 +215,7 @@ fn progress(view: &MembershipChange, is_standby: bool) -> String {
             };
             format!(
                 "Start node {node} now. Its configuration is that of any other node, with `cluster.node = {node}`, its own addresses \
-                 and folders, and {place} in `cluster.members`. Copy the group's key and `journal.meta` from the journal folder of \
+                 and folders, and {place} in `cluster.nodes`. Copy the group's key and `journal.meta` from the journal folder of \
                  this node. Then `lockstep format --config venue.toml --like journal.meta` and `lockstep serve --config venue.toml`.\n"
             )
         }
@@ -239,7 +239,7 @@ fn progress(view: &MembershipChange, is_standby: bool) -> String {
         ),
         ChangeState::Done => {
             format!(
-                "node {node} votes. Put it into `cluster.members` of the other nodes' files too.\n"
+                "node {node} votes. Put it into `cluster.nodes` of the other nodes' files too.\n"
             )
         }
         ChangeState::Stuck => format!("node {node} cannot catch up\n"),

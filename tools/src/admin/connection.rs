@@ -2,9 +2,7 @@
 
 use super::{PATIENCE, RELOAD_PATIENCE, Reach, client_fatal, socket};
 use lockstep_api::admin::client::{AdminClient, ClientError};
-use lockstep_api::admin::protocol::{
-    Command, FirmDetail, IdOrName, ProblemCode, Reply, ShowFirm, UnexpectedReply,
-};
+use lockstep_api::admin::protocol::{Command, ProblemCode, Reply, UnexpectedReply};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 use std::time::Duration;
@@ -78,30 +76,6 @@ impl<'a> NodeConnection<'a> {
         T::try_from(self.execute(command)?)
             .map_err(|e| client_fatal(&ClientError::Answer(e.to_string())))
     }
-
-    /// The id of a firm, given by its id or code.
-    pub fn firm(&mut self, name: &str) -> Result<u32, Fatal> {
-        let Ok(firm) = name.parse();
-        if let IdOrName::Id(id) = firm {
-            return Ok(id);
-        }
-        let found = self.view::<FirmDetail>(Command::ShowFirm(ShowFirm { firm }));
-        Ok(found.map_err(not_looked_up)?.firm.id)
-    }
-
-    pub fn firms(&mut self, names: &[String]) -> Result<Vec<u32>, Fatal> {
-        names.iter().map(|name| self.firm(name)).collect()
-    }
-}
-
-/// The error if a name could not be looked up. The command itself was then not sent, so its result is known.
-fn not_looked_up(mut why: Fatal) -> Fatal {
-    if why.code == ExitCode::Unconfirmed {
-        why.code = ExitCode::CheckFailed;
-        why.message += "; the name could not be looked up, nothing was done; an id needs no look";
-        return why;
-    }
-    not_found(why)
 }
 
 /// The error of a lookup before a command. If the node does not know the firm or session, the command is not sent.

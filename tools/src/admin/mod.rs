@@ -20,7 +20,6 @@ mod site;
 mod socket;
 
 pub mod table;
-mod values;
 
 pub use cluster::ClusterArguments;
 pub use counters::{CountersArguments, counters};
@@ -147,7 +146,7 @@ fn admin(arguments: &AdminArguments) -> Result<(), Fatal> {
         Subcommands::Capture(capture) => return capture.run(&mut connection),
         Subcommands::Show(show) => show.clone().into(),
         Subcommands::Status => Command::ShowStatus,
-        Subcommands::Define(define) => define.request(&mut connection)?,
+        Subcommands::Define(define) => define.request()?,
         Subcommands::Protocol(command) => command.clone().into(),
     };
     confirm::confirm(reach, &command, &mut connection)?;

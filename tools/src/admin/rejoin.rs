@@ -5,7 +5,7 @@
 
 use super::Reach;
 use crate::output::print;
-use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_cluster::fencing::marker;
 use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
@@ -33,8 +33,8 @@ fn prepare(
     before_step: &mut dyn FnMut() -> Result<(), Fatal>,
 ) -> Result<String, Fatal> {
     let data = config.data.directory.clone();
-    let (journal, streams) = (data.join(JOURNAL_FOLDER), data.join(STREAM_FOLDER));
-    let aside = |number: u32| data.join(format!("{JOURNAL_FOLDER}.aside-{number}"));
+    let (journal, streams) = (data.join(JOURNAL_DIRECTORY), data.join(STREAM_DIRECTORY));
+    let aside = |number: u32| data.join(format!("{JOURNAL_DIRECTORY}.aside-{number}"));
     let buffer = |number| {
         let buffer = config.data.log_buffer.as_ref();
         buffer.map(|buffer| buffer_aside(buffer, number))
@@ -54,7 +54,7 @@ fn prepare(
         mark(&data, config.cluster.node)?;
         if streams.exists() {
             before_step()?;
-            let to = data.join(format!("{STREAM_FOLDER}.aside-{free}"));
+            let to = data.join(format!("{STREAM_DIRECTORY}.aside-{free}"));
             rename(&streams, &to)?;
         }
         // Without a configured name, each journal has a log buffer of its own.
@@ -160,8 +160,8 @@ fn next_steps(aside: &Path, buffer: Option<PathBuf>, config: &Config) -> String 
     format!(
         "The old journal is kept in {}; `lockstep cluster loss` lists what only it has{buffer}. This node has an empty journal now.\n\
          Give `lockstep cluster add` to the leader of the group, with `--standby` if this node is to stay without a vote. Put the number \
-         that it names into `cluster.node` here, and the present members into `cluster.members`. Then `lockstep serve --config venue.toml`.\n\
-         {archive}If this was a mistake, and the node has not joined again: remove the folder `{JOURNAL_FOLDER}` and the file `{REJOINED_NAME}` beside it, and give all that \
+         that it names into `cluster.node` here, and the present members into `cluster.nodes`. Then `lockstep serve --config venue.toml`.\n\
+         {archive}If this was a mistake, and the node has not joined again: remove the folder `{JOURNAL_DIRECTORY}` and the file `{REJOINED_NAME}` beside it, and give all that \
          was set aside its old name.\n",
         aside.display()
     )
@@ -190,7 +190,7 @@ mod tests {
             ..*file.state()
         };
         file.store(&has_run).unwrap();
-        fs::create_dir(config.data.directory.join(STREAM_FOLDER)).unwrap();
+        fs::create_dir(config.data.directory.join(STREAM_DIRECTORY)).unwrap();
         fs::write(config.data.log_buffer.as_ref().unwrap(), "orders").unwrap();
         (folder, config)
     }
@@ -202,7 +202,7 @@ mod tests {
         for crashes_at in 0.. {
             let (folder, config) = old_node();
             let data = &config.data.directory;
-            let journal = data.join(JOURNAL_FOLDER);
+            let journal = data.join(JOURNAL_DIRECTORY);
             let meta = fs::read(journal.join(META)).unwrap();
             let mut steps = 0;
             let first = prepare(&config, true, &mut || {
@@ -229,7 +229,7 @@ mod tests {
             let marker = fs::read_to_string(data.join(REJOINED_NAME)).unwrap();
             assert_eq!(marker, "3");
             assert!(!data.join("journal.aside-2").exists());
-            assert!(data.join(format!("{STREAM_FOLDER}.aside-1")).exists());
+            assert!(data.join(format!("{STREAM_DIRECTORY}.aside-1")).exists());
             assert!(folder.path().join("buffer.aside-1").exists());
             if is_complete {
                 assert_eq!(crashes_at, 5, "a step was not tried");

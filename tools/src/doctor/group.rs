@@ -7,7 +7,7 @@ use crate::admin::table::site;
 use jiff::Timestamp;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{ClusterView, Command, MemberView};
-use lockstep_api::config::{Config, JOURNAL_FOLDER};
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::protocol::members;
 use lockstep_journal::LogTail;
 use lockstep_journal::folder::{HardStateLoad, read_meta};
@@ -39,9 +39,9 @@ pub struct GroupPlan {
 impl GroupPlan {
     pub fn of_venue(config: &Config) -> Option<Self> {
         let data = &config.data.directory;
-        config.cluster.is_group().then(|| Self {
+        config.cluster.is_enabled().then(|| Self {
             socket: config.admin.socket_path(data),
-            journal: data.join(JOURNAL_FOLDER),
+            journal: data.join(JOURNAL_DIRECTORY),
         })
     }
 }

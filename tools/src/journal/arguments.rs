@@ -5,7 +5,7 @@ use super::output::Failure;
 use crate::config_file::ConfigFile;
 use crate::output::announce_target;
 use clap::Args;
-use lockstep_api::config::{JOURNAL_FOLDER, journal_folder};
+use lockstep_api::config::{JOURNAL_DIRECTORY, journal_directory};
 use lockstep_runtime::fatal::Fatal;
 use std::path::PathBuf;
 
@@ -26,14 +26,14 @@ impl Directory {
             return Ok(directory.clone());
         }
         let data = self.config.data_directory().map_err(suggest_directory)?;
-        Ok(data.join(JOURNAL_FOLDER))
+        Ok(data.join(JOURNAL_DIRECTORY))
     }
 
     /// The directory for a destructive command, which is also printed. It never comes from an invalid configuration.
     pub fn path_to_modify(&self) -> Result<PathBuf, Fatal> {
         let directory = match &self.directory {
             Some(directory) => directory.clone(),
-            None => journal_folder(&self.config.load().map_err(suggest_directory)?),
+            None => journal_directory(&self.config.load().map_err(suggest_directory)?),
         };
         announce_target(&directory);
         Ok(directory)

@@ -2,6 +2,7 @@
 //!
 //! Values are shown as they are in the journal, even if the protocol does not know them.
 
+use lockstep_api::config::definition::InstrumentFields;
 use lockstep_record::command::{
     AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ClusterCommand, ConfirmFeature,
     DayClose, DayOpen, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect,
@@ -327,12 +328,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::PERMITTED_FIRM => ("permitted_firm", Integer),
         PartTag::SELF_TRADE_GROUP => ("self_trade_group", Integer),
         PartTag::SELF_TRADE_MODE => ("self_trade_mode", Text),
-        PartTag::STATIC_COLLAR => ("static_collar", Integer),
-        PartTag::DYNAMIC_COLLAR => ("dynamic_collar", Integer),
         PartTag::COLLAR_ACTION => ("collar_action", Text),
-        PartTag::AUCTION_DURATION => ("auction_duration", Integer),
-        PartTag::AUCTION_RANDOM_END => ("auction_random_end", Integer),
-        PartTag::INDICATION_INTERVAL => ("indication_interval", Integer),
         PartTag::TICK_BAND => ("tick_band", Band),
         PartTag::FEATURE_NAME => ("feature_name", Text),
         PartTag::FEATURE_TEXT => ("feature_text", Text),
@@ -346,7 +342,7 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::FEATURE_LETTERS => ("feature_letters", Text),
         PartTag::FEATURE_VALUE => ("feature_value", Text),
         PartTag::CUT_OFF => ("cut_off", Text),
-        _ => return None,
+        _ => (InstrumentFields::part_key(tag)?, Integer),
     })
 }
 

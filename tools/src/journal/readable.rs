@@ -3,8 +3,9 @@
 //! For programs and comparisons, `fields` has the integers of the log.
 
 use super::fields::word;
+use lockstep_api::config::definition::InstrumentFields;
 use lockstep_runtime::notation::utc::Utc;
-use lockstep_runtime::notation::{clock_time, duration, escaped, percent, short_price};
+use lockstep_runtime::notation::{clock_time, duration, escaped, short_price};
 use serde_json::Value;
 
 /// `name=value` in the notation for people.
@@ -37,20 +38,15 @@ fn readable(name: &str, number: u64) -> Option<String> {
         | "peg_offset"
         | "trail_offset"
         | "discretion_peg_offset" => short_price(number),
-        "static_collar" | "dynamic_collar" => percent(u32::try_from(number).ok()?),
         "window" | "grace" => duration(number),
-        "duration_ms"
-        | "random_end_ms"
-        | "auction_duration"
-        | "auction_random_end"
-        | "indication_interval" => duration(number.checked_mul(MS)?),
+        "duration_ms" | "random_end_ms" => duration(number.checked_mul(MS)?),
         "pre_open_ms" | "opening_auction_ms" | "trading_ms" | "closing_auction_ms"
         | "closed_ms" => match u32::try_from(number).ok()? {
             u32::MAX => "never".to_owned(),
             ms => clock_time(ms),
         },
         "midnight" | "expire_date_time" if number != 0 => Utc(number).to_string(),
-        _ => return None,
+        _ => InstrumentFields::format_part(name, number)?,
     })
 }
 

@@ -135,7 +135,7 @@ impl Cluster {
         let plan = VenueOptions {
             listen: this.clients.to_string(),
             more: format!(
-                "{}\n\n[cluster]\nnode = {}\nkey_file = \"../cluster.key\"\nmembers = [\n  {},\n]\n{}",
+                "{}\n\n[cluster]\nnode = {}\nkey_file = \"../cluster.key\"\nnodes = [\n  {},\n]\n{}",
                 self.plan.more,
                 this.node,
                 members.join(",\n  "),

@@ -68,7 +68,7 @@ pub struct VenueOptions {
     /// A start fills the tables for all orders and price levels.
     pub open_orders_max: u32,
     pub price_levels_max: u32,
-    /// More lines for `[bounds]`.
+    /// More lines for `[capacity]`.
     pub bounds: String,
     /// More lines for `[network]`.
     pub network: String,
@@ -200,7 +200,7 @@ impl VenueDir {
             "[data]\ndirectory = \"data\"\n{log_buffer}\n\n\
              [acknowledge]\npolicy = \"{policy}\"\nallow_volatile = {volatile}\n\n\
              [network]\nlisten = \"{listen}\"\n{network}\n\n\
-             [bounds]\nopen_orders_max = {orders}\nprice_levels_max = {levels}\n{bounds}\n\n\
+             [capacity]\nopen_orders_max = {orders}\nprice_levels_max = {levels}\n{bounds}\n\n\
              [journal]\nsegment_bytes = {segment}\nlog_buffer_bytes = {ring}\n\n{more}\n\n\
              [[firm]]\nid = 1\ncode = \"DEMO\"\n",
             log_buffer = log_buffer,

@@ -279,7 +279,7 @@ fn a_refusal_by_a_capacity_names_the_key_its_value_and_the_remedy() {
         let (out, log) = said(&output);
         let text = out + &log;
         assert_eq!(output.status.code(), Some(1), "{command}: {text}");
-        let is_named = text.contains(&format!("bounds.{capacity}"));
+        let is_named = text.contains(&format!("capacity.{capacity}"));
         assert!(is_named && text.contains("restart"), "{command}: {text}");
     }
     good(folder, &["--yes", "break-trade", "2"]);

@@ -1,4 +1,4 @@
-//! `archive.live`: a folder that has the whole log, from which a venue can start when everything else is lost.
+//! `archive.continuous`: a folder that has the whole log, from which a venue can start when everything else is lost.
 
 use crate::admin::good;
 use crate::cluster::{Cluster, ClusterNode};
@@ -21,7 +21,7 @@ use std::process::Command;
 #[test]
 fn a_venue_starts_from_its_cold_copy_alone() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
-        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\nlive = true\n"),
+        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
         ..plan()
     });
     let folder = &fixture.folder;
@@ -71,7 +71,7 @@ fn a_group_goes_on_from_a_cold_copy_with_a_snapshot() {
 /// Three nodes as they were first set up, with a continuous backup. Returns them and the leader's place.
 pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
     let plan = VenueOptions {
-        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\nlive = true\n"),
+        more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
         ..plan()
     };
     let group = Cluster::create(binary(), path, NODES, &plan, CLUSTER);

@@ -62,7 +62,7 @@ fn an_operator_calls_auctions_and_sees_their_results() {
         "--trading",
         "11:00",
     ];
-    bad(folder, &late, 2, "must follow each other from 00:00 on");
+    bad(folder, &late, 2, "must ascend from 00:00");
     bad(folder, &["set-schedule", "AAPL"], 2, "--none");
     bad(
         folder,
@@ -203,7 +203,7 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
     }
     let definition = |folder| json(folder, &["show", "instrument", "AAPL"])["definition"].clone();
     let mut wanted = definition(folder);
-    assert_eq!(wanted["tick_bands"][1]["tick_size"], 1_000);
+    assert_eq!(wanted["tick_bands"][1]["tick_size"], "0.10");
     assert_eq!(wanted["allocation_minimum"], 20);
     good(
         folder,
@@ -216,7 +216,7 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
             "15%",
         ],
     );
-    wanted["static_collar"] = 1_500.into();
+    wanted["static_collar"] = "15%".into();
     assert_eq!(definition(folder), wanted);
     // The file does not mention these rules, so neither a reload nor a start removes them.
     assert_eq!(good(folder, &["reload"]), "nothing differs\n");
@@ -224,7 +224,7 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
         folder,
         &["define", "instrument", "--id", "1"],
         2,
-        "what to define",
+        "at least one field",
     );
     // If the file sets a rule to another value, the reload shows the change.
     let text = std::fs::read_to_string(folder.config()).expect("read");

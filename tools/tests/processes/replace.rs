@@ -148,7 +148,7 @@ fn a_new_node_needs_the_log_only_from_before_the_present_day() {
     let file = group.nodes[new].folder.config();
     let text = std::fs::read_to_string(&file).expect("its file");
     let further = "{ node = 5, address = \"127.0.0.1:1\", clients = \"127.0.0.1:2\" }";
-    let text = text.replacen("members = [", &format!("members = [\n  {further},"), 1);
+    let text = text.replacen("nodes = [", &format!("nodes = [\n  {further},"), 1);
     std::fs::write(&file, text).expect("the file of both new nodes");
     group.start(new).expect("it listens");
     assert_succeeds(replace);

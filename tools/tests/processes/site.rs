@@ -186,14 +186,14 @@ impl Sites {
         let (own, old) = (read(&this), at + 1);
         let renamed =
             line(&own, old).replace(&format!("node = {old},"), &format!("node = {number},"));
-        let (head, rest) = own.split_once("members = [").expect("the members");
+        let (head, rest) = own.split_once("nodes = [").expect("the members");
         let (_, rest) = rest.split_once("\n]").expect("their end");
         let head = head.replace(
             &format!("\nnode = {old}\n"),
             &format!("\nnode = {number}\n"),
         );
         let others = line(&read(&other), 4);
-        let text = format!("{head}members = [\n  {others},\n  {renamed},\n]{rest}");
+        let text = format!("{head}nodes = [\n  {others},\n  {renamed},\n]{rest}");
         fs::write(this.config(), text).expect("the file");
     }
 }

@@ -1,40 +1,42 @@
-//! The section `cluster`: the nodes that hold one log together. Without members this node runs alone.
+//! The `[cluster]` section.
 
-use super::AcknowledgePolicy;
-use super::written::{self, Notation};
+use super::storage::AcknowledgePolicy;
+use super::units::{Milliseconds, Unit};
+use super::validate;
+use lockstep_raft::VOTERS_MAX;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 use std::path::PathBuf;
 
-/// Nodes of a group.
-const MEMBERS_MAX: usize = lockstep_raft::VOTERS_MAX;
-
-/// `[cluster]` of the configuration. All nodes have the same section but for `node`.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+/// Replication. The section is the same on all nodes, except for `node`. Without it, the node is standalone.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct ClusterConfig {
-    /// Which of the members this node is; 0: it runs alone.
+    /// The id of this node, which must be listed in `nodes`; 0 for a standalone node.
     pub node: u64,
-    /// All nodes of the group, this one too.
-    pub members: Vec<ClusterMember>,
-    /// The key by which the nodes know each other: 16 bytes or more, the same file on all of them.
+    /// All nodes of the cluster, including this one; at most 7:
+    /// `[{ node = 1, address = "10.0.0.1:9100", clients = "10.0.0.1:9001" }]`.
+    pub nodes: Vec<ClusterNode>,
+    /// File with the shared key that authenticates peers: at least 32 random bytes. Required in a cluster.
     pub key_file: Option<PathBuf>,
-    /// From one sign of the leader to the next.
-    #[serde(rename = "heartbeat", with = "written::Milliseconds")]
+    /// Interval between the leader's heartbeats.
+    #[serde(rename = "heartbeat", with = "Milliseconds")]
     pub heartbeat_ms: u64,
-    /// Silence of the leader after which the others choose a new one.
-    #[serde(rename = "election_timeout", with = "written::Milliseconds")]
+    /// A follower starts an election after one to two times this period without contact with the leader. At least
+    /// three heartbeats.
+    #[serde(rename = "election_timeout", with = "Milliseconds")]
     pub election_timeout_ms: u64,
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields)]
-pub struct ClusterMember {
-    /// From 1. A node whose disk was lost comes back under a new number.
+pub struct ClusterNode {
+    /// Node id, from 1. A node that has lost its disk rejoins under a new id.
     pub node: u64,
-    /// Where the other nodes connect.
+    /// Address for connections from peers.
     pub address: SocketAddr,
-    /// Where clients connect, as they are told by nodes that do not lead.
+    /// Address to which other nodes redirect clients while this node is the leader.
     pub clients: String,
 }
 
@@ -42,7 +44,7 @@ impl Default for ClusterConfig {
     fn default() -> Self {
         Self {
             node: 0,
-            members: Vec::new(),
+            nodes: Vec::new(),
             key_file: None,
             heartbeat_ms: 10,
             election_timeout_ms: 100,
@@ -51,64 +53,67 @@ impl Default for ClusterConfig {
 }
 
 impl ClusterConfig {
-    /// Whether this node is a member of a group.
-    pub fn is_group(&self) -> bool {
-        !self.members.is_empty()
+    /// Returns whether this node belongs to a cluster.
+    pub fn is_enabled(&self) -> bool {
+        !self.nodes.is_empty()
     }
 
-    /// Only in a group.
-    pub fn this_member(&self) -> Option<&ClusterMember> {
-        self.members.iter().find(|member| member.node == self.node)
+    /// `None` for a standalone node.
+    pub fn this_node(&self) -> Option<&ClusterNode> {
+        self.nodes.iter().find(|entry| entry.node == self.node)
     }
 
     pub(super) fn check(&self, policy: AcknowledgePolicy) -> Result<(), String> {
-        if !self.is_group() {
+        if !self.is_enabled() {
             return match (self.node, policy) {
                 (0, AcknowledgePolicy::Replicated) => {
-                    Err("acknowledge.policy = \"replicated\" needs cluster.members".into())
+                    Err("acknowledge.policy = \"replicated\" needs cluster.nodes".into())
                 }
                 (0, _) => Ok(()),
-                _ => Err("cluster.node is set, and cluster.members is empty".into()),
+                (node, _) => Err(format!("cluster.node = {node}, but cluster.nodes is empty")),
             };
         }
         if policy == AcknowledgePolicy::Local {
             return Err(
-                "acknowledge.policy = \"local\": a group's name for it is \"replicated\"".into(),
+                "acknowledge.policy = \"local\" is for a standalone node; in a cluster, use \"replicated\"".into(),
             );
         }
-        if self.members.len() > MEMBERS_MAX {
-            return Err(format!("cluster.members: at most {MEMBERS_MAX}"));
-        }
-        let nodes: Vec<_> = self.members.iter().map(|member| member.node).collect();
-        let addresses: Vec<_> = self.members.iter().map(|member| member.address).collect();
-        if nodes.contains(&0) || has_twins(&nodes) || has_twins(&addresses) {
-            return Err(
-                "cluster.members: each needs a node number of its own, from 1, and an address of its own"
-                    .into(),
-            );
-        }
-        if !nodes.contains(&self.node) {
+        if self.nodes.len() > VOTERS_MAX {
+            let count = self.nodes.len();
             return Err(format!(
-                "cluster.node = {}: must be one of cluster.members",
+                "cluster.nodes has {count} entries: must have at most {VOTERS_MAX}"
+            ));
+        }
+        if self.nodes.iter().any(|entry| entry.node == 0) {
+            return Err("cluster.nodes: node = 0: ids start at 1".into());
+        }
+        validate::unique(
+            "cluster.nodes: node",
+            self.nodes.iter().map(|entry| entry.node),
+        )?;
+        validate::unique(
+            "cluster.nodes: address",
+            self.nodes.iter().map(|entry| entry.address),
+        )?;
+        if self.this_node().is_none() {
+            return Err(format!(
+                "cluster.node = {}: must be one of cluster.nodes",
                 self.node
             ));
         }
         if self.key_file.is_none() {
-            return Err("cluster.key_file: the nodes need a key of 32 random bytes or more".into());
+            return Err("cluster.key_file is missing: a cluster needs a shared key of at least 32 random bytes".into());
         }
-        if self.heartbeat_ms == 0 || self.election_timeout_ms < 3 * self.heartbeat_ms {
-            return Err(
-                "cluster.election_timeout: must be at least three times cluster.heartbeat".into(),
-            );
+        validate::nonzero("cluster.heartbeat", self.heartbeat_ms)?;
+        if self.election_timeout_ms < 3 * self.heartbeat_ms {
+            let [timeout, heartbeat] =
+                [self.election_timeout_ms, self.heartbeat_ms].map(Milliseconds::format);
+            return Err(format!(
+                "cluster.election_timeout = {timeout}: must be at least three times cluster.heartbeat ({heartbeat})"
+            ));
         }
         Ok(())
     }
-}
-
-fn has_twins<T: PartialEq>(all: &[T]) -> bool {
-    all.iter()
-        .enumerate()
-        .any(|(at, one)| all[..at].contains(one))
 }
 
 #[cfg(test)]
@@ -122,24 +127,24 @@ mod tests {
         ))
     }
 
-    const MEMBERS: &str = "members = [{ node = 1, address = \"10.0.0.1:7\", clients = \"a:1\" }, \
+    const NODES: &str = "nodes = [{ node = 1, address = \"10.0.0.1:7\", clients = \"a:1\" }, \
         { node = 2, address = \"10.0.0.2:7\", clients = \"b:1\" }]\n";
 
     #[test]
-    fn a_group_is_configured_alike_everywhere_but_for_the_node() {
+    fn sections_differ_only_in_the_node_id() {
         for node in [1, 2] {
-            let text = format!("node = {node}\nkey_file = \"k\"\n{MEMBERS}");
+            let text = format!("node = {node}\nkey_file = \"k\"\n{NODES}");
             let config = parse(&text, "durable").unwrap();
-            assert_eq!(config.cluster.this_member().unwrap().node, node);
+            assert_eq!(config.cluster.this_node().unwrap().node, node);
             assert!(parse(&text, "replicated").is_ok());
             assert_eq!(Config::parse(&config.effective()).unwrap(), config);
         }
     }
 
     #[test]
-    fn what_cannot_be_a_group_is_refused_by_name() {
+    fn rejects_invalid_clusters() {
         let key = "key_file = \"k\"\n";
-        let with = |more: &str| format!("{key}{MEMBERS}{more}");
+        let with = |more: &str| format!("{key}{NODES}{more}");
         let cases = [
             (with("node = 3"), "durable", "must be one of"),
             (with("node = 1"), "local", "replicated"),
@@ -148,13 +153,13 @@ mod tests {
                 "durable",
                 "three times",
             ),
-            (format!("node = 1\n{MEMBERS}"), "durable", "key_file"),
-            ("node = 1".to_owned(), "durable", "members is empty"),
-            (String::new(), "replicated", "needs cluster.members"),
+            (format!("node = 1\n{NODES}"), "durable", "key_file"),
+            ("node = 1".to_owned(), "durable", "nodes is empty"),
+            (String::new(), "replicated", "needs cluster.nodes"),
             (
                 with("node = 1").replace("node = 2", "node = 1"),
                 "durable",
-                "of its own",
+                "node 1 is defined twice",
             ),
         ];
         for (text, policy, why) in cases {

@@ -1,38 +1,42 @@
-//! The section `day`: the venue's time zone and calendar, and when a trading day begins and ends.
+//! The `[day]` section: the venue's time zone, calendar and trading hours.
 
-use super::TimeOfDay;
+use super::units::ClockTime;
 use jiff::civil::Date;
 use jiff::tz::TimeZone;
 use lockstep_core::inspect::Schedule;
+use lockstep_runtime::notation::TimeOfDay;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
 
 const DAY_MS: u32 = 86_400_000;
-/// Index of the first scheduled time which a half day moves: the closing auction, followed by the close.
+/// Index of the first scheduled time that a half day moves: the closing auction, followed by the close.
 const CLOSING: usize = 3;
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum DayOpening {
-    /// The node opens the trading day that is due, and closes it when it is over.
+    /// The node opens the trading day that is due, once per date, and closes it when it is over.
     #[default]
     Automatic,
-    /// Only an operator opens and closes days.
+    /// The node opens no day, and closes one only at `close_at`.
     Operator,
 }
 
-/// What a start does with auctions that were due while the venue was down.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum AfterOutage {
-    /// Halt the instruments whose orders would trade. The operator starts an auction when members are connected again.
+    /// Instruments whose orders would trade are halted, so that an operator can start an auction once participants have
+    /// reconnected.
     #[default]
     Halt,
-    /// Let them trade at once.
+    /// The orders trade immediately, before any participant has connected.
     Trade,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(
+    Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord,
+)]
 #[serde(rename_all = "snake_case")]
 pub enum Weekday {
     Monday,
@@ -59,8 +63,8 @@ impl Weekday {
     }
 }
 
-/// A time zone by its name in the IANA database, which is built in. It is looked up only once, because the schedule
-/// uses it again and again.
+/// A time zone from the built-in IANA database, with its name. The lookup is cached because the scheduler uses it
+/// often.
 #[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
 #[serde(try_from = "String", into = "String")]
 pub struct ZoneName {
@@ -90,7 +94,7 @@ impl TryFrom<String> for ZoneName {
         match TimeZone::get(&name) {
             Ok(zone) => Ok(Self { name, zone }),
             Err(_) => Err(format!(
-                "no time zone {name:?}: give a name of the IANA database, such as \"Europe/Zurich\" or \"UTC\""
+                "unknown time zone {name:?}: use a name from the IANA database, such as \"Europe/Zurich\" or \"UTC\""
             )),
         }
     }
@@ -102,22 +106,34 @@ impl From<ZoneName> for String {
     }
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+/// The trading calendar.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct DayConfig {
+    /// How trading days are opened.
     pub opening: DayOpening,
-    /// All times of day in this file are in this zone.
+    /// The time zone of all times of day in this file: a name from the built-in IANA database, such as
+    /// `"Europe/Zurich"`.
+    #[schemars(with = "String")]
     pub time_zone: ZoneName,
-    /// If this is not before `close_at`, a trading day opens on the evening before its date.
+    /// When a trading day opens. If this is not before `close_at`, the day opens on the evening before its date, as in
+    /// 18:00 to 17:00.
+    #[schemars(with = "ClockTime")]
     pub open_at: TimeOfDay,
-    /// When an open day is closed on its date; without it, at midnight.
+    /// When an open day closes on its date. By default, at midnight.
     #[serde(skip_serializing_if = "Option::is_none")]
+    #[schemars(with = "Option<ClockTime>")]
     pub close_at: Option<TimeOfDay>,
-    /// No trading day opens automatically on these weekdays.
+    /// Weekdays on which no trading day opens automatically.
     pub closed_weekdays: BTreeSet<Weekday>,
+    /// Dates on which no trading day opens automatically: `["2026-12-25"]`.
+    #[schemars(with = "BTreeSet<String>")]
     pub holidays: BTreeSet<Date>,
-    /// Dates with an earlier close.
+    /// Dates with an early close: `{ "2026-12-24" = "13:00" }`. The closing auction and the close in every instrument's
+    /// schedule move by the same amount.
+    #[schemars(with = "BTreeMap<String, ClockTime>")]
     pub half_days: BTreeMap<Date, TimeOfDay>,
+    /// What happens at startup to auctions that were due while the venue was down.
     pub after_outage: AfterOutage,
 }
 
@@ -125,17 +141,18 @@ impl DayConfig {
     pub(super) fn check(&self) -> Result<(), String> {
         let Some(close_at) = self.close_at else {
             if self.open_at != TimeOfDay::MIDNIGHT {
-                return Err("day.open_at: give day.close_at too".into());
+                return Err("day.open_at requires day.close_at".into());
             }
             if !self.half_days.is_empty() {
-                return Err(
-                    "day.half_days: give day.close_at too, which they are earlier than".into(),
-                );
+                return Err("day.half_days requires day.close_at".into());
             }
             return Ok(());
         };
         if close_at == TimeOfDay::MIDNIGHT {
-            return Err("day.close_at: 00:00 is the begin of the date; leave the key out to close at midnight".into());
+            return Err(
+                "day.close_at: 00:00 is the start of the date; omit the key to close at midnight"
+                    .into(),
+            );
         }
         let begins = if self.begins_on_the_evening_before() {
             TimeOfDay::MIDNIGHT
@@ -179,13 +196,13 @@ impl DayConfig {
         match self.half_days.iter().find(|(_, at)| is_wrong(at)) {
             None => Ok(()),
             Some((date, at)) => Err(format!(
-                "day.half_days: {date} closes at {at}, {close_at} is usual: the schedule's closing auction and close would \
-                 be as much earlier, before the instrument has opened; let day.close_at follow the instruments' close"
+                "day.half_days: {date} closes at {at} instead of {close_at}, which moves the schedule's closing auction and \
+                 close to before the instrument has opened; set day.close_at to shortly after the instruments' close"
             )),
         }
     }
 
-    /// Checks that an instrument's times follow each other within a trading day.
+    /// Checks that an instrument's times ascend within a trading day.
     pub fn check_schedule(&self, schedule: &Schedule) -> Result<(), String> {
         let begin = if self.begins_on_the_evening_before() {
             self.open_at.ms()
@@ -199,8 +216,8 @@ impl DayConfig {
         }
         let begin = TimeOfDay::from_ms(begin).unwrap_or_default();
         Err(format!(
-            "the schedule's times must follow each other from {begin} on: pre-open, opening auction, trading, closing \
-             auction, closed"
+            "schedule: the times must ascend from {begin} in this order: pre_open, opening_auction, trading, \
+             closing_auction, closed"
         ))
     }
 }

@@ -1,27 +1,33 @@
-//! The section `logins`: how many login attempts and failures are allowed.
+//! The `[logins]` section.
 
-use super::written::{self, Notation};
+use super::units::{Milliseconds, Unit};
+use super::validate;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The section `[logins]` of the configuration. A maximum of 0 means no limit.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+/// Rate limits for login attempts.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct LoginsConfig {
-    /// Number of failed logins from one address (IPv6: one /64) after which it is refused.
+    /// After this many wrong passwords from one address (IPv6: one /64), no password from that address is hashed. Users
+    /// whose last login came from there are still accepted. 0 disables the limit.
     pub address_failures_max: u32,
-    /// Number of failed logins for one user, from any address, after which this user is refused at new addresses.
+    /// After this many wrong passwords for one user, the user is rejected except from the address of the last login. A
+    /// user who has not logged in since the host booted is rejected from every address while the failures continue.
+    /// 0 disables the limit.
     pub user_failures_max: u32,
-    /// One failure is forgotten in each period of this length.
-    #[serde(rename = "failure_period", with = "written::Milliseconds")]
+    /// Each failure count decreases by one per period.
+    #[serde(rename = "failure_period", with = "Milliseconds")]
     pub failure_period_ms: u64,
-    /// Number of accepted logins of one user after which this user is refused.
+    /// After this many successful logins, a user is rejected. 0 disables the limit.
     pub user_logins_max: u32,
-    /// One accepted login is forgotten in each period of this length.
-    #[serde(rename = "login_period", with = "written::Milliseconds")]
+    /// Each user's login count decreases by one per period.
+    #[serde(rename = "login_period", with = "Milliseconds")]
     pub login_period_ms: u64,
-    /// Number of addresses that are counted separately.
+    /// Number of addresses whose failures are counted separately, 8 to 1,048,576. Further addresses share a count.
     pub addresses_max: u32,
-    /// Number of threads that hash passwords. Each needs 19 MiB of memory.
+    /// Number of threads that hash passwords, 1 to 64; each needs 19 MiB of memory. More threads speed up the first
+    /// logins after the host has booted.
     pub hash_threads: u32,
 }
 
@@ -40,17 +46,11 @@ impl Default for LoginsConfig {
 }
 
 impl LoginsConfig {
-    /// Checks the values. The error names the key and what is allowed.
+    /// Checks the ranges of the values.
     pub fn check(&self) -> Result<(), String> {
-        if self.failure_period_ms == 0 || self.login_period_ms == 0 {
-            return Err("logins.failure_period and login_period must not be 0".into());
-        }
-        if !(8..=1 << 20).contains(&self.addresses_max) {
-            return Err("logins.addresses_max: must be 8..=1048576".into());
-        }
-        if !(1..=64).contains(&self.hash_threads) {
-            return Err("logins.hash_threads: must be 1..=64".into());
-        }
-        Ok(())
+        validate::nonzero("logins.failure_period", self.failure_period_ms)?;
+        validate::nonzero("logins.login_period", self.login_period_ms)?;
+        validate::range("logins.addresses_max", self.addresses_max, 8..=1 << 20)?;
+        validate::range("logins.hash_threads", self.hash_threads, 1..=64)
     }
 }

@@ -1,51 +1,55 @@
 //! The configuration file: typed TOML, in which unknown keys are errors.
 //!
-//! It holds addresses, cores, paths, keys and definitions (firms, sessions, instruments, bounds). The node only
+//! It holds addresses, cores, paths, keys and definitions (firms, sessions, instruments, capacities). The node only
 //! *proposes* these definitions to the log. Trading depends on the log alone, never on this file.
+//!
+//! docs/configuration.md is generated from the doc comments of these types, so write them for operators.
 
-mod access;
+mod admin;
 mod check;
 mod cluster;
 mod day;
 pub mod definition;
-mod folders;
 mod instrument;
-mod layout;
 mod logins;
 mod network;
 mod participant;
 mod password;
+mod paths;
 mod proxies;
-mod replaced;
 mod storage;
-pub mod written;
+mod threads;
+pub mod units;
+mod validate;
 
-pub use access::{AdminConfig, Peer, Role, SOCKET_PATH_MAX};
-pub use cluster::{ClusterConfig, ClusterMember};
+pub use admin::{AdminConfig, Peer, Role, SOCKET_PATH_MAX};
+pub use cluster::{ClusterConfig, ClusterNode};
 pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName};
-pub use folders::{JOURNAL_FOLDER, STREAM_FOLDER, counters_file, journal_folder, stream_folder};
-pub use instrument::{
-    AllocationConfig, CollarActionConfig, InstrumentConfig, ScheduleConfig, TickBandConfig,
-    allocation_of,
-};
-pub use layout::{AgentName, Idle, MemoryConfig, ThreadConfig};
+use definition::{InstrumentFields, SessionFields};
+pub use instrument::InstrumentConfig;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 pub use lockstep_runtime::notation::TimeOfDay;
 pub use logins::LoginsConfig;
 pub use network::{BypassChoice, DriverChoice, NetworkConfig, SPARE_CONNECTIONS};
-pub use participant::{FirmConfig, SelfTradeModeConfig, SessionConfig};
+pub use participant::{FirmConfig, SessionConfig};
 pub use password::{HashCost, hash_password, parse_hash};
+pub use paths::{
+    JOURNAL_DIRECTORY, STREAM_DIRECTORY, counters_file, journal_directory, stream_directory,
+};
 pub use proxies::AddressRange;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 pub use storage::{
-    AcknowledgeConfig, AcknowledgePolicy, ArchiveConfig, BoundsConfig, DataConfig, DiskConfig,
+    AcknowledgeConfig, AcknowledgePolicy, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig,
     JournalConfig, SealConfig, SnapshotConfig, StreamsConfig,
 };
+pub use threads::{AgentName, Idle, MemoryConfig, ThreadConfig};
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+/// A node's configuration.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct Config {
     pub data: DataConfig,
@@ -67,7 +71,7 @@ pub struct Config {
     #[serde(default)]
     pub archive: ArchiveConfig,
     #[serde(default)]
-    pub bounds: BoundsConfig,
+    pub capacity: CapacityConfig,
     #[serde(default)]
     pub day: DayConfig,
     #[serde(default)]
@@ -78,7 +82,6 @@ pub struct Config {
     pub log: LogConfig,
     #[serde(default)]
     pub memory: MemoryConfig,
-    /// Threads and the agents that they run. Empty: one thread with all agents and the idle strategy `backoff`.
     #[serde(default, rename = "thread")]
     pub threads: Vec<ThreadConfig>,
     #[serde(default, rename = "firm")]
@@ -87,16 +90,16 @@ pub struct Config {
     pub sessions: Vec<SessionConfig>,
     #[serde(default, rename = "instrument")]
     pub instruments: Vec<InstrumentConfig>,
-    /// The file from which it was read. A reload reads it again.
+    /// The source file, which a reload reads again.
     #[serde(skip)]
     pub file: Option<PathBuf>,
-    /// The text of the file, to see later whether it has changed.
+    /// The text of the source file, used to detect changes.
     #[serde(skip)]
     pub file_text: Option<Arc<str>>,
 }
 
 impl Config {
-    /// Reads, parses and checks a file. Relative paths in it are taken from the file's folder.
+    /// Reads, parses and checks a file. Relative paths in it are resolved against the file's directory.
     #[expect(
         clippy::disallowed_methods,
         reason = "the configuration file is not part of the node's data"
@@ -126,12 +129,12 @@ impl Config {
         Ok(config)
     }
 
-    /// Parses and checks text. The error names the key or entry and what is allowed.
+    /// Parses and checks TOML text. The error names the key or entry and the allowed values.
     pub fn parse(text: &str) -> Result<Self, String> {
-        let mut config: Self =
-            toml::from_str(text).map_err(|e| replaced::explained(e.to_string()))?;
-        let by_itself = config.snapshot.every_records != 0 || config.snapshot.every_seconds != 0;
-        layout::complete(&mut config.threads, by_itself);
+        let mut config: Self = toml::from_str(text).map_err(|e| explain(text, &e))?;
+        let needs_snapshot =
+            config.snapshot.every_records != 0 || config.snapshot.every_seconds != 0;
+        threads::add_defaults(&mut config.threads, needs_snapshot);
         config.check()?;
         Ok(config)
     }
@@ -146,5 +149,30 @@ impl Config {
     }
 }
 
+/// Turns a parse error into a message with the best available location and advice.
+fn explain(text: &str, error: &toml::de::Error) -> String {
+    /// The flattened fields on their own. `serde(flatten)` buffers values, so an error in one of them is reported at
+    /// the header of its entry; parsed through this type, it is reported at its key.
+    #[derive(Default, Deserialize)]
+    #[serde(default)]
+    struct Unflattened {
+        #[serde(rename = "session")]
+        _sessions: Vec<SessionFields>,
+        #[serde(rename = "instrument")]
+        _instruments: Vec<InstrumentFields>,
+    }
+    let located = toml::from_str::<Unflattened>(text).err();
+    let message = located.as_ref().unwrap_or(error).to_string();
+    if message.contains("invalid type: map, expected a sequence")
+        && let Some((_, rest)) = message.split_once("| [")
+        && let Some((section, _)) = rest.split_once(']')
+    {
+        return format!("{message}this section is an array of tables: write [[{section}]]\n");
+    }
+    message
+}
+
+#[cfg(test)]
+mod reference;
 #[cfg(test)]
 mod tests;

@@ -1,126 +1,133 @@
-//! The section `network`: where clients connect, and how much a connection may use.
+//! The `[network]` section.
 
-use super::check::power_of_two;
 use super::proxies::AddressRange;
-use super::written::{self, Notation};
+use super::units::{Bytes, Microseconds, Milliseconds, Unit};
+use super::validate;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::net::SocketAddr;
 
-/// Additional places for new connections, while others are closed to make room or the new ones are refused.
+/// Extra connection slots, which hold new connections until they are rejected or others are evicted.
 pub const SPARE_CONNECTIONS: u32 = 16;
 
-/// Highest number that a driver can hold, without the additional places.
+/// A driver's capacity without the spare slots.
 const CONNECTIONS_MAX_MAX: u32 = 10_000 - SPARE_CONNECTIONS;
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum DriverChoice {
-    /// io_uring if the kernel allows it, else epoll.
+    /// io_uring if the kernel allows it, otherwise epoll.
     #[default]
     Auto,
     IoUring,
     Epoll,
 }
 
-/// Whether the packets of fast clients may go around the kernel's network stack (docs/bypass.md).
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum BypassChoice {
     #[default]
     Off,
-    /// If the host allows it.
+    /// If the host does not support it, all connections use the kernel and the event log reports why.
     Auto,
-    /// The start is refused if the host does not allow it.
+    /// If the host does not support it, the node does not start.
     Required,
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+/// Client connections.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct NetworkConfig {
-    /// Address for OUCH clients. With port 0 the system chooses the port.
+    /// Listen address for OUCH clients. With port 0, the kernel chooses the port.
     pub listen: SocketAddr,
-    /// Trusted proxies. Their connections begin with a header of the PROXY protocol, version 2.
+    /// Addresses or networks (`"10.0.0.5"`, `"10.0.0.0/24"`) of trusted proxies and TLS tunnels. Their connections must
+    /// start with a PROXY protocol version 2 header, which supplies the client's address.
     #[serde(default)]
     pub proxies: Vec<AddressRange>,
+    /// Network driver.
     #[serde(default)]
     pub driver: DriverChoice,
-    /// How long a thread that waits for clients looks at the network card before it sleeps. 0: it sleeps at once.
-    #[serde(default, rename = "busy_poll", with = "written::Microseconds")]
+    /// How long the gateway's thread polls the NIC before it sleeps, so that a request does not wait for an interrupt.
+    /// Polling occupies the core. Requires Linux 6.9, the driver `io_uring` and the idle strategy `park`; has no effect
+    /// on a spinning thread or with kernel bypass.
+    #[serde(default, rename = "busy_poll", with = "Microseconds")]
     pub busy_poll_us: u32,
+    /// Kernel bypass for order entry ([bypass.md](bypass.md)).
     #[serde(default)]
     pub bypass: BypassChoice,
-    /// The network card for the bypass. `None`: the card that has the address of `listen`.
+    /// The NIC for kernel bypass, as named by `ip link`. By default, the one that has the address of `listen`.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub interface: Option<String>,
-    /// Highest number of sessions with kernel bypass at the same time. The kernel serves the others.
+    /// Maximum number of bypassed sessions. Further sessions use the kernel, which `lockstep admin show bypass` reports.
     #[serde(default = "defaults::bypass_sessions_max")]
     pub bypass_sessions_max: u32,
+    /// Maximum number of connections, at most 9,984; reduced at startup if the host's limit of open files requires it.
+    /// At the limit, a new connection evicts one that has not logged in: preferably one that has been idle for a
+    /// second, then one whose login is waiting for a hash, then any other. If there is none, the new one is closed.
     #[serde(default = "defaults::connections_max")]
     pub connections_max: u32,
-    /// Number of requests that are taken from one connection in a second. Above it, the connection is read more slowly.
-    /// 0: no bound.
+    /// Rate limit per connection, with a burst of one tenth of it. A faster connection is read more slowly; no request
+    /// is rejected or lost. 0 disables the limit.
     #[serde(default)]
     pub requests_per_second_max: u32,
-    /// Outbound bytes kept for each connection before it gets its messages from its stream file instead.
-    #[serde(default = "defaults::send_buffer_bytes")]
+    /// Send buffer per connection, at least 16KiB. A connection that fills it is served from its stream file.
+    #[serde(default = "defaults::send_buffer_bytes", with = "Bytes")]
     pub send_buffer_bytes: u32,
-    /// A connection that has not logged in after this time is closed.
+    /// A connection that has not logged in within this time is closed.
     #[serde(
         default = "defaults::login_timeout_ms",
         rename = "login_timeout",
-        with = "written::Milliseconds"
+        with = "Milliseconds"
     )]
     pub login_timeout_ms: u64,
-    /// If the venue sends nothing for this time, it sends a heartbeat.
+    /// A heartbeat is sent to a client after this time without other messages.
     #[serde(
         default = "defaults::heartbeat_ms",
         rename = "heartbeat",
-        with = "written::Milliseconds"
+        with = "Milliseconds"
     )]
     pub heartbeat_ms: u64,
-    /// If the client sends nothing for this time, its connection is closed.
+    /// A connection is closed after this time without data from the client.
     #[serde(
         default = "defaults::peer_timeout_ms",
         rename = "peer_timeout",
-        with = "written::Milliseconds"
+        with = "Milliseconds"
     )]
     pub peer_timeout_ms: u64,
-    /// Size of the ring between gateway and sequencer, a power of two.
-    #[serde(default = "defaults::ingress_ring_bytes")]
+    /// Size of the ring from the gateway to the sequencer; a power of two, at least 64KiB.
+    #[serde(default = "defaults::ingress_ring_bytes", with = "Bytes")]
     pub ingress_ring_bytes: u32,
-    /// Size of the ring between engine and gateway, a power of two.
-    #[serde(default = "defaults::egress_ring_bytes")]
+    /// Size of the ring from the engine to the gateway and the stream store; a power of two, at least 64KiB.
+    #[serde(default = "defaults::egress_ring_bytes", with = "Bytes")]
     pub egress_ring_bytes: u32,
 }
 
 impl NetworkConfig {
-    pub(super) fn check_rings(&self) -> Result<(), String> {
-        let (ingress, egress) = (self.ingress_ring_bytes, self.egress_ring_bytes);
-        power_of_two("network.ingress_ring_bytes", u64::from(ingress), 64 << 10)?;
-        power_of_two("network.egress_ring_bytes", u64::from(egress), 64 << 10)
-    }
-
     pub(super) fn check(&self) -> Result<(), String> {
-        if self.connections_max == 0 || self.connections_max > CONNECTIONS_MAX_MAX {
-            return Err(format!(
-                "network.connections_max: must be 1..={CONNECTIONS_MAX_MAX}"
-            ));
-        }
+        let (ingress, egress) = (self.ingress_ring_bytes, self.egress_ring_bytes);
+        validate::power_of_two("network.ingress_ring_bytes", ingress.into(), 64 << 10)?;
+        validate::power_of_two("network.egress_ring_bytes", egress.into(), 64 << 10)?;
+        validate::range(
+            "network.connections_max",
+            self.connections_max,
+            1..=CONNECTIONS_MAX_MAX,
+        )?;
         if self.bypass == BypassChoice::Required && self.listen.is_ipv6() {
             return Err(
-                "network.bypass: \"required\" needs an IPv4 address in network.listen".into(),
+                "network.bypass = \"required\" needs an IPv4 address in network.listen".into(),
             );
         }
         if self.bypass_sessions_max == 0 {
-            return Err("network.bypass_sessions_max: must be at least 1; to have no kernel bypass, use network.bypass = \"off\"".into());
+            return Err("network.bypass_sessions_max must be above 0; to disable kernel bypass, set network.bypass = \"off\"".into());
         }
         if self.send_buffer_bytes < 16 << 10 {
-            return Err("network.send_buffer_bytes: must be at least 16384".into());
+            let size = Bytes::format(self.send_buffer_bytes.into());
+            return Err(format!(
+                "network.send_buffer_bytes = {size}: must be at least 16KiB"
+            ));
         }
-        if self.heartbeat_ms == 0 || self.peer_timeout_ms == 0 {
-            return Err("network.heartbeat and peer_timeout must not be 0".into());
-        }
-        Ok(())
+        validate::nonzero("network.heartbeat", self.heartbeat_ms)?;
+        validate::nonzero("network.peer_timeout", self.peer_timeout_ms)
     }
 }
 

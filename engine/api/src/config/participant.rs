@@ -1,120 +1,105 @@
-//! Firms and sessions in the configuration file. Fields that a session's entry leaves out keep their values in the log.
+//! The `[[firm]]` and `[[session]]` entries.
 
-use crate::config::definition;
-use crate::config::definition::{SessionChange, padded};
+use super::definition::{SessionDefinition, SessionFields, padded, permitted_firms};
+use super::password::parse_hash;
+use super::validate;
 use lockstep_core::PERMITTED_FIRMS_MAX;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+/// A trading firm.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct FirmConfig {
+    /// 1 to `capacity.firms_max`.
     pub id: u32,
-    /// Up to 4 upper-case letters or digits.
+    /// 1 to 4 upper-case letters or digits.
     pub code: String,
 }
 
-#[derive(Clone, Deserialize, Serialize, PartialEq)]
+/// An order entry session and its login.
+#[derive(Clone, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct SessionConfig {
+    /// 1 to `capacity.sessions_max`.
     pub id: u32,
-    /// Up to 6 letters or digits; case does not matter.
+    /// Login name: 1 to 6 letters or digits, case-insensitive.
     pub user: String,
     /// Code of the session's firm.
     pub firm: String,
-    /// PHC string of the password (`lockstep admin hash-password`).
+    /// Password hash as a PHC string, from `lockstep admin hash-password`.
     pub password_argon2id: String,
-    /// Codes of other firms for which it may enter orders.
+    /// Codes of up to 16 other firms for which the session may enter orders. If the key is absent, the list is kept,
+    /// and a new session has none.
     #[serde(default)]
     pub permitted_firms: Option<Vec<String>>,
-    #[serde(default)]
-    pub cancel_on_disconnect: Option<bool>,
-    #[serde(default)]
-    pub order_entry: Option<bool>,
-    /// Sessions of one group do not trade with each other; 0 = the session is a group of its own.
-    #[serde(default)]
-    pub self_trade_group: Option<u32>,
-    /// What happens to an order that would trade with its own group, if the order does not say.
-    #[serde(default)]
-    pub self_trade_mode: Option<SelfTradeModeConfig>,
+    #[serde(flatten)]
+    pub fields: SessionFields,
 }
 
-/// Self-trade prevention modes, as in the order option of the same name.
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, schemars::JsonSchema)]
-#[serde(rename_all = "kebab-case")]
-pub enum SelfTradeModeConfig {
-    /// Orders of the group may trade with each other.
-    None,
-    /// The newest order is cancelled.
-    Newest,
-    /// The oldest order is cancelled.
-    Oldest,
-    /// Both are cancelled.
-    Both,
-    /// Both lose the shares that would have traded.
-    Decrement,
-}
-
-impl SelfTradeModeConfig {
-    pub const ALL: [Self; 5] = [
-        Self::None,
-        Self::Newest,
-        Self::Oldest,
-        Self::Both,
-        Self::Decrement,
-    ];
-
-    /// The letter in the log; 0 = none.
-    pub fn letter(self) -> u8 {
-        match self {
-            Self::None => 0,
-            Self::Newest => b'N',
-            Self::Oldest => b'O',
-            Self::Both => b'B',
-            Self::Decrement => b'D',
-        }
+impl FirmConfig {
+    pub(super) fn check(&self) -> Result<(), String> {
+        let is_allowed = |b: &u8| b.is_ascii_uppercase() || b.is_ascii_digit();
+        validate::name(
+            "code",
+            &self.code,
+            4,
+            "upper-case letters or digits",
+            is_allowed,
+        )
     }
 }
 
 impl SessionConfig {
-    /// The changes that the entry asks for. The entry must have been checked: its firms are in `firms`.
-    pub fn change(&self, firms: &[FirmConfig]) -> SessionChange {
+    /// Applies the entry to the current definition, or to the defaults if the session is new. The entry must have been
+    /// checked against `firms`.
+    pub fn definition(
+        &self,
+        current: Option<SessionDefinition>,
+        firms: &[FirmConfig],
+    ) -> SessionDefinition {
         let id_of = |code: &String| firms.iter().find(|f| f.code == *code).map(|f| f.id);
+        let user = padded(&self.user.to_ascii_uppercase());
+        let current = current.unwrap_or(SessionDefinition::new(self.id, 0, user));
         let permitted = self.permitted_firms.as_ref();
-        let permitted =
-            permitted.map(|codes| definition::permitted_firms(codes.iter().filter_map(id_of)));
-        SessionChange {
-            firm: id_of(&self.firm),
-            user: Some(padded(&self.user.to_ascii_uppercase())),
-            cancel_on_disconnect: self.cancel_on_disconnect,
-            order_entry: self.order_entry,
-            permitted_firms: permitted.flatten(),
-            self_trade_group: self.self_trade_group,
-            self_trade_mode: self.self_trade_mode.map(SelfTradeModeConfig::letter),
+        let permitted = permitted.and_then(|codes| permitted_firms(codes.iter().filter_map(id_of)));
+        SessionDefinition {
+            user,
+            firm: id_of(&self.firm).unwrap_or(current.firm),
+            permitted_firms: permitted.unwrap_or(current.permitted_firms),
+            ..current.with(&self.fields)
         }
     }
 
     pub(super) fn check(&self, firms: &[FirmConfig]) -> Result<(), String> {
-        let id = self.id;
+        validate::name(
+            "user",
+            &self.user,
+            6,
+            "letters or digits",
+            u8::is_ascii_alphanumeric,
+        )?;
         let permitted = self.permitted_firms.as_deref().unwrap_or_default();
         for code in permitted.iter().chain([&self.firm]) {
             if !firms.iter().any(|f| f.code == *code) {
-                return Err(format!("session {id}: firm {code:?} is not defined"));
+                return Err(format!(
+                    "firm {code:?} is not defined; add a [[firm]] with this code"
+                ));
             }
         }
         if permitted.len() > PERMITTED_FIRMS_MAX {
             return Err(format!(
-                "session {id}: permitted_firms are at most {PERMITTED_FIRMS_MAX}"
+                "permitted_firms has {} entries: must have at most {PERMITTED_FIRMS_MAX}",
+                permitted.len()
             ));
         }
-        crate::config::parse_hash(&self.password_argon2id).map_err(|e| {
-            format!(
-                "session {id}: password_argon2id {e}; make one with `lockstep admin hash-password`"
-            )
-        })?;
-        Ok(())
+        parse_hash(&self.password_argon2id).map_err(|e| {
+            format!("password_argon2id {e}; create a hash with `lockstep admin hash-password`")
+        })
     }
 }
 
+/// Omits the password hash.
 impl std::fmt::Debug for SessionConfig {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("SessionConfig")

@@ -5,7 +5,7 @@ use argon2::password_hash::phc::PasswordHash;
 use argon2::{Algorithm, Argon2, Params, Version};
 use lockstep_wire::soup::Password;
 
-/// Cost of a hash. `DEFAULT` is OWASP's recommendation, `CHEAP` is for tests and demonstrations.
+/// Argon2 parameters. `DEFAULT` is OWASP's recommendation; `CHEAP` is for tests and demonstrations.
 #[derive(Clone, Copy, Debug)]
 pub struct HashCost {
     pub memory_kib: u32,
@@ -23,7 +23,7 @@ impl HashCost {
     };
 }
 
-/// Makes the PHC string for `password_argon2id` in the configuration.
+/// Creates the PHC string for `password_argon2id` in the configuration.
 pub fn hash_password(password: &Password, cost: HashCost) -> Result<String, String> {
     let params = Params::new(cost.memory_kib, cost.passes, 1, None).map_err(|e| e.to_string())?;
     let argon2 = Argon2::new(Algorithm::Argon2id, Version::V0x13, params);
@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn other_hashes_are_refused() {
+    fn rejects_other_algorithms() {
         assert!(parse_hash("plain").is_err());
         assert!(parse_hash("$argon2i$v=19$m=64,t=1,p=1$c29tZXNhbHQ$aGFzaGhhc2hoYXNo").is_err());
     }

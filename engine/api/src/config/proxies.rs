@@ -1,33 +1,21 @@
-//! The addresses of trusted proxies: single addresses or networks.
+//! Address ranges of trusted proxies.
 
+use ipnet::IpNet;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
-use std::fmt;
 use std::net::IpAddr;
 use std::str::FromStr;
 
-/// An address or a network: `10.0.0.5`, `10.0.0.0/24` or the same in IPv6.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize)]
+/// An IPv4 or IPv6 address (`10.0.0.5`) or network (`10.0.0.0/24`).
+#[derive(Clone, Copy, PartialEq, Eq, Debug, Deserialize, Serialize, JsonSchema)]
 #[serde(try_from = "String", into = "String")]
-pub struct AddressRange {
-    address: IpAddr,
-    /// Number of leading bits that are compared.
-    prefix: u8,
-}
-
-fn bits(address: IpAddr) -> u128 {
-    match address {
-        IpAddr::V4(v4) => u128::from(v4.to_bits()) << 96,
-        IpAddr::V6(v6) => v6.to_bits(),
-    }
-}
+#[schemars(with = "String")]
+pub struct AddressRange(IpNet);
 
 impl AddressRange {
-    /// Returns whether the range has this address. An IPv4 address from an IPv6 socket counts as an IPv4 address.
+    /// An IPv4-mapped IPv6 address counts as its IPv4 address.
     pub fn contains(&self, address: IpAddr) -> bool {
-        let address = address.to_canonical();
-        let differing = bits(address) ^ bits(self.address);
-        address.is_ipv4() == self.address.is_ipv4()
-            && differing.leading_zeros() >= u32::from(self.prefix)
+        self.0.contains(&address.to_canonical())
     }
 }
 
@@ -35,20 +23,13 @@ impl FromStr for AddressRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not an address (10.0.0.5) or a network (10.0.0.0/24)");
-        let (address, prefix) = text
-            .split_once('/')
-            .map_or((text, None), |(a, p)| (a, Some(p)));
-        let address: IpAddr = address.parse().map_err(|_| wrong())?;
-        let address = address.to_canonical();
-        let longest = if address.is_ipv4() { 32 } else { 128 };
-        let prefix = prefix
-            .map_or(Ok(longest), str::parse)
-            .map_err(|_| wrong())?;
-        if prefix > longest {
-            return Err(wrong());
-        }
-        Ok(Self { address, prefix })
+        let network = match text.parse::<IpNet>() {
+            Ok(net) => IpNet::new(net.addr().to_canonical(), net.prefix_len()).ok(),
+            Err(_) => text.parse().ok().map(|ip: IpAddr| ip.to_canonical().into()),
+        };
+        network.map(Self).ok_or_else(|| {
+            format!("{text:?} is not an address (10.0.0.5) or a network (10.0.0.0/24)")
+        })
     }
 }
 
@@ -62,13 +43,7 @@ impl TryFrom<String> for AddressRange {
 
 impl From<AddressRange> for String {
     fn from(range: AddressRange) -> Self {
-        range.to_string()
-    }
-}
-
-impl fmt::Display for AddressRange {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}", self.address, self.prefix)
+        range.0.to_string()
     }
 }
 
@@ -77,7 +52,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_address_or_a_network_of_either_family() {
+    fn parses_addresses_and_networks() {
         let has = |range: &str, address: &str| {
             let range: AddressRange = range.parse().unwrap();
             range.contains(address.parse().unwrap())

@@ -1,40 +1,48 @@
-//! The sections about stored data: data folder, acknowledgement, journal, snapshots, seals and archive; and the log's
-//! bounds.
+//! The sections on stored data: data directory, acknowledgement, journal, snapshots, streams, disk space, seals, archive
+//! and the capacity of the state.
 
-use super::check::power_of_two;
-use super::written::{self, Notation};
+use super::units::{Bytes, Seconds, Unit};
+use super::validate;
+use lockstep_journal::BATCH_LENGTH_MAX;
 use lockstep_journal::storage::LANE_DEPTH_MAX;
+use lockstep_journal::stream::STREAM_SESSIONS_MAX;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+/// Where the node stores its data.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields)]
 pub struct DataConfig {
-    /// Folder of journal, stream files and counters. Relative paths begin at the folder of the configuration file.
+    /// Directory for the journal, the stream files, the counters and the admin socket.
     pub directory: PathBuf,
-    /// Path of the log buffer. By default a file with a random name in /dev/shm, which is new at each start.
+    /// Path of the log buffer, which holds the tail of the log; by default `/dev/shm/lockstep-<random id>.log`, new at
+    /// each start. It must be on a memory file system to be fast, and survives a process crash but not a reboot. A file
+    /// that another data directory uses is rejected, so omit this key if copies of the directory may run.
     #[serde(default)]
     pub log_buffer: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(rename_all = "snake_case")]
 pub enum AcknowledgePolicy {
-    /// A message is acknowledged when it is on stable storage.
+    /// When it is on stable storage; in a cluster, on that of a quorum.
     Durable,
-    /// A message is acknowledged when it is in this machine's log buffer; the disk follows soon after. This survives
-    /// the end of the process, not of the machine.
+    /// Standalone only: when it is in the log buffer, which survives a process crash but not a power failure. The disk
+    /// lags by at most 50 ms or 256 KiB, plus the write in progress.
     Local,
-    /// In the log buffers of a majority of the group; their disks follow right behind.
+    /// Cluster only: when it is in the log buffers of a quorum. The disks follow shortly after.
     Replicated,
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
-#[serde(deny_unknown_fields)]
+/// Durability of acknowledged requests.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[serde(deny_unknown_fields, default)]
 pub struct AcknowledgeConfig {
+    /// When a request is acknowledged. In a cluster this is only the initial policy; `lockstep cluster policy` changes
+    /// it.
     pub policy: AcknowledgePolicy,
-    /// Allows `durable` on a file system in memory, for tests and demonstrations.
-    #[serde(default)]
+    /// Allow `durable` on a memory file system, for tests and demonstrations.
     pub allow_volatile: bool,
 }
 
@@ -47,17 +55,25 @@ impl Default for AcknowledgeConfig {
     }
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq)]
+/// Segments, log buffer and batches.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
 #[serde(deny_unknown_fields, default)]
 pub struct JournalConfig {
-    /// Data bytes of a segment file; a power of two.
+    /// Data size of a segment file; a power of two, at least 1MiB.
+    #[serde(with = "Bytes")]
     pub segment_bytes: u64,
-    /// Bytes of the log buffer; a power of two, at most a segment.
+    /// Size of the log buffer; a power of two, at least 1MiB. If its file system is too small
+    /// (Docker provides 64MiB), the node halves the size until it fits, down to four batches, and reports that.
+    #[serde(with = "Bytes")]
     pub log_buffer_bytes: u64,
-    /// A batch is closed at this number of records or bytes, even if more input is waiting.
+    /// A batch is closed at this number of records, even if more input is waiting.
     pub batch_records_max: u32,
+    /// A batch is also closed at this size. At least 8KiB; with its header, at most a quarter of the log buffer and of a
+    /// segment.
+    #[serde(with = "Bytes")]
     pub batch_bytes_max: u32,
-    /// Number of journal writes that may be in progress together, 1 to 4.
+    /// Number of concurrent journal writes, 1 to 4. More than 1 helps only if batches arrive faster than the disk can
+    /// write them.
     pub writes_in_flight: u32,
 }
 
@@ -73,19 +89,20 @@ impl Default for JournalConfig {
     }
 }
 
-/// When the agent `snapshot` takes snapshots. Without either interval it takes them only on request.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+/// Snapshot schedule and retention. Without `every` and `every_records`, snapshots are taken only on request.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct SnapshotConfig {
-    /// A snapshot after this number of records; 0 = no limit by records.
+    /// Take a snapshot after this many records. 0 disables this trigger.
     pub every_records: u64,
-    /// A snapshot after this time, if anything happened; 0 = no limit by time.
-    #[serde(rename = "every", with = "written::Seconds")]
+    /// Take a snapshot after this time if the log has grown. 0s disables this trigger.
+    #[serde(rename = "every", with = "Seconds")]
     pub every_seconds: u64,
-    /// Number of the newest snapshots that are never removed.
+    /// Number of most recent snapshots to retain. Older ones are removed, after being archived if `archive.directory`
+    /// is set.
     pub keep: u32,
-    /// Snapshots younger than this are never removed.
-    #[serde(rename = "keep_for", with = "written::Seconds")]
+    /// Snapshots younger than this are retained.
+    #[serde(rename = "keep_for", with = "Seconds")]
     pub keep_seconds: u64,
 }
 
@@ -100,16 +117,18 @@ impl Default for SnapshotConfig {
     }
 }
 
-/// Limits for free space on the disks of journal and streams. Defaults follow from `journal.segment_bytes`.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+/// Free-space thresholds. Of the journal's and the streams' file systems, the one with less free space counts.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct DiskConfig {
-    /// Below this number of free bytes a warning is logged; by default 16 segments.
+    /// Below this free space, a warning is logged every hour. By default, 16 segments.
+    #[serde(with = "Bytes")]
     pub warn_bytes: Option<u64>,
-    /// If the free space will last for fewer days than this at the rate of the last 24 hours, a warning is logged.
+    /// The warning is also logged if the free space will last fewer days than this at the rate of the last 24 hours.
     pub warn_days: u32,
-    /// Below this number of free bytes new orders are refused, and cancels still work; by default two segments, 0 =
-    /// never.
+    /// Below this free space, new orders are rejected and cancels are still accepted, until the free space is back at
+    /// 1.5 times this threshold. By default, 2 segments; 0 disables it.
+    #[serde(with = "Bytes")]
     pub cancel_only_bytes: Option<u64>,
 }
 
@@ -123,15 +142,17 @@ impl Default for DiskConfig {
     }
 }
 
-/// How long outbound streams are kept, so that clients can ask for earlier trading days.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+/// Retention of outbound streams, from which clients can replay earlier trading days.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct StreamsConfig {
-    /// Number of trading days before the current one whose streams are kept.
+    /// Number of trading days before the current one whose streams are retained. A reopened date counts once, and
+    /// earlier sessions of the current date are always retained.
     pub keep_days: u32,
-    /// If all streams together are larger than this, the oldest days are removed earlier; 0 = no limit.
+    /// If the stream files exceed this total size, the oldest days are removed early. 0 disables the limit.
+    #[serde(with = "Bytes")]
     pub keep_bytes: u64,
-    /// Number of connections that may read earlier days at the same time.
+    /// Maximum number of connections that replay earlier days at the same time, 1 to 4096.
     pub readers_max: u32,
 }
 
@@ -145,43 +166,56 @@ impl Default for StreamsConfig {
     }
 }
 
-/// Seals, which prove that segments and snapshots were not changed.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+/// Seals, which make changes to segments and snapshots detectable.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct SealConfig {
+    /// Seal each finished segment and each snapshot.
     pub enabled: bool,
-    /// File with the key: 16 bytes or more, all of which are used. Without a key, a seal proves only what was exported.
+    /// File whose whole content, at least 16 bytes, is the key of the seals. Keep a copy elsewhere. Without a key, a
+    /// seal is evidence only once it has been exported.
     pub key_file: Option<PathBuf>,
 }
 
-/// Where segments and snapshots are moved when the node does not need them any more. Without a folder they stay in the
-/// journal.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+/// Archiving of segments and snapshots that the node no longer needs.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct ArchiveConfig {
+    /// Directory for compressed copies of the files that are removed from the journal. Without it, the journal retains
+    /// the whole log and grows until the disk is full.
     pub directory: Option<PathBuf>,
-    /// The archive also gets what the journal still needs, so that a venue can start from it alone.
-    pub live: bool,
+    /// Continuous backup: also archive the live part of the journal, half a second after it is committed, so that a
+    /// venue can be restored from the archive alone ([disaster.md](disaster.md)).
+    pub continuous: bool,
 }
 
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+/// Sizes of the state's tables. An order that would exceed one is rejected. The values are stored in the log; they can
+/// only be raised, and only at startup.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
-pub struct BoundsConfig {
+pub struct CapacityConfig {
+    /// Open orders of all sessions.
     pub open_orders_max: u32,
+    /// Highest instrument id.
     pub instruments_max: u32,
+    /// Highest session id; below 4096.
     pub sessions_max: u32,
+    /// Highest firm id.
     pub firms_max: u32,
+    /// Price levels of all order books.
     pub price_levels_max: u32,
-    /// Number of positions of firms in instruments; 0 = positions are not kept and cannot be limited. The default
-    /// is in [`Self::positions_max`].
+    /// Tracked positions (pairs of firm and instrument), 128 to 256 bytes each. At the limit, orders for further pairs
+    /// are rejected. By default `firms_max` × `instruments_max`, at most 1,048,576; 32 MiB with their defaults.
+    /// 0 disables positions and position limits, which saves up to 330 instructions per order.
     pub positions_max: Option<u32>,
-    /// Number of the day's latest trades that can be broken; 0 = none.
+    /// Number of the day's most recent trades that can be broken, 80 bytes each in memory and 70 in a snapshot. Each
+    /// further trade replaces the oldest. With 0, no trade can be broken.
     pub trades_max: u32,
-    /// Number of market-maker protections of all sessions together; 0 = none.
+    /// Market-maker protections of all sessions.
     pub protections_max: u32,
 }
 
-impl Default for BoundsConfig {
+impl Default for CapacityConfig {
     fn default() -> Self {
         Self {
             open_orders_max: 1 << 20,
@@ -197,7 +231,7 @@ impl Default for BoundsConfig {
 }
 
 impl JournalConfig {
-    /// The shortest log buffer that works if there is little memory: room for four batches.
+    /// The smallest usable log buffer, which holds four batches.
     pub fn log_buffer_bytes_min(&self) -> u64 {
         let batch = lockstep_journal::batch_length(u64::from(self.batch_bytes_max));
         let least = (4 * batch).next_power_of_two();
@@ -205,57 +239,47 @@ impl JournalConfig {
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
-        power_of_two("journal.segment_bytes", self.segment_bytes, 1 << 20)?;
-        power_of_two("journal.log_buffer_bytes", self.log_buffer_bytes, 1 << 20)?;
-        let depth = self.writes_in_flight;
-        if !(1..=LANE_DEPTH_MAX as u32).contains(&depth) {
-            return Err(format!(
-                "journal.writes_in_flight = {depth}: must be 1 to {LANE_DEPTH_MAX}"
-            ));
-        }
+        validate::power_of_two("journal.segment_bytes", self.segment_bytes, 1 << 20)?;
+        validate::power_of_two("journal.log_buffer_bytes", self.log_buffer_bytes, 1 << 20)?;
+        validate::range(
+            "journal.writes_in_flight",
+            self.writes_in_flight,
+            1..=LANE_DEPTH_MAX as u32,
+        )?;
         let batch = u64::from(self.batch_bytes_max);
-        // The header counts, too. Story: a batch of exactly a quarter of the ring passed this check, and then failed at
-        // the first batch.
+        // Includes the header: a payload of exactly a quarter of the log buffer does not fit.
         let length = lockstep_journal::batch_length(batch);
-        if batch < 8192
-            || length > lockstep_journal::BATCH_LENGTH_MAX
+        if batch < 8 << 10
+            || length > BATCH_LENGTH_MAX
             || length * 4 > self.log_buffer_bytes
             || length * 4 > self.segment_bytes
         {
+            let [batch, max] = [batch, BATCH_LENGTH_MAX].map(Bytes::format);
             return Err(format!(
-                "journal.batch_bytes_max = {batch}: must be at least 8192 and, with a batch's header, at \
-                 most {} and a quarter of log_buffer_bytes and of segment_bytes",
-                lockstep_journal::BATCH_LENGTH_MAX
+                "journal.batch_bytes_max = {batch}: must be at least 8KiB and, including the batch header, at most \
+                 {max} and a quarter of both log_buffer_bytes and segment_bytes"
             ));
         }
-        if self.batch_records_max == 0 {
-            return Err("journal.batch_records_max = 0: must be at least 1".into());
-        }
-        Ok(())
+        validate::nonzero("journal.batch_records_max", self.batch_records_max.into())
     }
 }
 
 impl StreamsConfig {
     pub(super) fn check(&self) -> Result<(), String> {
-        if !(1..=4096).contains(&self.readers_max) {
-            return Err("streams.readers_max: must be 1 to 4096".into());
-        }
-        Ok(())
+        validate::range("streams.readers_max", self.readers_max, 1..=4096)
     }
 }
 
-impl BoundsConfig {
-    /// A full table of positions rejects orders, so by default every firm has room in every instrument, up to 128 MiB.
+impl CapacityConfig {
+    /// A full position table rejects orders, so the default covers every firm in every instrument, up to 128 MiB.
     pub fn positions_max(&self) -> u32 {
         let pairs = self.firms_max.saturating_mul(self.instruments_max);
         self.positions_max.unwrap_or(pairs.min(1 << 20))
     }
 
     pub(super) fn check(&self) -> Result<(), String> {
-        // There is one stream file for each session; id 0 is not used.
-        if self.sessions_max as usize >= lockstep_journal::stream::STREAM_SESSIONS_MAX {
-            return Err("bounds.sessions_max: must be below 4096".into());
-        }
-        Ok(())
+        // Each session has a stream file, and id 0 is unused.
+        let max = STREAM_SESSIONS_MAX as u32 - 1;
+        validate::range("capacity.sessions_max", self.sessions_max, 0..=max)
     }
 }

@@ -8,7 +8,7 @@ const SMALL: &str = r#"
 "#;
 
 #[test]
-fn defaults_make_a_whole_configuration_and_print_again() {
+fn effective_configuration_parses_again() {
     let config = Config::parse(SMALL).unwrap();
     assert_eq!(config.acknowledge.policy, AcknowledgePolicy::Durable);
     assert_eq!(config.threads[0].agents.len(), AgentName::ALL.len());
@@ -16,7 +16,7 @@ fn defaults_make_a_whole_configuration_and_print_again() {
 }
 
 #[test]
-fn wrong_entries_are_named() {
+fn errors_name_the_invalid_entry() {
     let cases = [
         (
             "[network]\nlisten = \"x\"\n[data]\ndirectory = \"d\"",
@@ -36,20 +36,12 @@ fn wrong_entries_are_named() {
             "write hours and minutes as \"17:30\"",
         ),
         (
-            &format!("{SMALL}\n[day]\nclose_at_minutes = 5"),
-            "`close_at_minutes` was replaced: close_at = \"17:30\"",
-        ),
-        (
-            &format!("{SMALL}\n[day]\nutc_offset_minutes = 60"),
-            "time_zone = \"Europe/Zurich\"",
-        ),
-        (
             &format!("{SMALL}\n[day]\ntime_zone = \"Europe/Zürich\""),
-            "no time zone \"Europe/Zürich\"",
+            "unknown time zone \"Europe/Zürich\"",
         ),
         (
             &format!("{SMALL}\n[day]\nopen_at = \"18:00\""),
-            "give day.close_at too",
+            "requires day.close_at",
         ),
         (
             &format!(
@@ -65,9 +57,9 @@ fn wrong_entries_are_named() {
             &format!(
                 "{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"A\"\nschedule = {{ trading = \"11:00\", closed = \"10:00\" }}"
             ),
-            "must follow each other from 00:00 on",
+            "must ascend from 00:00",
         ),
-        // The instrument closed at 08:30 on that day, half an hour before it opened.
+        // The instrument would close at 08:30 on that day, half an hour before it opens.
         (
             &format!(
                 "{SMALL}\n[day]\nclose_at = \"22:00\"\nhalf_days = {{ \"2026-12-24\" = \"13:00\" }}\n\
@@ -89,7 +81,7 @@ fn wrong_entries_are_named() {
         ),
         (
             &format!("{SMALL}\n[[firm]]\nid = 1\ncode = \"acme\""),
-            "firm code",
+            "firm 1: code = \"acme\"",
         ),
         (
             &format!("{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"TOOLONGSYM\""),
@@ -132,10 +124,9 @@ fn wrong_entries_are_named() {
     }
 }
 
-/// Story: too many permitted firms passed the check of the file. Then the state machine refused them, and nobody
-/// noticed.
+/// Regression: too many permitted firms passed validation, and the rejection by the state machine went unnoticed.
 #[test]
-fn permitted_firms_are_bounded() {
+fn rejects_too_many_permitted_firms() {
     let firms: String = (1..=18)
         .map(|id| format!("[[firm]]\nid = {id}\ncode = \"F{id}\"\n"))
         .collect();
@@ -151,4 +142,104 @@ fn permitted_firms_are_bounded() {
     assert!(Config::parse(&session(16)).is_ok());
     let error = Config::parse(&session(17)).unwrap_err();
     assert!(error.contains("at most 16"), "{error}");
+}
+
+/// Regression: "invalid type: map, expected a sequence" did not tell an operator what was wrong.
+#[test]
+fn explains_missing_double_brackets() {
+    for section in ["firm", "session", "instrument", "thread"] {
+        let error = Config::parse(&format!("{SMALL}\n[{section}]\nid = 1\n")).unwrap_err();
+        assert!(error.contains(&format!("write [[{section}]]")), "{error}");
+    }
+}
+
+fn parse_instrument(keys: &str) -> Result<Config, String> {
+    Config::parse(&format!(
+        "{SMALL}\n[[instrument]]\nid = 1\nsymbol = \"A\"\n{keys}\n"
+    ))
+}
+
+#[test]
+fn parses_prices_percentages_durations_and_times() {
+    let keys = "tick_size = 0.05\nstatic_collar = \"2.5%\"\ndynamic_collar = 0\nauction_duration = \"1m30s\"\n\
+        tick_bands = [{ from_price = \"10.00\", tick_size = \"0.1\" }]\n\
+        schedule = { trading = \"09:30\", closed = \"17:35:30\", random_end = \"30s\" }";
+    let config = parse_instrument(keys).unwrap();
+    let fields = &config.instruments[0].fields;
+    assert_eq!(fields.tick_size, Some(500.into()));
+    assert_eq!(fields.static_collar, Some(250.into()));
+    assert_eq!(fields.dynamic_collar, Some(0.into()));
+    assert_eq!(fields.auction_duration, Some(90_000.into()));
+    let band = fields.tick_bands.as_ref().unwrap()[0];
+    assert_eq!(
+        (band.from_price.get(), band.tick_size.get()),
+        (100_000, 1_000)
+    );
+    let schedule = config.instruments[0].schedule().unwrap();
+    assert_eq!(
+        schedule.times(),
+        [None, None, Some(34_200_000), None, Some(63_330_000)]
+    );
+    assert_eq!(schedule.random_end_ms, 30_000);
+    assert_eq!(Config::parse(&config.effective()).unwrap(), config);
+}
+
+/// `tick_size = 100` could mean 100.00 or 100/10,000, so neither is assumed.
+#[test]
+fn rejects_invalid_values_and_points_at_their_key() {
+    let cases = [
+        ("tick_size = 100", "expected a decimal price"),
+        ("tick_size = \"0.00001\"", "more than 4 decimal places"),
+        ("tick_size = \"1 000\"", "write it as 101.25"),
+        ("tick_size = -1", "negative"),
+        ("tick_size = \"999999.00\"", "too large"),
+        ("lot_size = \"one\"", "expected u32"),
+        ("static_collar = 500", "\"5%\""),
+        ("static_collar = \"5\"", "write it as 5%"),
+        ("static_collar = \"150%\"", "at most 100%"),
+        ("indication_interval = \"9ms\"", "10ms to 1h"),
+        ("auction_duration = 30", "\"30s\""),
+        ("auction_duration = \"10us\"", "not a multiple of 1ms"),
+        ("schedule = { trading_ms = 34200000 }", "unknown field"),
+        ("schedule = { trading = 34200000 }", "\"09:30\""),
+        ("schedule = { trading = \"9:30\" }", "write it as 09:30"),
+    ];
+    for (line, advice) in cases {
+        let error = parse_instrument(line).unwrap_err();
+        assert!(
+            error.contains(line) && error.contains(advice),
+            "{line}: {error}"
+        );
+    }
+    let error = parse_instrument("static_colar = \"5%\"").unwrap_err();
+    assert!(error.contains("unknown field `static_colar`"), "{error}");
+}
+
+#[test]
+fn parses_sizes_with_a_unit_or_in_bytes() {
+    let parse = |size: &str| Config::parse(&format!("{SMALL}\n[streams]\nkeep_bytes = {size}"));
+    let cases = [
+        ("\"64MiB\"", 64 << 20, "64MiB"),
+        ("\"1.5 GiB\"", 3 << 29, "1536MiB"),
+        ("\"1MB\"", 1_000_000, "1000000B"),
+        ("4096", 4096, "4KiB"),
+        ("0", 0, "0B"),
+    ];
+    for (text, bytes, printed) in cases {
+        let config = parse(text).unwrap();
+        assert_eq!(config.streams.keep_bytes, bytes, "{text}");
+        let effective = config.effective();
+        assert!(
+            effective.contains(&format!("keep_bytes = \"{printed}\"")),
+            "{effective}"
+        );
+        assert_eq!(Config::parse(&effective).unwrap(), config);
+    }
+    assert!(
+        parse("\"large\"")
+            .unwrap_err()
+            .contains("write it as 64MiB")
+    );
+    let error = Config::parse(&format!("{SMALL}\nsend_buffer_bytes = \"4GiB\"")).unwrap_err();
+    assert!(error.contains("4GiB is too large"), "{error}");
 }

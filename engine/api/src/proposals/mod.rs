@@ -6,7 +6,7 @@
 mod known;
 
 use crate::config::definition::{
-    InstrumentDefinition, SessionDefinition, milliseconds, padded, record, trimmed,
+    self, Entries, ScheduleTimes, milliseconds, padded, record, trimmed,
 };
 use crate::config::{Config, DayConfig, InstrumentConfig, SessionConfig};
 use crate::day;
@@ -30,7 +30,7 @@ pub struct Proposal {
     pub record: Vec<u8>,
     /// Name of what it defines: a symbol, user, code or date.
     pub entry: String,
-    /// What it changes in an existing entry, such as `static_collar 500 -> 600`. Empty for a new entry.
+    /// What it changes in an existing entry, such as `static_collar 5% -> 6%`. Empty for a new entry.
     pub changes: Vec<String>,
     /// The session that it defines, if any. The login takes effect only together with it.
     pub session: Option<u32>,
@@ -89,22 +89,15 @@ pub async fn explained_proposals(config: &Config, known: &impl Known) -> Vec<Pro
     all
 }
 
-/// The fields of a definition by their keys, as text.
-type Said = Vec<(&'static str, String)>;
-
 /// The differences between two definitions. Empty if there is no earlier one.
-fn changes(before: Option<Said>, after: Said) -> Vec<String> {
-    let pairs = before.into_iter().flatten().zip(after);
-    let differing = pairs.filter(|(before, after)| before != after);
-    differing
-        .map(|((name, before), (_, after))| format!("{name} {before} -> {after}"))
-        .collect()
+fn changes(before: Option<Entries>, after: &Entries) -> Vec<String> {
+    before.map_or(Vec::new(), |before| definition::changes(&before, after))
 }
 
 /// The bounds in the log, raised to those of the file. Bounds may never be lowered, so lower ones in the file have no
 /// effect.
 fn raised_bounds(config: &Config, known: &SetBounds) -> SetBounds {
-    let wanted = &config.bounds;
+    let wanted = &config.capacity;
     SetBounds {
         open_orders_max: wanted.open_orders_max.max(known.open_orders_max),
         instruments_max: wanted.instruments_max.max(known.instruments_max),
@@ -117,7 +110,7 @@ fn raised_bounds(config: &Config, known: &SetBounds) -> SetBounds {
 
 /// The bounds of positions, trades and protections, raised to those of the configuration.
 fn raised_risk_bounds(config: &Config, known: &SetRiskBounds) -> SetRiskBounds {
-    let wanted = &config.bounds;
+    let wanted = &config.capacity;
     SetRiskBounds {
         positions_max: wanted.positions_max().max(known.positions_max),
         trades_max: wanted.trades_max.max(known.trades_max),
@@ -163,16 +156,13 @@ async fn session_proposal(
     session: &SessionConfig,
     known: &impl Known,
 ) -> Option<SessionProposal> {
-    let change = session.change(&config.firms);
     let before = known.session(session.id).await;
-    // A new session has the firm and the user of the file, which were checked.
-    let new = SessionDefinition::new(session.id, 0, [b' '; 6]);
-    let wanted = before.unwrap_or(new).changed(&change);
+    let wanted = session.definition(before, &config.firms);
     (before != Some(wanted)).then(|| SessionProposal {
         proposal: Proposal {
             record: wanted.record(OPERATOR),
             entry: trimmed(&wanted.user),
-            changes: changes(before.map(|before| before.said()), wanted.said()),
+            changes: changes(before.map(|before| before.entries()), &wanted.entries()),
             session: Some(session.id),
         },
         before: before.map(|before| before.user),
@@ -200,13 +190,14 @@ async fn instrument_proposals(instrument: &InstrumentConfig, known: &impl Known)
         return retire.into_iter().collect();
     }
     let mut records = Vec::new();
-    let new = InstrumentDefinition::new(id, symbol);
-    let wanted = before.unwrap_or(new).changed(&instrument.change());
-    if before != Some(wanted) {
+    // `Config::parse` has rejected entries for which this fails.
+    if let Ok(wanted) = instrument.definition(before)
+        && before != Some(wanted)
+    {
         records.push(Proposal {
             record: wanted.record(OPERATOR),
             entry: instrument.symbol.clone(),
-            changes: changes(before.map(|before| before.said()), wanted.said()),
+            changes: changes(before.map(|before| before.entries()), &wanted.entries()),
             session: None,
         });
     }
@@ -218,7 +209,10 @@ async fn instrument_proposals(instrument: &InstrumentConfig, known: &impl Known)
             records.push(Proposal {
                 record: record(&body, &[], OPERATOR),
                 entry: instrument.symbol.clone(),
-                changes: changes(before.map(|before| times_said(&before)), times_said(&body)),
+                changes: changes(
+                    before.map(|before| schedule_entries(&before)),
+                    &schedule_entries(&body),
+                ),
                 session: None,
             });
         }
@@ -233,7 +227,7 @@ async fn day_times_proposal(config: &Config, known: &impl Known) -> Option<Propo
     (before != wanted).then(|| Proposal {
         record: record(&wanted, &[], OPERATOR),
         entry: wanted.date.to_string(),
-        changes: changes(Some(day_said(&before)), day_said(&wanted)),
+        changes: changes(Some(day_entries(&before)), &day_entries(&wanted)),
         session: None,
     })
 }
@@ -245,13 +239,13 @@ pub fn leave_day_times(proposals: &mut Vec<Proposal>) {
     proposals.retain(|proposal| proposal.record.get(4..6) != Some(&kind));
 }
 
-fn day_said(times: &SetDayTimes) -> Said {
+fn day_entries(times: &SetDayTimes) -> Entries {
     let instant = |at_ns: u64| day::clock_text(&DayConfig::default(), at_ns);
     let evening = match times.evening_ms {
         u32::MAX => "never".to_owned(),
         ms => notation::clock_time(ms),
     };
-    vec![
+    [
         ("times of day count from", instant(times.times_from)),
         (
             "those of the evening before from",
@@ -260,21 +254,22 @@ fn day_said(times: &SetDayTimes) -> Said {
         ("the evening before begins at", evening),
         ("closes earlier by", milliseconds(times.early_ms)),
     ]
+    .map(|(key, value)| (key.to_owned(), value))
+    .into()
 }
 
-fn times_said(schedule: &SetSchedule) -> Said {
-    let time = |ms: u32| match ms {
-        u32::MAX => "never".to_owned(),
-        ms => notation::clock_time(ms),
+fn schedule_entries(body: &SetSchedule) -> Entries {
+    let schedule = Schedule {
+        times_ms: [
+            body.pre_open_ms,
+            body.opening_auction_ms,
+            body.trading_ms,
+            body.closing_auction_ms,
+            body.closed_ms,
+        ],
+        random_end_ms: body.random_end_ms,
     };
-    vec![
-        ("pre_open", time(schedule.pre_open_ms)),
-        ("opening_auction", time(schedule.opening_auction_ms)),
-        ("trading", time(schedule.trading_ms)),
-        ("closing_auction", time(schedule.closing_auction_ms)),
-        ("closed", time(schedule.closed_ms)),
-        ("random_end", milliseconds(schedule.random_end_ms)),
-    ]
+    definition::entries(&ScheduleTimes::from(schedule))
 }
 
 #[cfg(test)]

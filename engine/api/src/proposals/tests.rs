@@ -1,4 +1,5 @@
 use super::*;
+use crate::config::definition::{InstrumentDefinition, SessionDefinition};
 use lockstep_core::inspect::Allocation;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
@@ -77,7 +78,7 @@ fn tick_bands_and_bounds_of_protection_are_proposed_until_the_log_has_them() {
         "symbol = \"PLAIN\"",
         &format!("symbol = \"PLAIN\"\n{bands}"),
     );
-    let text = format!("{text}\n[bounds]\npositions_max = 8\ntrades_max = 4\n");
+    let text = format!("{text}\n[capacity]\npositions_max = 8\ntrades_max = 4\n");
     let config: Config = Config::parse(&text).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     let records = proposals(&config, &machine);
@@ -322,8 +323,8 @@ fn a_proposal_says_what_it_changes() {
         changes,
         [
             "permitted_firms [2] -> [], self_trade_mode oldest -> both",
-            "tick_bands [] -> [1.00:0.05], allocation price-time -> pro-rata(3), static_collar 0% -> 6%",
-            "trading never -> 09:30",
+            "tick_bands [] -> [1.00:0.05], allocation price-time -> pro-rata, allocation_minimum none -> 3, static_collar 0% -> 6%",
+            "trading none -> 09:30",
         ]
     );
 }

@@ -1,7 +1,7 @@
 //! The membership of a new cluster, and the checks that keep a node from bootstrapping a second cluster.
 
 use crate::protocol::members;
-use lockstep_api::config::{AcknowledgePolicy, Config, JOURNAL_FOLDER};
+use lockstep_api::config::{AcknowledgePolicy, Config, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_raft::{Membership, NodeId};
@@ -12,7 +12,7 @@ pub const REJOINED_NAME: &str = "rejoined";
 
 /// What the configuration says of a new group.
 pub fn configured_membership(config: &Config) -> Membership {
-    let members = config.cluster.members.iter();
+    let members = config.cluster.nodes.iter();
     let members: Vec<_> = members.map(|member| NodeId(member.node)).collect();
     let Some(membership) = Membership::of_voters(&members) else {
         unreachable!("the configuration was checked");
@@ -27,7 +27,7 @@ pub fn configured_membership(config: &Config) -> Membership {
 pub fn refuse_to_run_alone<S: Storage>(data: &S) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
     let read = || {
-        let journal = data.open_folder(JOURNAL_FOLDER).ok()?;
+        let journal = data.open_folder(JOURNAL_DIRECTORY).ok()?;
         let meta = read_meta(&journal).ok()?;
         let load = HardStateLoad::read(&journal, &meta).ok()?;
         members::of_stored(&load.state.group)

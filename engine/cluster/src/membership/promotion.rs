@@ -116,7 +116,7 @@ pub enum PromotionRefused {
     #[error("node {0} is neither responding nor known to be unreachable: repeat the command")]
     Probing(NodeId),
     #[error(
-        "this node has no address for node {0}, which may be alive and have more records: add it to `cluster.members` and restart this \
+        "this node has no address for node {0}, which may be alive and have more records: add it to `cluster.nodes` and restart this \
          node"
     )]
     NoAddress(NodeId),

@@ -15,7 +15,7 @@ use crate::protocol::control::SentPiece;
 use crate::protocol::members;
 use crate::replication::outbox::PIECES_AHEAD_MAX;
 use link::{Link, LocalNode, Refusal, SharedCopied};
-use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::filling::{Filling, Piece, PieceAt, is_begun};
 use lockstep_journal::folder::{LOCK_NAME, MemberStart, read_meta};
 use lockstep_journal::seal::SealKey;
@@ -56,12 +56,12 @@ pub fn run(
     report: fn(&str),
 ) -> Result<(), Fatal> {
     let node = config.cluster.node;
-    let others = config.cluster.members.iter();
+    let others = config.cluster.nodes.iter();
     let others = others.filter(|member| member.node != node);
     let mut others: Vec<_> = others
         .map(|member| (NodeId(member.node), member.address))
         .collect();
-    let journal = data.open_folder(JOURNAL_FOLDER).ok();
+    let journal = data.open_folder(JOURNAL_DIRECTORY).ok();
     // Recovery reports what is wrong with the folder.
     let journal = journal.and_then(|journal| Some((read_meta(&journal).ok()?, journal)));
     let Some((meta, journal)) = journal.filter(|_| !others.is_empty()) else {
@@ -77,7 +77,7 @@ pub fn run(
         Err(StorageError::Locked { .. }) => return Ok(()),
         locked => locked.map_err(|e| storage_fatal(&e))?,
     };
-    let streams = data.create_folder(STREAM_FOLDER);
+    let streams = data.create_folder(STREAM_DIRECTORY);
     let streams = streams.map_err(|e| storage_fatal(&e))?;
     let local = LocalNode {
         identity: Identity {
@@ -182,7 +182,7 @@ pub fn run(
 /// Refuses to start with a part of another node's files, which nobody completes because the configuration has no other nodes any more.
 pub fn refuse_incomplete(data: &DirectStorage) -> Result<(), Fatal> {
     // Recovery reports what cannot be read.
-    let journal = data.open_folder(JOURNAL_FOLDER);
+    let journal = data.open_folder(JOURNAL_DIRECTORY);
     match journal.and_then(|journal| is_begun(&journal)) {
         Ok(true) => Err(Fatal::new(
             ExitCode::Configuration,

@@ -29,7 +29,7 @@ const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
 
 impl CommandContext {
     pub(super) async fn group_status(&mut self) -> Result<GroupStatus, Problem> {
-        let alone = "this node runs alone: `cluster.members` of its configuration is empty";
+        let alone = "this node runs alone: `cluster.nodes` of its configuration is empty";
         let group = self.group.as_mut();
         let group = group.ok_or_else(|| Problem::new(ProblemCode::NotFound, alone))?;
         match group.ask(Question::Status).await {

@@ -1,7 +1,9 @@
 //! Builds and describes the records of admin commands.
 
-use lockstep_api::admin::protocol::{Problem, ProblemCode};
+use super::views;
+use lockstep_api::admin::protocol::{IdOrName, Problem, ProblemCode};
 use lockstep_api::config::definition::{self, padded};
+use lockstep_api::proposals::Known;
 use lockstep_record::Kind;
 
 pub(super) fn malformed(what: impl Into<String>) -> Problem {
@@ -11,6 +13,17 @@ pub(super) fn malformed(what: impl Into<String>) -> Problem {
 /// A record without an operator. The identity is added when the record is sent to the log.
 pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
     definition::record(body, &[], "")
+}
+
+/// Resolves a firm code to its id.
+pub(super) async fn firm_id(firm: &IdOrName, known: &impl Known) -> Result<u32, Problem> {
+    match firm {
+        IdOrName::Id(id) => Ok(*id),
+        IdOrName::Name(code) => known
+            .find_firm(code)
+            .await
+            .ok_or_else(|| views::unknown_firm(code)),
+    }
 }
 
 /// Text as a field of fixed length. The state machine checks its content.

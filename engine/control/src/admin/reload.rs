@@ -44,7 +44,7 @@ impl CommandContext {
         let sizes = [Kind::SET_BOUNDS, Kind::SET_RISK_BOUNDS];
         proposals.retain(|proposal| !sizes.contains(&kind_of(&proposal.record)));
         if proposals.len() != before {
-            answer.restart_needed.push("bounds".to_owned());
+            answer.restart_needed.push("capacity".to_owned());
         }
         if !apply {
             answer.records = proposals.into_iter().map(proposed).collect();
@@ -257,7 +257,7 @@ fn restart_needed(running: &Config, wanted: &Config) -> Vec<String> {
         disk,
         seal,
         archive,
-        bounds: _, // changes through its records
+        capacity: _, // changes through its records
         day: _,
         admin,
         logins,

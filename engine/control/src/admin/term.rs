@@ -237,7 +237,7 @@ impl CommandContext {
     pub(super) fn check_leads(&self, command: &Command) -> Result<(), Problem> {
         let cluster = &self.config.cluster;
         let is_local = command.attributes().runs_on_any_node;
-        if !cluster.is_group() || is_local || self.status.is_serving() {
+        if !cluster.is_enabled() || is_local || self.status.is_serving() {
             return Ok(());
         }
         // Without this decision no node serves clients.
@@ -250,7 +250,7 @@ impl CommandContext {
 
     pub(super) fn not_leader(&self) -> Problem {
         let (cluster, leader) = (&self.config.cluster, self.status.leader());
-        let what = match cluster.members.iter().find(|member| member.node == leader) {
+        let what = match cluster.nodes.iter().find(|member| member.node == leader) {
             Some(member) if leader != cluster.node => format!(
                 "node {leader} leads the group: give the command there, with that node's configuration (clients reach it at {})",
                 member.clients

@@ -8,6 +8,7 @@ use lockstep_core::{Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Refusal};
 use lockstep_record::{BatchInfo, LogIndex, Sequence, Term, Timestamp};
+use lockstep_runtime::notation;
 use lockstep_runtime::task::at_once;
 use proptest::prelude::*;
 
@@ -61,7 +62,7 @@ impl Venue {
             r#"{"define_session":{"id":1,"user":"alice","firm":1}}"#,
             r#"{"define_session":{"id":2,"user":"BOB","firm":2,"self_trade_group":9}}"#,
             r#"{"define_instrument":{"id":1,"symbol":"AAPL"}}"#,
-            r#"{"define_instrument":{"id":2,"symbol":"MSFT","tick_size":500}}"#,
+            r#"{"define_instrument":{"id":2,"symbol":"MSFT","tick_size":"0.05"}}"#,
         ] {
             venue.does(command);
         }
@@ -127,11 +128,11 @@ impl Venue {
     }
 }
 
-const ALL_RULES: &str = r#"{"define_instrument":{"id":1,"tick_size":5,"lot_size":10,
-    "tick_bands":[{"from_price":10000,"tick_size":50},{"from_price":50000,"tick_size":100}],
-    "allocation":"top-share","top_share":30,"static_collar":500,"dynamic_collar":100,
-    "collar_action":"auction","auction_duration_ms":5000,"auction_random_end_ms":1000,
-    "indication_interval_ms":500}}"#;
+const ALL_RULES: &str = r#"{"define_instrument":{"id":1,"tick_size":"0.0005","lot_size":10,
+    "tick_bands":[{"from_price":"1.00","tick_size":"0.005"},{"from_price":"5.00","tick_size":"0.01"}],
+    "allocation":"top-share","top_share":30,"static_collar":"5%","dynamic_collar":"1%",
+    "collar_action":"auction","auction_duration":"5000ms","auction_random_end":"1000ms",
+    "indication_interval":"500ms"}}"#;
 
 /// Story: an operator wanted to widen a collar, and the command required tick and lot size, too. An instrument with
 /// tick size 500 got the command line's 100. An instrument with rules that the command did not know lost them.
@@ -171,16 +172,16 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
     // Sets one field at a time. Only this field may change, and it must get the given value.
     let members = [
         (r#""symbol":"AAPB""#, 1),
-        (r#""tick_size":10"#, 1),
+        (r#""tick_size":"0.001""#, 1),
         (r#""lot_size":20"#, 1),
         (r#""tick_bands":[]"#, 1),
         (r#""allocation":"price-time""#, 1),
-        (r#""static_collar":600"#, 1),
-        (r#""dynamic_collar":0"#, 1),
+        (r#""static_collar":"6%""#, 1),
+        (r#""dynamic_collar":"0%""#, 1),
         (r#""collar_action":"reject""#, 1),
-        (r#""auction_duration_ms":1"#, 1),
-        (r#""auction_random_end_ms":2"#, 1),
-        (r#""indication_interval_ms":0"#, 1),
+        (r#""auction_duration":"1ms""#, 1),
+        (r#""auction_random_end":"2ms""#, 1),
+        (r#""indication_interval":"0ms""#, 1),
     ];
     for (member, differences) in members {
         venue.does(&change(member));
@@ -207,7 +208,7 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
     }
     let other = at_once(Known::instrument(&venue.machine, 2)).unwrap();
     assert_eq!(other.tick_size, 500);
-    venue.does(r#"{"define_instrument":{"id":2,"static_collar":50}}"#);
+    venue.does(r#"{"define_instrument":{"id":2,"static_collar":"0.5%"}}"#);
     assert_eq!(
         at_once(Known::instrument(&venue.machine, 2))
             .unwrap()
@@ -222,11 +223,12 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
 fn a_change_of_a_session_keeps_what_it_does_not_name() {
     let mut venue = Venue::new();
     venue.does(
-        r#"{"define_session":{"id":2,"permitted_firms":[1],"self_trade_mode":"decrement",
+        r#"{"define_session":{"id":2,"permitted_firms":["acme"],"self_trade_mode":"decrement",
         "cancel_on_disconnect":true}}"#,
     );
     let all = at_once(Known::session(&venue.machine, 2)).unwrap();
     assert_eq!((all.self_trade_group, all.self_trade_mode), (9, b'D'));
+    assert_eq!(all.used_firms().collect::<Vec<_>>(), [1]);
     assert!(all.cancel_on_disconnect && all.order_entry);
     venue.does(r#"{"define_session":{"id":2,"order_entry":false}}"#);
     let now = at_once(Known::session(&venue.machine, 2)).unwrap();
@@ -333,7 +335,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
     let schedule =
         |times: &str| format!(r#"{{"set_schedule":{{"symbol":"MSFT","schedule":{{{times}}}}}}}"#);
     venue.does(&schedule(
-        r#""trading_ms":5,"closed_ms":86399999,"random_end_ms":7"#,
+        r#""trading":"00:00:00.005","closed":"23:59:59.999","random_end":"7ms""#,
     ));
     let known = at_once(Known::schedule(&venue.machine, 2)).unwrap();
     assert_eq!(
@@ -345,7 +347,10 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
         ),
         (5, 86_399_999, u32::MAX, 7)
     );
-    venue.refuses(&schedule(r#""trading_ms":5,"closed_ms":5"#), Refusal::Value);
+    venue.refuses(
+        &schedule(r#""trading":"09:00","closed":"09:00""#),
+        Refusal::Value,
+    );
     venue.does(r#"{"set_schedule":{"symbol":"MSFT","none":true}}"#);
     assert_eq!(
         at_once(Known::schedule(&venue.machine, 2))
@@ -390,7 +395,7 @@ fn missing_settings_of_a_new_entry_are_named() {
         r#""allocation":"pro-rata","top_share":5"#,
         r#""symbol":"""#,
         r#""symbol":"TOOLONGSYM""#,
-        r#""tick_bands":[{"from_price":0,"tick_size":0}]"#,
+        r#""tick_bands":[{"from_price":"0.00","tick_size":"0.00"}]"#,
     ] {
         let change = format!(r#"{{"define_instrument":{{"id":1,{member}}}}}"#);
         assert_eq!(venue.told(&change).unwrap_err().code, malformed, "{change}");
@@ -425,14 +430,14 @@ fn commands() -> impl Strategy<Value = String> {
     let templates = prop::sample::select(vec![
         r#"{"set_state":{"symbol":"WORD","state":"halted"}}"#,
         r#"{"start_auction":{"symbol":"WORD","auction":"volatility","duration_ms":NUMBER,"random_end_ms":OTHER}}"#,
-        r#"{"set_schedule":{"symbol":"WORD","schedule":{"pre_open_ms":NUMBER,"closed_ms":OTHER}}}"#,
+        r#"{"set_schedule":{"symbol":"WORD","schedule":{"pre_open":"NUMBER_TIME","closed":"OTHER_TIME"}}}"#,
         r#"{"set_reference_price":{"symbol":"WORD","price":NUMBER}}"#,
         r#"{"define_firm":{"id":NUMBER,"code":"WORD"}}"#,
         r#"{"define_session":{"id":NUMBER,"user":"WORD","firm":OTHER,"self_trade_group":OTHER}}"#,
         r#"{"define_session":{"id":NUMBER,"permitted_firms":[OTHER,NUMBER,1]}}"#,
-        r#"{"define_instrument":{"id":NUMBER,"symbol":"WORD","tick_size":OTHER}}"#,
-        r#"{"define_instrument":{"id":NUMBER,"static_collar":OTHER,"indication_interval_ms":OTHER}}"#,
-        r#"{"define_instrument":{"id":1,"tick_bands":[{"from_price":NUMBER,"tick_size":OTHER}],"lot_size":OTHER}}"#,
+        r#"{"define_instrument":{"id":NUMBER,"symbol":"WORD","tick_size":"OTHER_PRICE"}}"#,
+        r#"{"define_instrument":{"id":NUMBER,"static_collar":"OTHER_PERCENT","indication_interval":"OTHERms"}}"#,
+        r#"{"define_instrument":{"id":1,"tick_bands":[{"from_price":"NUMBER_PRICE","tick_size":"OTHER_PRICE"}],"lot_size":OTHER}}"#,
         r#"{"define_instrument":{"id":2,"allocation":"top-share","top_share":NUMBER}}"#,
         r#"{"kill":{"firm":NUMBER}}"#,
         r#"{"mass_cancel":{"session":NUMBER,"symbol":"WORD","side":"B"}}"#,
@@ -455,6 +460,14 @@ fn commands() -> impl Strategy<Value = String> {
     (templates, number.clone(), number, word).prop_map(|(template, number, other, word)| {
         let word = serde_json::to_string(&word).unwrap_or_default();
         template
+            .replace("NUMBER_TIME", &notation::clock_time(number as u32))
+            .replace("OTHER_TIME", &notation::clock_time(other as u32))
+            .replace("NUMBER_PRICE", &notation::short_price(number))
+            .replace("OTHER_PRICE", &notation::short_price(other))
+            .replace(
+                "OTHER_PERCENT",
+                &format!("{}.{:02}%", other / 100, other % 100),
+            )
             .replace("NUMBER", &number.to_string())
             .replace("OTHER", &other.to_string())
             .replace("\"WORD\"", &word)
@@ -536,12 +549,12 @@ fn every_operators_kind_has_a_command() {
 #[test]
 fn the_longest_command_fits_a_record() {
     let bands: Vec<String> = (1..=20)
-        .map(|n| format!(r#"{{"from_price":{n},"tick_size":100}}"#))
+        .map(|n| format!(r#"{{"from_price":"{n}.00","tick_size":"0.01"}}"#))
         .collect();
     let instrument = format!(
         r#"{{"define_instrument":{{"id":1,"symbol":"LONGNAME","tick_bands":[{}],"allocation":"pro-rata",
-        "allocation_minimum":1,"static_collar":1,"dynamic_collar":1,"collar_action":"auction",
-        "auction_duration_ms":1,"auction_random_end_ms":1,"indication_interval_ms":10}}}}"#,
+        "allocation_minimum":1,"static_collar":"0.01%","dynamic_collar":"0.01%","collar_action":"auction",
+        "auction_duration":"1ms","auction_random_end":"1ms","indication_interval":"10ms"}}}}"#,
         bands.join(",")
     );
     let firms: Vec<String> = (1..=16).map(|firm| firm.to_string()).collect();

@@ -3,7 +3,7 @@
 //! The result depends only on the command and that state. The state machine validates the record, and nothing here may
 //! panic because of a command's content.
 
-use super::records::{malformed, unsigned};
+use super::records::{firm_id, malformed, unsigned};
 use super::views::{self, not_found};
 use super::{define, feature};
 use lockstep_api::admin::protocol::{
@@ -282,16 +282,6 @@ async fn session_id(session: &IdOrName, known: &impl Known) -> Result<u32, Probl
             .find_session(user)
             .await
             .ok_or_else(|| views::unknown_user(user)),
-    }
-}
-
-async fn firm_id(firm: &IdOrName, known: &impl Known) -> Result<u32, Problem> {
-    match firm {
-        IdOrName::Id(id) => Ok(*id),
-        IdOrName::Name(code) => known
-            .find_firm(code)
-            .await
-            .ok_or_else(|| views::unknown_firm(code)),
     }
 }
 

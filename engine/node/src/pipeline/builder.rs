@@ -127,7 +127,11 @@ impl<'a> Builder<'a> {
 
     /// Adds the continuous backup, if it is configured.
     pub fn add_backup<S: Storage>(&mut self, log: &LogShare<S>) {
-        if let Some(archive) = log.archive.clone().filter(|_| self.config.archive.live) {
+        if let Some(archive) = log
+            .archive
+            .clone()
+            .filter(|_| self.config.archive.continuous)
+        {
             let buffer = Arc::clone(&log.buffer);
             self.add_helper(LiveCopyHelper::new(
                 &log.storage,
@@ -152,7 +156,7 @@ impl<'a> Builder<'a> {
             Arc::clone(&self.snapshot_request),
             self.counters,
         )
-        .in_group(self.config.cluster.is_group())
+        .in_group(self.config.cluster.is_enabled())
         .scrubbing(pages)
         .with_capacity(self.platform.capacity());
         self.add_agent(AgentName::Snapshot, agent);
@@ -214,7 +218,7 @@ impl<'a> Builder<'a> {
             earlier_readers_max: config.streams.readers_max as usize,
             flush_wanted,
             hash: KeyedHash(hash_key),
-            elsewhere: config.cluster.is_group().then(redirect),
+            elsewhere: config.cluster.is_enabled().then(redirect),
         };
         let gateway = Gateway::new(gateway, self.counters);
         if let Some(waker) = &ends.waker {

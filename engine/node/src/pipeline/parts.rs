@@ -40,7 +40,7 @@ impl<N: Network> Parts<N> {
         config: &Config,
         data: &S,
     ) -> Result<Recovered<S>, Fatal> {
-        if !config.cluster.is_group() {
+        if !config.cluster.is_enabled() {
             bootstrap::refuse_to_run_alone(data)?;
         }
         let network = &mut self.network;
@@ -54,7 +54,7 @@ impl<N: Network> Parts<N> {
             report: self.report,
             reserve_address: &mut reserve,
             uses_one_thread: self.uses_one_thread,
-            decides: match config.cluster.is_group() {
+            decides: match config.cluster.is_enabled() {
                 true => Decides::InGroup,
                 false => Decides::Alone,
             },
@@ -63,7 +63,7 @@ impl<N: Network> Parts<N> {
         let log_ns = recovered.log.tail.timestamp;
         // A node of a cluster whose clock is behind the log can take cluster time from a peer, and writes nothing before it has.
         // A clock that is far ahead still stops it: retention would remove snapshots and segments by that clock.
-        if !config.cluster.is_group() || self.platform.wall_ns() >= log_ns {
+        if !config.cluster.is_enabled() || self.platform.wall_ns() >= log_ns {
             self.check_clock(log_ns)?;
         }
         Ok(recovered)

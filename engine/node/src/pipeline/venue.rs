@@ -91,11 +91,11 @@ impl Venue {
             schedule.continue_close(machine.handover().closes_at.0);
         }
         // A member of a group sees to the calendar when it leads.
-        let mut opening = match config.cluster.is_group() {
+        let mut opening = match config.cluster.is_enabled() {
             false => opening_proposals(config, machine, &mut schedule, venue_now_ns),
             true => at_once(proposals::explained_proposals(config, machine)),
         };
-        let is_alone = !config.cluster.is_group();
+        let is_alone = !config.cluster.is_enabled();
         // In a group, the state may be due to another node's disks.
         let is_cancel_only = is_alone && machine.is_cancel_only();
         let streams = recovered.streams.root();
@@ -189,7 +189,7 @@ fn users(machine: &StateMachine) -> Vec<(u32, User)> {
 /// Highest id of a session, by the log or by the configuration.
 fn sessions_max(config: &Config, machine: &StateMachine) -> u32 {
     let bound = machine.bounds().sessions_max;
-    bound.max(config.bounds.sessions_max)
+    bound.max(config.capacity.sessions_max)
 }
 
 /// Next outbound number of each session, by id. Index 0 is not used.

@@ -24,6 +24,7 @@ pub use warnings::Warnings;
 
 use crate::capabilities::{self, Retain};
 use crate::fatal::{ExitCode, Fatal};
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -37,20 +38,22 @@ const QUEUE_LENGTH: usize = 4096;
 /// How long the end of the process waits until the last lines are written.
 pub const LAST_LINES_PATIENCE: Duration = Duration::from_secs(2);
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(rename_all = "snake_case")]
 pub enum LogFormat {
     #[default]
     Text,
+    /// One object per line.
     Json,
 }
 
-/// The section `[log]` of the configuration.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq, Default)]
+/// The event log ([operations.md](operations.md#the-log)).
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogConfig {
+    /// Output format.
     pub format: LogFormat,
-    /// Lines go to this file instead of standard error. SIGUSR1 opens it again.
+    /// Append to this file instead of standard error. SIGUSR1 reopens it, for logrotate.
     pub file: Option<PathBuf>,
 }
 

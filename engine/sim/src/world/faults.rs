@@ -8,7 +8,7 @@ use crate::operator::Operator;
 use crate::random::Random;
 use crate::scenario::Scenario;
 use lockstep_api::admin::protocol::{Command, OpenDay, Reload, TransferLeadership};
-use lockstep_api::config::{JOURNAL_FOLDER, STREAM_FOLDER};
+use lockstep_api::config::{JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, MemoryStorage};
 use lockstep_net::Link;
 use std::time::Duration;
@@ -79,7 +79,7 @@ pub fn disk_plan(seed: u64, chosen: &[FaultKind], has_power: bool) -> FaultPlan 
             FaultKind::Disk => {
                 add(&honest, "");
                 // Only about one torn write in ten leaves a batch with its header and without all of its records.
-                add(&[(Fault::Torn, 1_000)], JOURNAL_FOLDER);
+                add(&[(Fault::Torn, 1_000)], JOURNAL_DIRECTORY);
             }
             FaultKind::SlowDisk => {
                 add(&slow, "");
@@ -87,10 +87,10 @@ pub fn disk_plan(seed: u64, chosen: &[FaultKind], has_power: bool) -> FaultPlan 
                     add(&hanging, "");
                 }
             }
-            FaultKind::LyingDisk => add(&lying(100), JOURNAL_FOLDER),
+            FaultKind::LyingDisk => add(&lying(100), JOURNAL_DIRECTORY),
             // Much more often than in the journal: nothing is lost, because these files are rebuilt
             // from the log.
-            FaultKind::DamagedStreams => add(&lying(1_000), STREAM_FOLDER),
+            FaultKind::DamagedStreams => add(&lying(1_000), STREAM_DIRECTORY),
             _ => {}
         }
     }
@@ -115,7 +115,7 @@ pub fn count_disk_faults(world: &World) {
             }
             Fault::Stall(_) | Fault::Hang => FaultKind::SlowDisk,
             Fault::Flip | Fault::Misdirect | Fault::Lost
-                if hit.path.starts_with(JOURNAL_FOLDER) =>
+                if hit.path.starts_with(JOURNAL_DIRECTORY) =>
             {
                 FaultKind::LyingDisk
             }

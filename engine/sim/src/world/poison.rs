@@ -3,7 +3,7 @@
 use super::World;
 use crate::invariant::{Invariant, Violation};
 use lockstep_api::admin::protocol::{Command, SkipPoison};
-use lockstep_api::config::JOURNAL_FOLDER;
+use lockstep_api::config::JOURNAL_DIRECTORY;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::read_poison;
 use lockstep_storage::recovery::skip_while_stopped;
@@ -30,7 +30,10 @@ impl World {
             return Ok(());
         }
         let failed = |what: String| Violation::new(Invariant::ExpectedExit, what);
-        let journal = self.machines[at].disk.inner().open_folder(JOURNAL_FOLDER);
+        let journal = self.machines[at]
+            .disk
+            .inner()
+            .open_folder(JOURNAL_DIRECTORY);
         let journal = journal.map_err(|e| failed(e.to_string()))?;
         let poison = read_poison(&journal).map_err(|e| failed(e.to_string()))?;
         let Some(poison) = poison else {

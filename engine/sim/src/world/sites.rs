@@ -468,7 +468,7 @@ impl World {
         let members = self.machines.iter().enumerate().filter_map(has_node);
         let members: Vec<_> = members.collect();
         for machine in &mut self.machines {
-            let changed = machine.configure(|config| config.cluster.members.clone_from(&members));
+            let changed = machine.configure(|config| config.cluster.nodes.clone_from(&members));
             changed.map_err(|e| {
                 Violation::new(
                     Invariant::ExpectedExit,

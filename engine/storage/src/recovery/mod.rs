@@ -12,7 +12,7 @@ mod poison;
 
 use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamLife, day_folder};
 use apply::{MembersRecord, Replay, Replayed};
-use lockstep_api::config::{Config, JOURNAL_FOLDER, STREAM_FOLDER};
+use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
 use lockstep_journal::folder::{
@@ -206,9 +206,9 @@ pub fn recover_in<S: Storage>(
 ) -> Result<Recovered<S>, Fatal> {
     let (host, report) = (outside.host.clone(), outside.report);
     let begun = Stopwatch::start(&outside.platform);
-    let storage = data.open_folder(JOURNAL_FOLDER).map_err(|e| {
+    let storage = data.open_folder(JOURNAL_DIRECTORY).map_err(|e| {
         let fatal = storage_fatal(&e);
-        let hint = match config.cluster.is_group() {
+        let hint = match config.cluster.is_enabled() {
             true => {
                 "put the old journal back, or give `lockstep cluster replace NODE` on the leader: a node that has lost its journal \
                  never comes back under its number. A new node needs `lockstep format --config FILE` once"
@@ -225,7 +225,7 @@ pub fn recover_in<S: Storage>(
     // The lock is taken before anything is changed, including the stream files.
     let folder = JournalFolder::open(storage.clone(), open).map_err(|e| folder_fatal(&e))?;
     (outside.reserve_address)()?;
-    let root = data.create_folder(STREAM_FOLDER);
+    let root = data.create_folder(STREAM_DIRECTORY);
     let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
     streams.keep(&config.streams);
     let life = StreamLife::new(data.clone(), host.boot_id);
@@ -346,7 +346,7 @@ fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
         let load = HardStateLoad::read(storage, &meta).ok()?;
         Some(load.state.group).filter(GroupMembers::is_group)
     };
-    match config.cluster.is_group().then(group).flatten() {
+    match config.cluster.is_enabled().then(group).flatten() {
         Some(group) if group.is_replicated => AcknowledgementPolicy::Replicated,
         Some(_) => AcknowledgementPolicy::Durable,
         None => journal_policy(config.acknowledge.policy),

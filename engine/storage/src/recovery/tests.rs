@@ -13,7 +13,9 @@ use super::*;
 use crate::snapshot::{Shadow, SnapshotAgent, SnapshotRequest, take};
 use crate::stream_agent::{StreamSink, StreamStore};
 use crate::streams::StreamSource;
-use lockstep_api::config::{Config, SnapshotConfig, definition, journal_folder, stream_folder};
+use lockstep_api::config::{
+    Config, SnapshotConfig, definition, journal_directory, stream_directory,
+};
 use lockstep_api::proposals;
 use lockstep_core::Capacity;
 use lockstep_journal::folder::{FormatOptions, HardState, format};
@@ -79,7 +81,7 @@ fn config(data: &str) -> Config {
          [acknowledge]\npolicy = \"durable\"\nallow_volatile = true\n\
          [network]\nlisten = \"127.0.0.1:0\"\n\
          [journal]\nsegment_bytes = 1048576\nlog_buffer_bytes = 1048576\nbatch_bytes_max = 65536\n\
-         [bounds]\nopen_orders_max = 1000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\n\
+         [capacity]\nopen_orders_max = 1000\ninstruments_max = 4\nsessions_max = 8\nfirms_max = 4\n\
          price_levels_max = 100\n\
          [[firm]]\nid = 1\ncode = \"ACME\"\n\
          [[session]]\nid = 1\nuser = \"alice\"\nfirm = \"ACME\"\npassword_argon2id = {:?}\n\
@@ -98,13 +100,13 @@ impl Venue {
             folder.path().join("buffer")
         );
         let config = config(&data);
-        let storage = DirectStorage::create(&journal_folder(&config)).unwrap();
+        let storage = DirectStorage::create(&journal_directory(&config)).unwrap();
         format(&storage, &FORMAT).unwrap();
         Self { folder, config }
     }
 
     fn storage(&self) -> DirectStorage {
-        DirectStorage::open(&journal_folder(&self.config)).unwrap()
+        DirectStorage::open(&journal_directory(&self.config)).unwrap()
     }
 
     fn start(&self) -> Life {
@@ -134,7 +136,7 @@ impl Venue {
 
     fn stream_files(&self) -> BTreeMap<PathBuf, Vec<u8>> {
         let mut files = BTreeMap::new();
-        for day in std::fs::read_dir(stream_folder(&self.config)).unwrap() {
+        for day in std::fs::read_dir(stream_directory(&self.config)).unwrap() {
             for file in std::fs::read_dir(day.unwrap().path()).unwrap() {
                 let path = file.unwrap().path();
                 files.insert(path.clone(), std::fs::read(&path).unwrap());
@@ -144,7 +146,7 @@ impl Venue {
     }
 
     fn damage(&self, name: &str, offset: usize) {
-        let path = journal_folder(&self.config).join(name);
+        let path = journal_directory(&self.config).join(name);
         let mut bytes = std::fs::read(&path).unwrap();
         bytes[offset] ^= 0x10;
         std::fs::write(&path, bytes).unwrap();
@@ -152,7 +154,7 @@ impl Venue {
 
     /// Stores the id of another boot in both slots of the hard state. So files that were not synced must be checked.
     fn reboot(&self) {
-        let path = journal_folder(&self.config).join("hard.state");
+        let path = journal_directory(&self.config).join("hard.state");
         let mut bytes = std::fs::read(&path).unwrap();
         for slot in bytes.chunks_mut(4096) {
             slot[96] ^= 1;
@@ -164,7 +166,7 @@ impl Venue {
     }
 
     fn stream_path(&self, name: &str) -> PathBuf {
-        stream_folder(&self.config).join("DAY0000001").join(name)
+        stream_directory(&self.config).join("DAY0000001").join(name)
     }
 }
 
@@ -420,7 +422,7 @@ fn r21_recovery_begins_behind_the_newest_snapshot() {
 fn r22_a_damaged_snapshot_gives_way_to_an_older_one_and_stays_a_witness() {
     let scene = Scene::new();
     let name = snapshot_name(scene.in_day);
-    let length = std::fs::metadata(journal_folder(&scene.venue.config).join(&name));
+    let length = std::fs::metadata(journal_directory(&scene.venue.config).join(&name));
     let length = length.unwrap().len() as usize;
     // Damage the header, and the first, last and middle section.
     for offset in [0, 130, 300, 4096, length / 2, length - 4096] {
@@ -450,7 +452,7 @@ fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
     drop(file);
     // The state section is damaged, but the header is valid. The log ends before the snapshot's batch.
     scene.venue.damage(&snapshot_name(scene.in_day), 4096);
-    let path = journal_folder(&scene.venue.config).join(segment_name(0));
+    let path = journal_directory(&scene.venue.config).join(segment_name(0));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + end - 600..].fill(0);
     std::fs::write(&path, bytes).unwrap();
@@ -462,7 +464,7 @@ fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
 #[test]
 fn r23_a_newer_snapshot_is_passed_over_or_refused() {
     let scene = Scene::new();
-    let folder = journal_folder(&scene.venue.config);
+    let folder = journal_directory(&scene.venue.config);
     let path = folder.join(snapshot_name(scene.in_day));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[8] = 9;
@@ -484,7 +486,7 @@ fn r23_a_newer_snapshot_is_passed_over_or_refused() {
 #[test]
 fn r24_without_snapshot_and_begin_the_start_is_refused() {
     let scene = Scene::new();
-    let folder = journal_folder(&scene.venue.config);
+    let folder = journal_directory(&scene.venue.config);
     let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
     std::fs::rename(first, later).unwrap();
     for index in [scene.before_day, scene.in_day] {
@@ -498,7 +500,7 @@ fn r24_without_snapshot_and_begin_the_start_is_refused() {
 #[test]
 fn r25_a_half_written_snapshot_means_nothing() {
     let scene = Scene::new();
-    let folder = journal_folder(&scene.venue.config);
+    let folder = journal_directory(&scene.venue.config);
     let whole = std::fs::read(folder.join(snapshot_name(scene.in_day))).unwrap();
     let half = format!("{:016}.snapshot.preparing", scene.in_day + 5);
     std::fs::write(folder.join(&half), &whole[..whole.len() / 2]).unwrap();
@@ -566,11 +568,11 @@ fn r27_nobody_waits_for_the_stream_files_of_a_day_that_is_over() {
     life.trade(10);
     scene.venue.snapshot();
     let end = life.kill();
-    let stream = stream_folder(&scene.venue.config).join("DAY0000002/1.stream");
+    let stream = stream_directory(&scene.venue.config).join("DAY0000002/1.stream");
     let good = std::fs::read(&stream).unwrap();
-    let folder = journal_folder(&scene.venue.config);
+    let folder = journal_directory(&scene.venue.config);
     std::fs::remove_file(folder.join(snapshot_name(scene.before_day))).unwrap();
-    std::fs::remove_dir_all(stream_folder(&scene.venue.config)).unwrap();
+    std::fs::remove_dir_all(stream_directory(&scene.venue.config)).unwrap();
     reported();
     let life = scene.venue.start();
     let said = reported();
@@ -624,7 +626,7 @@ fn stream_files_are_continued_after_a_clean_stop() {
     // Only the end of a file is read before it is continued.
     marked[10] ^= 1;
     let stopped = scene.venue.folder.path().join("stopped");
-    let journal = journal_folder(&scene.venue.config);
+    let journal = journal_directory(&scene.venue.config);
     // Existing files keep their inodes and only get other bytes, because a folder recognises itself by them.
     let copy = |from: &std::path::Path, to: &std::path::Path| {
         std::fs::create_dir_all(to).unwrap();
@@ -692,7 +694,7 @@ fn stream_files_end_with_the_log() {
     let storage = scene.venue.storage();
     let file = snapshot::SnapshotFile::open(&storage, scene.in_day, ClusterId([1; 16])).unwrap();
     let end = file.header().facts.tail.position.0 as usize;
-    let path = journal_folder(&scene.venue.config).join(segment_name(0));
+    let path = journal_directory(&scene.venue.config).join(segment_name(0));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + end + 2000..].fill(0);
     std::fs::write(&path, bytes).unwrap();
@@ -702,7 +704,7 @@ fn stream_files_end_with_the_log() {
     assert!(sequence < scene.sequence);
     let continued = scene.venue.stream_files();
     assert_ne!(continued, scene.streams);
-    std::fs::remove_dir_all(stream_folder(&scene.venue.config)).unwrap();
+    std::fs::remove_dir_all(stream_directory(&scene.venue.config)).unwrap();
     assert_eq!(scene.venue.start().kill(), (hash, sequence));
     assert_eq!(scene.venue.stream_files(), continued);
 }
@@ -732,7 +734,7 @@ fn a_closed_day_s_streams_are_there_behind_a_snapshot_between_days() {
     let heard = first(&mut life);
     life.kill();
     // The result is the same if the files must be written again, for which an older snapshot is needed.
-    std::fs::remove_dir_all(stream_folder(&scene.venue.config)).unwrap();
+    std::fs::remove_dir_all(stream_directory(&scene.venue.config)).unwrap();
     let mut life = scene.venue.start();
     scene.assert_from(&reported(), scene.before_day);
     assert_eq!(first(&mut life), heard);
@@ -752,7 +754,7 @@ fn a_closed_day_s_streams_are_there_behind_a_snapshot_between_days() {
 #[test]
 fn the_same_batch_gives_the_same_bytes() {
     let scene = Scene::new();
-    let folder = journal_folder(&scene.venue.config);
+    let folder = journal_directory(&scene.venue.config);
     let path = folder.join(snapshot_name(scene.venue.snapshot()));
     let behind_snapshot = std::fs::read(&path).unwrap();
     for index in snapshot::list(&scene.venue.storage()).unwrap() {

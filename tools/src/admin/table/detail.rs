@@ -3,22 +3,19 @@
 use super::{pairs, price, yes};
 use crate::table::Table;
 use lockstep_api::admin::protocol::{
-    FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, ScheduleTimes,
-    SessionDetail, StatisticsView,
+    FirmDetail, InstrumentDetail, LimitsView, PositionView, ProtectionView, SessionDetail,
+    StatisticsView,
 };
-use lockstep_api::config::{AllocationConfig, CollarActionConfig};
+use lockstep_api::config::definition::{ScheduleTimes, entries};
 use lockstep_runtime::notation;
 use lockstep_runtime::notation::utc::Utc;
+use serde::Serialize;
 
 pub fn period(ns: u64) -> String {
     match ns {
         0 => "for ever".to_owned(),
         ns => notation::duration(ns),
     }
-}
-
-fn milliseconds(ms: Option<u32>) -> String {
-    notation::duration(u64::from(ms.unwrap_or(0)) * 1_000_000)
 }
 
 /// A limit, or "-" for none.
@@ -137,94 +134,40 @@ fn protections(protections: &[ProtectionView]) -> String {
     table.to_string()
 }
 
-/// A share of 1/10,000 as a percentage.
-fn collar(value: Option<u32>) -> String {
-    match value.unwrap_or(0) {
-        0 => "-".to_owned(),
-        value => notation::percent(value),
-    }
+/// The fields that are set, with their keys as labels.
+fn labelled(fields: &impl Serialize) -> Vec<(String, String)> {
+    let label = |(key, value): (String, String)| (key.replace('_', " "), value);
+    entries(fields).into_iter().map(label).collect()
 }
 
 fn schedule(schedule: &ScheduleTimes) -> String {
-    let times = [
-        ("pre-open", schedule.pre_open_ms),
-        ("opening auction", schedule.opening_auction_ms),
-        ("trading", schedule.trading_ms),
-        ("closing auction", schedule.closing_auction_ms),
-        ("closed", schedule.closed_ms),
-    ];
-    let said = times.iter().filter_map(|(name, at)| Some((name, (*at)?)));
-    let mut words: Vec<_> = said
-        .map(|(name, at)| format!("{name} {}", notation::clock_time(at)))
+    let times = labelled(schedule).into_iter();
+    let times: Vec<_> = times
+        .map(|(label, time)| format!("{label} {time}"))
         .collect();
-    if schedule.random_end_ms != 0 {
-        words.push(format!(
-            "up to {} later",
-            milliseconds(Some(schedule.random_end_ms))
-        ));
-    }
-    if words.is_empty() {
-        words.push("-".to_owned());
-    }
-    words.join(", ")
-}
-
-fn allocation(detail: &InstrumentDetail) -> String {
-    let definition = &detail.definition;
-    match definition.allocation {
-        None | Some(AllocationConfig::PriceTime) => "price-time".to_owned(),
-        Some(AllocationConfig::ProRata) => format!(
-            "pro-rata, smallest share {}",
-            definition.allocation_minimum.unwrap_or(0)
-        ),
-        Some(AllocationConfig::TopShare) => {
-            format!("top-share of {} %", definition.top_share.unwrap_or(0))
-        }
+    if times.is_empty() {
+        "-".to_owned()
+    } else {
+        times.join(", ")
     }
 }
 
 pub fn instrument(detail: &InstrumentDetail) -> String {
-    let d = &detail.definition;
-    let number = |value: Option<u32>| value.unwrap_or(0).to_string();
-    let tick = |value: u32| price(u64::from(value));
-    let bands = d.tick_bands.iter().flatten();
-    let bands = bands.map(|b| format!(", {} from {}", tick(b.tick_size), tick(b.from_price)));
-    let action = match d.collar_action {
-        Some(CollarActionConfig::Auction) => "auction",
-        _ => "reject",
-    };
+    let definition = &detail.definition;
     let retired = if detail.retired { ", retired" } else { "" };
     let mut rows = vec![
-        ("instrument", d.id.to_string()),
-        ("symbol", d.symbol.clone().unwrap_or_default()),
+        ("instrument", definition.id.to_string()),
+        ("symbol", definition.symbol.clone().unwrap_or_default()),
         ("state", format!("{}{retired}", detail.state)),
-        (
-            "tick size",
-            tick(d.tick_size.unwrap_or(0)) + &bands.collect::<String>(),
-        ),
-        ("lot size", number(d.lot_size)),
-        ("allocation", allocation(detail)),
-        ("static collar", collar(d.static_collar)),
-        ("dynamic collar", collar(d.dynamic_collar)),
-        ("beyond a collar", action.to_owned()),
-        (
-            "volatility auction",
-            format!(
-                "{}, up to {} longer",
-                milliseconds(d.auction_duration_ms),
-                milliseconds(d.auction_random_end_ms)
-            ),
-        ),
-        (
-            "indications",
-            match d.indication_interval_ms {
-                None | Some(0) => "at the begin of an auction only".to_owned(),
-                interval => format!("every {}", milliseconds(interval)),
-            },
-        ),
-        ("schedule", schedule(&detail.schedule)),
-        ("reference price", price(detail.reference_price)),
     ];
+    let fields = labelled(&definition.fields);
+    rows.extend(
+        fields
+            .iter()
+            .map(|(label, value)| (label.as_str(), value.clone())),
+    );
+    rows.push(("schedule", schedule(&detail.schedule)));
+    rows.push(("reference price", price(detail.reference_price)));
     if detail.call_ends != 0 {
         rows.push(("call ends", Utc(detail.call_ends).to_string()));
     }

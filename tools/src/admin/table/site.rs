@@ -99,7 +99,7 @@ pub fn hindrances(view: &ClusterView, standby: &MemberView) -> Vec<Hindrance> {
         add(problem.clone(), remedy(problem));
     }
     if standby.clients.is_empty() {
-        let remedy = "Put it into `cluster.members` of this node's file, with `clients`";
+        let remedy = "Put it into `cluster.nodes` of this node's file, with `clients`";
         add("clients are not told its address".to_owned(), remedy);
     }
     let mut members = view.members.iter();

@@ -5,9 +5,9 @@
 
 use super::declare::{OPERATE, VIEW, commands};
 use super::*;
+use crate::config::definition::ScheduleTimes;
 use clap::{Args, ValueEnum};
-use lockstep_core::inspect::Schedule;
-use lockstep_runtime::notation::{parse_clock_time, parse_duration, parse_price};
+use lockstep_runtime::notation::{parse_duration, parse_price};
 
 commands! {
     /// The subcommands of `lockstep admin`.
@@ -492,61 +492,9 @@ pub struct SetSchedule {
     pub schedule: ScheduleTimes,
     /// Remove the schedule. Required if no time is given.
     #[arg(long, conflicts_with = "ScheduleTimes",
-        required_unless_present_any = ["pre_open_ms", "opening_auction_ms", "trading_ms", "closing_auction_ms", "closed_ms"])]
+        required_unless_present_any = ["pre_open", "opening_auction", "trading", "closing_auction", "closed"])]
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub none: bool,
-}
-
-/// The daily state transitions of an instrument, in the venue's time of day (in JSON: ms after midnight).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
-#[serde(deny_unknown_fields)]
-pub struct ScheduleTimes {
-    /// The start of the pre-open phase.
-    #[arg(long = "pre-open", value_name = "TIME", value_parser = parse_clock_time)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub pre_open_ms: Option<u32>,
-    /// The start of the opening auction.
-    #[arg(long = "opening-auction", value_name = "TIME", value_parser = parse_clock_time)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub opening_auction_ms: Option<u32>,
-    /// The start of continuous trading; ends the opening auction.
-    #[arg(long = "trading", value_name = "TIME", value_parser = parse_clock_time)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub trading_ms: Option<u32>,
-    /// The start of the closing auction.
-    #[arg(long = "closing-auction", value_name = "TIME", value_parser = parse_clock_time)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub closing_auction_ms: Option<u32>,
-    /// The close; ends the closing auction.
-    #[arg(long = "closed", value_name = "TIME", value_parser = parse_clock_time)]
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub closed_ms: Option<u32>,
-    /// The maximum random extension of an auction.
-    #[arg(long = "random-end", value_name = "DURATION", value_parser = parse::milliseconds::<u32>, default_value = "0s")]
-    #[serde(default)]
-    pub random_end_ms: u32,
-}
-
-impl ScheduleTimes {
-    /// The schedule as the log stores it.
-    pub fn schedule(&self) -> Schedule {
-        Schedule::new(self.times(), self.random_end_ms)
-    }
-
-    /// Returns whether no transition has a time.
-    pub fn is_empty(&self) -> bool {
-        self.times() == [None; 5]
-    }
-
-    fn times(&self) -> [Option<u32>; 5] {
-        [
-            self.pre_open_ms,
-            self.opening_auction_ms,
-            self.trading_ms,
-            self.closing_auction_ms,
-            self.closed_ms,
-        ]
-    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]

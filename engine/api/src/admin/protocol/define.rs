@@ -1,79 +1,60 @@
-//! The arguments of commands that define firms, sessions and instruments.
+//! The arguments of the commands that define firms, sessions and instruments.
 
-use crate::config::{AllocationConfig, CollarActionConfig, SelfTradeModeConfig};
+use super::IdOrName;
+use crate::config::definition::{InstrumentFields, SessionFields};
+use clap::Args;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
+/// Defines a firm.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineFirm {
+    /// The firm's id, from 1.
+    #[arg(long)]
     pub id: u32,
+    /// 1 to 4 upper-case letters or digits.
+    #[arg(long)]
     pub code: String,
 }
 
 /// Defines a session, or changes the given fields of one. Its password is only in the configuration file.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineSession {
+    /// The session's id, from 1.
+    #[arg(long)]
     pub id: u32,
-    /// A new session needs this and its firm.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// Login name. Required for a new session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
     pub user: Option<String>,
-    /// Id of its firm.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub firm: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub permitted_firms: Option<Vec<u32>>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub cancel_on_disconnect: Option<bool>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub order_entry: Option<bool>,
-    /// 0 = a group of its own.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub self_trade_group: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub self_trade_mode: Option<SelfTradeModeConfig>,
+    /// Code or id of the session's firm. Required for a new session.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    pub firm: Option<IdOrName>,
+    /// Codes or ids of up to 16 other firms for which the session may enter orders. An empty list removes them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "FIRM,...", value_delimiter = ',', num_args = 0..)]
+    pub permitted_firms: Option<Vec<IdOrName>>,
+    #[serde(flatten)]
+    #[command(flatten)]
+    pub fields: SessionFields,
 }
 
-/// The tick size from a price on, both in 1/10,000.
-#[derive(Clone, Copy, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq)]
-#[serde(deny_unknown_fields)]
-pub struct TickBand {
-    pub from_price: u32,
-    pub tick_size: u32,
-}
-
-/// Defines an instrument, or changes the given fields of one. Prices and collars are in 1/10,000.
-#[derive(Clone, Debug, Serialize, Deserialize, JsonSchema, PartialEq, Eq, Default)]
+/// Defines an instrument, or changes the given fields of one. Values are written as in the configuration file, whose
+/// reference has the defaults for a new instrument.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
 #[serde(deny_unknown_fields)]
 pub struct DefineInstrument {
+    /// The instrument's id, from 1.
+    #[arg(long)]
     pub id: u32,
-    /// A new instrument needs it.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    /// 1 to 8 printable characters. Required for a new instrument.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
     pub symbol: Option<String>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tick_size: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub lot_size: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub tick_bands: Option<Vec<TickBand>>,
-    /// Must be given together with a minimum or a top share; those have no effect alone.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub allocation: Option<AllocationConfig>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub allocation_minimum: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub top_share: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub static_collar: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub dynamic_collar: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub collar_action: Option<CollarActionConfig>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auction_duration_ms: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub auction_random_end_ms: Option<u32>,
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub indication_interval_ms: Option<u32>,
+    #[serde(flatten)]
+    #[command(flatten)]
+    pub fields: InstrumentFields,
 }

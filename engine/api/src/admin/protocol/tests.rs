@@ -115,7 +115,7 @@ fn command_lines_become_requests() {
         ),
         (
             admin("set-schedule A --none"),
-            r#"{"set_schedule":{"symbol":"A","schedule":{"random_end_ms":0},"none":true}}"#,
+            r#"{"set_schedule":{"symbol":"A","schedule":{},"none":true}}"#,
         ),
         (
             command_line::<ShowCommand>("orders T1 --limit 3"),
@@ -205,7 +205,7 @@ proptest! {
     #[test]
     fn nor_does_a_request_with_a_wrong_byte(at in 0usize..90, byte in any::<u8>()) {
         let mut bytes =
-            br#"{"version":0,"id":3,"command":{"define_instrument":{"id":1,"symbol":"A","tick_size":1,"lot_size":1}}}"#.to_vec();
+            br#"{"version":0,"id":3,"command":{"define_instrument":{"id":1,"symbol":"A","tick_size":"0.01","lot_size":1}}}"#.to_vec();
         bytes[at] = byte;
         let _ = Request::parse(&bytes);
     }

@@ -1,6 +1,7 @@
 //! The replies to queries about the state.
 
-use super::{DefineInstrument, OrderCursor, ScheduleTimes};
+use super::{DefineInstrument, OrderCursor};
+use crate::config::definition::ScheduleTimes;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

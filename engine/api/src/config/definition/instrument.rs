@@ -1,44 +1,25 @@
-//! The definition of an instrument as one value, which can be changed and turned into a record.
-//!
-//! A record replaces the whole definition. So a change of one field must repeat all others.
+//! An instrument's definition as the state stores it, and its conversion from and to fields and records.
 
-use super::{milliseconds, record, trimmed};
+use super::instrument_fields::{AllocationMethod, InstrumentFields, TickBand};
+use super::record::record;
+use super::text::{Entries, entries, trimmed};
 use lockstep_core::inspect::{Allocation, AuctionRules};
 use lockstep_core::{StateMachine, TICK_BANDS_MAX};
 use lockstep_record::command::DefineInstrument;
 use lockstep_record::{InstrumentId, PartTag};
-use lockstep_runtime::notation;
 
-/// Tick sizes from a price up, both in 1/10,000, by price. Unused entries are 0.
-pub type TickBands = [(u32, u32); TICK_BANDS_MAX];
-
+/// A complete definition. It is `Copy`, so that the engine's thread can read it without allocating.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct InstrumentDefinition {
     pub id: u32,
     pub symbol: [u8; 8],
-    /// In 1/10,000.
+    /// In 1/10,000 of the currency unit.
     pub tick_size: u32,
     pub lot_size: u32,
-    pub tick_bands: TickBands,
+    /// Ascending by price, followed by the unused slots.
+    pub tick_bands: [Option<TickBand>; TICK_BANDS_MAX],
     pub allocation: Allocation,
     pub rules: AuctionRules,
-}
-
-/// Changes to an instrument. `None` keeps the present value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct InstrumentChange {
-    pub symbol: Option<[u8; 8]>,
-    pub tick_size: Option<u32>,
-    pub lot_size: Option<u32>,
-    pub tick_bands: Option<TickBands>,
-    pub allocation: Option<Allocation>,
-    pub static_collar: Option<u32>,
-    pub dynamic_collar: Option<u32>,
-    /// `R` or `V`.
-    pub collar_action: Option<u8>,
-    pub auction_duration_ms: Option<u32>,
-    pub auction_random_end_ms: Option<u32>,
-    pub indication_interval_ms: Option<u32>,
 }
 
 impl InstrumentDefinition {
@@ -49,35 +30,115 @@ impl InstrumentDefinition {
             symbol,
             tick_size: 100,
             lot_size: 1,
-            tick_bands: [(0, 0); TICK_BANDS_MAX],
+            tick_bands: [None; TICK_BANDS_MAX],
             allocation: Allocation::PriceTime,
             rules: AuctionRules::NONE,
         }
     }
 
-    pub fn changed(self, change: &InstrumentChange) -> Self {
-        let rules = self.rules;
-        Self {
-            id: self.id,
-            symbol: change.symbol.unwrap_or(self.symbol),
-            tick_size: change.tick_size.unwrap_or(self.tick_size),
-            lot_size: change.lot_size.unwrap_or(self.lot_size),
-            tick_bands: change.tick_bands.unwrap_or(self.tick_bands),
-            allocation: change.allocation.unwrap_or(self.allocation),
-            rules: AuctionRules {
-                static_collar: change.static_collar.unwrap_or(rules.static_collar),
-                dynamic_collar: change.dynamic_collar.unwrap_or(rules.dynamic_collar),
-                collar_action: change.collar_action.unwrap_or(rules.collar_action),
-                duration_ms: change.auction_duration_ms.unwrap_or(rules.duration_ms),
-                random_end_ms: change.auction_random_end_ms.unwrap_or(rules.random_end_ms),
-                indication_interval_ms: change
-                    .indication_interval_ms
-                    .unwrap_or(rules.indication_interval_ms),
-            },
+    /// Reads the definition from the state.
+    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
+        let id = InstrumentId(id);
+        let instrument = machine.instrument(id)?;
+        let mut bands = machine.tick_bands(id).iter().map(|band| TickBand {
+            from_price: band.from_price.into(),
+            tick_size: band.tick_size.into(),
+        });
+        Some(Self {
+            id: id.0,
+            symbol: instrument.symbol,
+            tick_size: instrument.tick_size,
+            lot_size: instrument.lot_size,
+            tick_bands: std::array::from_fn(|_| bands.next()),
+            allocation: instrument.allocation,
+            rules: machine.auction_rules(id)?,
+        })
+    }
+
+    /// Overrides the fields that are set. Fails if no record can express them, whatever the current definition is; the
+    /// state machine checks their ranges.
+    pub fn with(mut self, fields: &InstrumentFields) -> Result<Self, String> {
+        self.tick_size = fields.tick_size.map_or(self.tick_size, |size| size.get());
+        self.lot_size = fields.lot_size.unwrap_or(self.lot_size);
+        if let Some(bands) = &fields.tick_bands {
+            let is_empty =
+                |band: &TickBand| band.from_price.get() == 0 && band.tick_size.get() == 0;
+            if bands.len() > TICK_BANDS_MAX || bands.iter().any(is_empty) {
+                return Err(format!(
+                    "tick_bands: give at most {TICK_BANDS_MAX} bands, each with a price and a tick size above 0"
+                ));
+            }
+            self.tick_bands = std::array::from_fn(|at| bands.get(at).copied());
+        }
+        self.allocation = match (fields.allocation, fields.allocation_minimum, fields.top_share) {
+            (None, None, None) => Some(self.allocation),
+            (None, ..) => None,
+            (Some(method), minimum, percent) => {
+                Allocation::of(method as u8, minimum.unwrap_or(0), percent.unwrap_or(0))
+            }
+        }
+        .ok_or(
+            "allocation_minimum requires allocation \"pro-rata\"; top_share (1 to 100) and allocation \
+             \"top-share\" require each other",
+        )?;
+        for (tag, raw) in fields.part_values() {
+            let rules = self.rules.with(tag, raw);
+            self.rules = rules.ok_or_else(|| format!("part {} cannot store {raw}", tag.0))?;
+        }
+        Ok(self)
+    }
+
+    /// All fields. Applied to any definition, they produce this one, apart from id and symbol.
+    pub fn fields(&self) -> InstrumentFields {
+        let (method, allocation_minimum, top_share) = match self.allocation {
+            Allocation::PriceTime => (AllocationMethod::PriceTime, None, None),
+            Allocation::ProRata { minimum } => (AllocationMethod::ProRata, Some(minimum), None),
+            Allocation::TopShare { percent } => (AllocationMethod::TopShare, None, Some(percent)),
+        };
+        InstrumentFields {
+            tick_size: Some(self.tick_size.into()),
+            lot_size: Some(self.lot_size),
+            tick_bands: Some(self.used_bands().collect()),
+            allocation: Some(method),
+            allocation_minimum,
+            top_share,
+            ..InstrumentFields::from_parts(|tag| self.rules.get(tag))
         }
     }
 
-    /// The record that makes this definition. Parts with default values are left out.
+    /// The symbol and all fields as text.
+    pub fn entries(&self) -> Entries {
+        let mut all = vec![("symbol".to_owned(), trimmed(&self.symbol))];
+        all.extend(entries(&self.fields()));
+        all
+    }
+
+    /// Checks the rules as the state machine will. The error quotes the documentation of the field, which has its
+    /// range.
+    pub fn check_rules(&self) -> Result<(), String> {
+        if self.rules.is_legal() {
+            return Ok(());
+        }
+        let schema = schemars::schema_for!(InstrumentFields);
+        let out_of_range = AuctionRules::tags().find_map(|tag| {
+            let raw = self.rules.get(tag)?;
+            if AuctionRules::NONE.with(tag, raw)?.is_legal() {
+                return None;
+            }
+            let (key, value) = InstrumentFields::part_entry(tag, raw)?;
+            let help = schema.pointer(&format!("/properties/{key}/description"))?;
+            let help = help.as_str()?.replace('\n', " ");
+            Some(format!("{key} = {value:?} is out of range. {help}"))
+        });
+        Err(out_of_range.unwrap_or_else(|| "its fields contradict each other".to_owned()))
+    }
+
+    /// The tick bands in ascending order of price.
+    pub fn used_bands(&self) -> impl Iterator<Item = TickBand> + '_ {
+        self.tick_bands.iter().flatten().copied()
+    }
+
+    /// The record that creates this definition. Parts with default values are omitted.
     pub fn record(&self, operator: &str) -> Vec<u8> {
         let body = DefineInstrument {
             symbol: self.symbol,
@@ -86,111 +147,67 @@ impl InstrumentDefinition {
             lot_size: self.lot_size,
             _reserved: [0; 12],
         };
-        record(&body, &self.parts(), operator)
-    }
-
-    fn parts(&self) -> Vec<(PartTag, Vec<u8>)> {
-        let mut parts = allocation_parts(self.allocation);
-        for (from_price, tick_size) in self.used_bands() {
-            let value = [from_price.to_le_bytes(), tick_size.to_le_bytes()].concat();
-            parts.push((PartTag::TICK_BAND, value));
+        let mut parts = Vec::new();
+        if self.allocation != Allocation::PriceTime {
+            let (letter, minimum, percent) = self.allocation.parts();
+            parts.extend([
+                (PartTag::ALLOCATION, vec![letter]),
+                (PartTag::ALLOCATION_MINIMUM, minimum.to_le_bytes().to_vec()),
+                (PartTag::TOP_SHARE, percent.to_le_bytes().to_vec()),
+            ]);
         }
-        let rules = &self.rules;
-        let numbers = [
-            (PartTag::STATIC_COLLAR, rules.static_collar),
-            (PartTag::DYNAMIC_COLLAR, rules.dynamic_collar),
-            (PartTag::AUCTION_DURATION, rules.duration_ms),
-            (PartTag::AUCTION_RANDOM_END, rules.random_end_ms),
-            (PartTag::INDICATION_INTERVAL, rules.indication_interval_ms),
+        for band in self.used_bands() {
+            let value = [band.from_price, band.tick_size].map(|price| price.get().to_le_bytes());
+            parts.push((PartTag::TICK_BAND, value.concat()));
+        }
+        parts.extend(self.rules.parts());
+        record(&body, &parts, operator)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The order and the width of the parts are part of the journal's bytes.
+    #[test]
+    fn record_has_a_fixed_part_layout() {
+        let text = r#"
+            tick_bands = [{ from_price = "0.0003", tick_size = "0.02" }]
+            allocation = "pro-rata"
+            allocation_minimum = 9
+            static_collar = "0.01%"
+            dynamic_collar = "0.02%"
+            collar_action = "auction"
+            auction_duration = "3ms"
+            auction_random_end = "4ms"
+            indication_interval = "50ms"
+        "#;
+        let new = InstrumentDefinition::new(1, *b"A       ");
+        let definition = new.with(&toml::from_str(text).unwrap()).unwrap();
+        let body = DefineInstrument {
+            symbol: new.symbol,
+            instrument: 1,
+            tick_size: 100,
+            lot_size: 1,
+            _reserved: [0; 12],
+        };
+        let parts = [
+            (260, vec![b'P']),
+            (261, vec![9, 0, 0, 0]),
+            (262, vec![0, 0, 0, 0]),
+            (280, vec![3, 0, 0, 0, 200, 0, 0, 0]),
+            (270, vec![1, 0, 0, 0]),
+            (271, vec![2, 0, 0, 0]),
+            (273, vec![3, 0, 0, 0]),
+            (274, vec![4, 0, 0, 0]),
+            (275, vec![50, 0, 0, 0]),
+            (272, vec![b'V']),
         ];
-        for (tag, value) in numbers.into_iter().filter(|(_, value)| *value != 0) {
-            parts.push((tag, value.to_le_bytes().to_vec()));
-        }
-        if rules.collar_action != AuctionRules::NONE.collar_action {
-            parts.push((PartTag::COLLAR_ACTION, vec![rules.collar_action]));
-        }
-        parts
+        let parts = parts.map(|(tag, value)| (PartTag(tag), value));
+        assert_eq!(definition.record("x"), record(&body, &parts, "x"));
+        assert_eq!(new.record("x"), record(&body, &[], "x"));
+        assert_eq!(new.with(&definition.fields()), Ok(definition));
+        assert_eq!(definition.with(&new.fields()), Ok(new));
     }
-
-    /// The fields by the configuration's keys, as text in the notation of the file.
-    pub(crate) fn said(&self) -> Vec<(&'static str, String)> {
-        let price = |units: u32| notation::short_price(units.into());
-        let bands: Vec<String> = self
-            .used_bands()
-            .map(|(from_price, tick_size)| format!("{}:{}", price(from_price), price(tick_size)))
-            .collect();
-        let allocation = match self.allocation {
-            Allocation::PriceTime => "price-time".to_owned(),
-            Allocation::ProRata { minimum } => format!("pro-rata({minimum})"),
-            Allocation::TopShare { percent } => format!("top-share({percent})"),
-        };
-        let rules = &self.rules;
-        let action = match rules.collar_action {
-            b'V' => "auction",
-            _ => "reject",
-        };
-        vec![
-            ("symbol", trimmed(&self.symbol)),
-            ("tick_size", price(self.tick_size)),
-            ("lot_size", self.lot_size.to_string()),
-            ("tick_bands", format!("[{}]", bands.join(","))),
-            ("allocation", allocation),
-            ("static_collar", notation::percent(rules.static_collar)),
-            ("dynamic_collar", notation::percent(rules.dynamic_collar)),
-            ("collar_action", action.to_owned()),
-            ("auction_duration", milliseconds(rules.duration_ms)),
-            ("auction_random_end", milliseconds(rules.random_end_ms)),
-            (
-                "indication_interval",
-                milliseconds(rules.indication_interval_ms),
-            ),
-        ]
-    }
-
-    /// The tick bands in use, by price.
-    pub fn used_bands(&self) -> impl Iterator<Item = (u32, u32)> + '_ {
-        let used = self.tick_bands.iter().filter(|band| **band != (0, 0));
-        used.copied()
-    }
-
-    /// The definition in the state. Allocates nothing, because the engine's thread may run it.
-    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
-        let id = InstrumentId(id);
-        let instrument = machine.instrument(id)?;
-        let mut tick_bands = [(0, 0); TICK_BANDS_MAX];
-        for (to, band) in tick_bands.iter_mut().zip(machine.tick_bands(id)) {
-            *to = (band.from_price, band.tick_size);
-        }
-        Some(Self {
-            id: id.0,
-            symbol: instrument.symbol,
-            tick_size: instrument.tick_size,
-            lot_size: instrument.lot_size,
-            tick_bands,
-            allocation: instrument.allocation,
-            rules: machine.auction_rules(id)?,
-        })
-    }
-}
-
-/// Bands as a definition stores them. `None` if there are too many, or if one has price and tick size 0.
-pub fn tick_bands(bands: impl IntoIterator<Item = (u32, u32)>) -> Option<TickBands> {
-    let mut table = [(0, 0); TICK_BANDS_MAX];
-    let mut places = table.iter_mut();
-    for band in bands {
-        *places.next().filter(|_| band != (0, 0))? = band;
-    }
-    Some(table)
-}
-
-fn allocation_parts(allocation: Allocation) -> Vec<(PartTag, Vec<u8>)> {
-    let (letter, minimum, percent) = allocation.parts();
-    if allocation == Allocation::PriceTime {
-        return Vec::new();
-    }
-    vec![
-        (PartTag::ALLOCATION, vec![letter]),
-        (PartTag::ALLOCATION_MINIMUM, minimum.to_le_bytes().to_vec()),
-        (PartTag::TOP_SHARE, percent.to_le_bytes().to_vec()),
-    ]
 }

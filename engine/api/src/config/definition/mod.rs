@@ -1,29 +1,20 @@
-//! The definitions of instruments and sessions as values: read from the log, changed, and turned into records again.
+//! Instrument and session definitions: their fields, and the records that store them.
+//!
+//! A definition record replaces the whole definition. A change therefore reads the current definition from the state,
+//! overrides the given fields and writes all of them back (decision 0021).
 
 mod instrument;
+mod instrument_fields;
 mod record;
+mod schedule;
 mod session;
+mod text;
 
-pub use instrument::{InstrumentChange, InstrumentDefinition, TickBands, tick_bands};
-use lockstep_runtime::notation;
+pub use instrument::InstrumentDefinition;
+pub use instrument_fields::{AllocationMethod, CollarAction, InstrumentFields, TickBand};
 pub use record::{record, signed};
-pub use session::{PermittedFirms, SessionChange, SessionDefinition, permitted_firms};
-
-/// A duration in the notation of the file.
-pub(crate) fn milliseconds(ms: u32) -> String {
-    notation::duration(u64::from(ms) * 1_000_000)
-}
-
-/// Text without the spaces that pad it.
-pub(crate) fn trimmed(letters: &[u8]) -> String {
-    String::from_utf8_lossy(letters).trim_end().to_owned()
-}
-
-/// Text padded right with spaces. The caller has checked that it fits.
-pub fn padded<const N: usize>(text: &str) -> [u8; N] {
-    let mut field = [b' '; N];
-    for (to, from) in field.iter_mut().zip(text.bytes()) {
-        *to = from;
-    }
-    field
-}
+pub use schedule::ScheduleTimes;
+pub use session::{
+    PermittedFirms, SelfTradeMode, SessionDefinition, SessionFields, permitted_firms,
+};
+pub use text::{Entries, changes, entries, milliseconds, padded, trimmed};

@@ -1,11 +1,11 @@
-//! Records that operators, the configuration and the calendar propose, with the name of the proposer.
+//! Builds the records that operators, the configuration and the calendar propose. Each carries its proposer's identity.
 
 use lockstep_record::{
     Body, PartTag, Parts, Policy, RECORD_HEADER_LENGTH, RECORD_LENGTH_MAX, RecordWriter, Source,
     write_part,
 };
 
-/// A record of an operator's command, with the operator's identity.
+/// Encodes an operator's command with the operator's identity.
 pub fn record<B: Body>(body: &B, parts: &[(PartTag, Vec<u8>)], operator: &str) -> Vec<u8> {
     let mut out = vec![0; RECORD_LENGTH_MAX];
     let mut writer = RecordWriter::new(&mut out, Source::default(), body);
@@ -18,7 +18,7 @@ pub fn record<B: Body>(body: &B, parts: &[(PartTag, Vec<u8>)], operator: &str) -
     out
 }
 
-/// The same record with `identity` as operator and a request number for its answer.
+/// Copies a record with `identity` as its operator, and adds a request number that identifies its result.
 ///
 /// Panics if `record` is not a record, or if it becomes too long.
 pub fn signed(record: &[u8], identity: &str, request: u64) -> Vec<u8> {
@@ -46,9 +46,9 @@ mod tests {
     use lockstep_record::Record;
     use lockstep_record::command::DayClose;
 
-    /// The parts stay, the identity is replaced, and the result is a valid record.
+    /// The identity is replaced, the other parts are kept, and the result is a valid record.
     #[test]
-    fn a_signed_record_keeps_its_body_and_parts() {
+    fn signing_keeps_body_and_parts() {
         let firm = 9u32.to_le_bytes().to_vec();
         let parts = [(PartTag::PERMITTED_FIRM, firm)];
         let plain = record(&DayClose { _reserved: 0 }, &parts, "configuration");
@@ -71,8 +71,8 @@ mod tests {
     }
 
     #[test]
-    fn operator_records_are_records() {
-        let bytes = record(&DayClose { _reserved: 0 }, &[], "somebody");
+    fn record_parses_and_names_its_operator() {
+        let bytes = record(&DayClose { _reserved: 0 }, &[], "alice");
         // The parser needs memory aligned to 8 bytes, which a ring provides.
         let (mut ring, mut out) = lockstep_runtime::ring::create(4096, 1).unwrap();
         assert!(ring.push(0, &bytes));
@@ -80,6 +80,6 @@ mod tests {
         let (parsed, rest) = Record::parse(frame.payload).unwrap();
         assert!(rest.is_empty());
         let operator = parsed.parts().find(PartTag::OPERATOR).unwrap();
-        assert_eq!(operator.value, b"somebody");
+        assert_eq!(operator.value, b"alice");
     }
 }

@@ -1,40 +1,75 @@
-//! The definition of a session as one value, which can be changed and turned into a record.
-//!
-//! A record replaces the whole definition. So a change of one field must repeat all others.
+//! A session's fields, and its definition as the state stores it.
 
-use super::{record, trimmed};
-use crate::config::SelfTradeModeConfig;
+use super::record::record;
+use super::text::{Entries, entries, trimmed};
+use clap::{Args, ValueEnum};
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine};
 use lockstep_record::command::DefineSession;
 use lockstep_record::{PartTag, SessionId};
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
 
-/// Ids of firms in ascending order. Unused entries are 0 and come first.
+// The user and the firms are not here: the file requires them, whereas a command may omit them.
+/// The settings of a session. An absent field keeps its current value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+pub struct SessionFields {
+    /// Cancel the session's orders when its connection ends.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub cancel_on_disconnect: Option<bool>,
+    /// Allow the session to enter orders.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, num_args = 0..=1, default_missing_value = "true", require_equals = true)]
+    pub order_entry: Option<bool>,
+    /// Self-trade prevention applies among the sessions of one group. With 0, the session is its own group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "ID")]
+    pub self_trade_group: Option<u32>,
+    /// Self-trade prevention for orders that do not specify a mode (docs/matching.md).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    pub self_trade_mode: Option<SelfTradeMode>,
+}
+
+// The discriminant is the letter in the log, as in the order option of the same name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+#[repr(u8)]
+pub enum SelfTradeMode {
+    /// The orders trade.
+    None = 0,
+    /// The newer order is cancelled.
+    Newest = b'N',
+    /// The older order is cancelled.
+    Oldest = b'O',
+    /// Both orders are cancelled.
+    Both = b'B',
+    /// Both orders are reduced by the quantity that would have traded.
+    Decrement = b'D',
+}
+
+impl SelfTradeMode {
+    pub fn from_letter(letter: u8) -> Self {
+        let mut all = Self::value_variants().iter().copied();
+        all.find(|mode| *mode as u8 == letter).unwrap_or(Self::None)
+    }
+}
+
+/// Firm ids in ascending order. Unused slots are 0 and come first.
 pub type PermittedFirms = [u32; PERMITTED_FIRMS_MAX];
 
+/// A complete definition. It is `Copy`, so that the engine's thread can read it without allocating.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct SessionDefinition {
     pub id: u32,
     pub firm: u32,
     pub user: [u8; 6],
+    pub permitted_firms: PermittedFirms,
     pub cancel_on_disconnect: bool,
     pub order_entry: bool,
-    pub permitted_firms: PermittedFirms,
-    /// 0 = a group of its own.
     pub self_trade_group: u32,
-    /// `N`, `O`, `B`, `D`; 0 = none.
+    /// The letter of a [`SelfTradeMode`].
     pub self_trade_mode: u8,
-}
-
-/// Changes to a session. `None` keeps the present value.
-#[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct SessionChange {
-    pub firm: Option<u32>,
-    pub user: Option<[u8; 6]>,
-    pub cancel_on_disconnect: Option<bool>,
-    pub order_entry: Option<bool>,
-    pub permitted_firms: Option<PermittedFirms>,
-    pub self_trade_group: Option<u32>,
-    pub self_trade_mode: Option<u8>,
 }
 
 impl SessionDefinition {
@@ -44,30 +79,81 @@ impl SessionDefinition {
             id,
             firm,
             user,
+            permitted_firms: [0; PERMITTED_FIRMS_MAX],
             cancel_on_disconnect: false,
             order_entry: true,
-            permitted_firms: [0; PERMITTED_FIRMS_MAX],
             self_trade_group: 0,
             self_trade_mode: 0,
         }
     }
 
-    pub fn changed(self, change: &SessionChange) -> Self {
+    /// Reads the definition from the state.
+    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
+        let session = machine.session(SessionId(id))?;
+        let firms = machine.session_permitted_firms(SessionId(id));
+        Some(Self {
+            id,
+            firm: session.firm.0,
+            user: session.user,
+            permitted_firms: permitted_firms(firms.iter().map(|firm| firm.0))?,
+            cancel_on_disconnect: session.cancel_on_disconnect,
+            order_entry: session.order_entry,
+            self_trade_group: session.self_trade_group,
+            self_trade_mode: session.self_trade_mode,
+        })
+    }
+
+    /// Overrides the fields that are set.
+    pub fn with(self, fields: &SessionFields) -> Self {
+        let SessionFields {
+            cancel_on_disconnect,
+            order_entry,
+            self_trade_group,
+            self_trade_mode,
+        } = *fields;
         Self {
-            id: self.id,
-            firm: change.firm.unwrap_or(self.firm),
-            user: change.user.unwrap_or(self.user),
-            cancel_on_disconnect: change
-                .cancel_on_disconnect
-                .unwrap_or(self.cancel_on_disconnect),
-            order_entry: change.order_entry.unwrap_or(self.order_entry),
-            permitted_firms: change.permitted_firms.unwrap_or(self.permitted_firms),
-            self_trade_group: change.self_trade_group.unwrap_or(self.self_trade_group),
-            self_trade_mode: change.self_trade_mode.unwrap_or(self.self_trade_mode),
+            cancel_on_disconnect: cancel_on_disconnect.unwrap_or(self.cancel_on_disconnect),
+            order_entry: order_entry.unwrap_or(self.order_entry),
+            self_trade_group: self_trade_group.unwrap_or(self.self_trade_group),
+            self_trade_mode: self_trade_mode.map_or(self.self_trade_mode, |mode| mode as u8),
+            ..self
         }
     }
 
-    /// The record that makes this definition. Parts with default values are left out.
+    /// All fields, each of them set.
+    pub fn fields(&self) -> SessionFields {
+        SessionFields {
+            cancel_on_disconnect: Some(self.cancel_on_disconnect),
+            order_entry: Some(self.order_entry),
+            self_trade_group: Some(self.self_trade_group),
+            self_trade_mode: Some(SelfTradeMode::from_letter(self.self_trade_mode)),
+        }
+    }
+
+    /// The user, the firm ids and all fields as text.
+    pub fn entries(&self) -> Entries {
+        let permitted: Vec<String> = self.used_firms().map(|firm| firm.to_string()).collect();
+        let mut all = vec![
+            ("user".to_owned(), trimmed(&self.user)),
+            ("firm".to_owned(), self.firm.to_string()),
+            (
+                "permitted_firms".to_owned(),
+                format!("[{}]", permitted.join(",")),
+            ),
+        ];
+        all.extend(entries(&self.fields()));
+        all
+    }
+
+    /// The firms for which the session may enter orders in addition to its own.
+    pub fn used_firms(&self) -> impl Iterator<Item = u32> + '_ {
+        self.permitted_firms
+            .iter()
+            .copied()
+            .filter(|firm| *firm != 0)
+    }
+
+    /// The record that creates this definition. Parts with default values are omitted.
     pub fn record(&self, operator: &str) -> Vec<u8> {
         let body = DefineSession {
             session: self.id,
@@ -88,53 +174,9 @@ impl SessionDefinition {
         }
         record(&body, &parts, operator)
     }
-
-    /// The fields by the configuration's keys, as text; firms by id.
-    pub(crate) fn said(&self) -> Vec<(&'static str, String)> {
-        let permitted: Vec<String> = self.used_firms().map(|firm| firm.to_string()).collect();
-        let mut modes = SelfTradeModeConfig::ALL.into_iter();
-        let mode = modes.find(|mode| mode.letter() == self.self_trade_mode);
-        let mode = format!("{:?}", mode.unwrap_or(SelfTradeModeConfig::None));
-        vec![
-            ("user", trimmed(&self.user)),
-            ("firm", self.firm.to_string()),
-            ("permitted_firms", format!("[{}]", permitted.join(","))),
-            (
-                "cancel_on_disconnect",
-                self.cancel_on_disconnect.to_string(),
-            ),
-            ("order_entry", self.order_entry.to_string()),
-            ("self_trade_group", self.self_trade_group.to_string()),
-            ("self_trade_mode", mode.to_lowercase()),
-        ]
-    }
-
-    /// Firms for which the session may enter orders in addition to its own.
-    pub fn used_firms(&self) -> impl Iterator<Item = u32> + '_ {
-        self.permitted_firms
-            .iter()
-            .copied()
-            .filter(|firm| *firm != 0)
-    }
-
-    /// The definition in the state. Allocates nothing, because the engine's thread may run it.
-    pub fn of(machine: &StateMachine, id: u32) -> Option<Self> {
-        let session = machine.session(SessionId(id))?;
-        let firms = machine.session_permitted_firms(SessionId(id));
-        Some(Self {
-            id,
-            firm: session.firm.0,
-            user: session.user,
-            cancel_on_disconnect: session.cancel_on_disconnect,
-            order_entry: session.order_entry,
-            permitted_firms: permitted_firms(firms.iter().map(|firm| firm.0))?,
-            self_trade_group: session.self_trade_group,
-            self_trade_mode: session.self_trade_mode,
-        })
-    }
 }
 
-/// Firms as a definition stores them, each once. `None` if there are too many.
+/// Sorts and deduplicates firm ids. `None` if there are more than [`PERMITTED_FIRMS_MAX`].
 pub fn permitted_firms(firms: impl IntoIterator<Item = u32>) -> Option<PermittedFirms> {
     let mut table = [0; PERMITTED_FIRMS_MAX];
     let mut count = 0;

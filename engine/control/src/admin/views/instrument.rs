@@ -4,13 +4,12 @@ use super::{
     Page, bounds, by_id, find_instrument, letter, lower, names, not_found, text, timed_out,
 };
 use lockstep_api::admin::protocol::{
-    DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ScheduleTimes,
-    ShowStatistics, StatisticsView, TickBand,
+    DefineInstrument, InstrumentDetail, InstrumentView, OutcomeView, Problem, ShowStatistics,
+    StatisticsView,
 };
 use lockstep_api::config::definition::InstrumentDefinition;
-use lockstep_api::config::{AllocationConfig, CollarActionConfig};
 use lockstep_core::StateMachine;
-use lockstep_core::inspect::{self, Allocation, Schedule, Statistics};
+use lockstep_core::inspect::{self, Schedule, Statistics};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::InstrumentId;
 use std::collections::BTreeMap;
@@ -72,8 +71,12 @@ pub async fn instrument(
     let answer = answer.ok_or_else(timed_out)?;
     let seen = answer.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))?;
     Ok(InstrumentDetail {
-        definition: definition_view(&seen.definition),
-        schedule: schedule_view(&seen.schedule),
+        definition: DefineInstrument {
+            id: id.0,
+            symbol: Some(text(&seen.definition.symbol)),
+            fields: seen.definition.fields(),
+        },
+        schedule: seen.schedule.into(),
         retired: seen.retired,
         state: lower(seen.auction.state),
         reference_price: seen.auction.reference_price.0,
@@ -86,58 +89,6 @@ pub async fn instrument(
         }),
         statistics: statistics_view(&(seen.definition.symbol, seen.statistics)),
     })
-}
-
-/// The whole definition as a command that would make the same definition.
-fn definition_view(definition: &InstrumentDefinition) -> DefineInstrument {
-    let bands = definition.used_bands();
-    let bands = bands.map(|(from_price, tick_size)| TickBand {
-        from_price,
-        tick_size,
-    });
-    let (allocation, minimum, top_share) = match definition.allocation {
-        Allocation::PriceTime => (AllocationConfig::PriceTime, None, None),
-        Allocation::ProRata { minimum } => (AllocationConfig::ProRata, Some(minimum), None),
-        Allocation::TopShare { percent } => (AllocationConfig::TopShare, None, Some(percent)),
-    };
-    let rules = &definition.rules;
-    DefineInstrument {
-        id: definition.id,
-        symbol: Some(text(&definition.symbol)),
-        tick_size: Some(definition.tick_size),
-        lot_size: Some(definition.lot_size),
-        tick_bands: Some(bands.collect()),
-        allocation: Some(allocation),
-        allocation_minimum: minimum,
-        top_share,
-        static_collar: Some(rules.static_collar),
-        dynamic_collar: Some(rules.dynamic_collar),
-        collar_action: Some(match rules.collar_action {
-            b'V' => CollarActionConfig::Auction,
-            _ => CollarActionConfig::Reject,
-        }),
-        auction_duration_ms: Some(rules.duration_ms),
-        auction_random_end_ms: Some(rules.random_end_ms),
-        indication_interval_ms: Some(rules.indication_interval_ms),
-    }
-}
-
-fn schedule_view(schedule: &Schedule) -> ScheduleTimes {
-    let [
-        pre_open_ms,
-        opening_auction_ms,
-        trading_ms,
-        closing_auction_ms,
-        closed_ms,
-    ] = schedule.times();
-    ScheduleTimes {
-        pre_open_ms,
-        opening_auction_ms,
-        trading_ms,
-        closing_auction_ms,
-        closed_ms,
-        random_end_ms: schedule.random_end_ms,
-    }
 }
 
 type Day = ([u8; 8], Statistics);

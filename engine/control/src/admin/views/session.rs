@@ -7,7 +7,7 @@ use super::{
 use lockstep_api::admin::protocol::{
     IdOrName, Problem, ProtectionView, SessionDetail, SessionView, ShowSession, ThrottleView,
 };
-use lockstep_api::config::SelfTradeModeConfig;
+use lockstep_api::config::definition::SelfTradeMode;
 use lockstep_core::{PERMITTED_FIRMS_MAX, StateMachine, inspect};
 use lockstep_pipeline::queries::{EngineQueries, PAGE_SCAN};
 use lockstep_record::SessionId;
@@ -58,15 +58,9 @@ fn session_view(entry: &SessionEntry) -> SessionView {
         entry: lower(session.entry),
         cancel_on_disconnect: session.cancel_on_disconnect,
         self_trade_group: session.self_trade_group,
-        self_trade_mode: self_trade_mode(session.self_trade_mode),
+        self_trade_mode: lower(SelfTradeMode::from_letter(session.self_trade_mode)),
         protocol_level: session.protocol_level,
     }
-}
-
-fn self_trade_mode(letter: u8) -> String {
-    let mut modes = SelfTradeModeConfig::ALL.into_iter();
-    let mode = modes.find(|mode| mode.letter() == letter);
-    lower(mode.unwrap_or(SelfTradeModeConfig::None))
 }
 
 pub async fn sessions(queries: &EngineQueries, after: u32) -> Result<Page<SessionView>, Problem> {

@@ -39,7 +39,7 @@ fn leaders() -> (MemoryStorage, Vec<Entry>) {
     life.open_day(1);
     life.trade(12);
     life.kill();
-    let journal = |disk: &MemoryStorage| disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = |disk: &MemoryStorage| disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let mut old = Machine::new(machine.disk.copy());
     let mut life = old.start();
     for _ in 0..15 {

@@ -111,7 +111,7 @@ fn an_end_can_be_dropped_from_the_segment_that_is_being_written() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let folder = tempfile::tempdir().unwrap();
     let disk = DirectStorage::create(folder.path()).unwrap();
-    format(&disk.create_folder(JOURNAL_FOLDER).unwrap(), &FORMAT).unwrap();
+    format(&disk.create_folder(JOURNAL_DIRECTORY).unwrap(), &FORMAT).unwrap();
     let (mut machine, end) = killed_with_an_uncommitted_end(disk, true);
     let mut life = machine.start();
     let log = &mut life.recovered.log;
@@ -153,7 +153,7 @@ fn a_member_knows_the_terms_of_all_that_its_journal_has() {
         expected.push((first, life.recovered.log.term));
         life.stop();
     }
-    let journal = machine.disk.open_folder(JOURNAL_FOLDER).unwrap();
+    let journal = machine.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();
     let all = terms_before(&journal, &meta, (u64::MAX, u64::MAX)).unwrap();
     assert_eq!(all[all.len() - 6..], expected);

@@ -29,7 +29,7 @@ pub(super) fn formatted_with(segment_data_length: u64) -> MemoryStorage {
         segment_data_length,
         ..FORMAT
     };
-    format(&disk.create_folder(JOURNAL_FOLDER).unwrap(), &options).unwrap();
+    format(&disk.create_folder(JOURNAL_DIRECTORY).unwrap(), &options).unwrap();
     disk
 }
 
@@ -87,7 +87,7 @@ impl Machine<MemoryStorage> {
     fn cut_power(&mut self, random: &mut Random) {
         let synced = self.disk.synced_files();
         let disk = self.disk.power_cut(|| random.below(2) == 0);
-        let journal = disk.open_folder(JOURNAL_FOLDER).unwrap();
+        let journal = disk.open_folder(JOURNAL_DIRECTORY).unwrap();
         for (path, file) in &synced {
             if let Some(name) = path.strip_prefix("journal/") {
                 assert!(file.is_in(&journal.get(name).unwrap()), "{path}");
@@ -97,7 +97,7 @@ impl Machine<MemoryStorage> {
     }
 
     fn stream(&self) -> Option<Vec<u8>> {
-        let streams = self.disk.open_folder(STREAM_FOLDER).unwrap();
+        let streams = self.disk.open_folder(STREAM_DIRECTORY).unwrap();
         streams.open_folder("DAY0000001").ok()?.get("1.stream")
     }
 }
@@ -165,7 +165,7 @@ fn damaged_stream_files_are_made_again_by_the_next_start() {
     let whole = machine.stream().unwrap();
     let mut damaged = whole.clone();
     damaged[2] = b'?'; // the first packet's type
-    let streams = machine.disk.open_folder(STREAM_FOLDER).unwrap();
+    let streams = machine.disk.open_folder(STREAM_DIRECTORY).unwrap();
     let day = streams.open_folder("DAY0000001").unwrap();
     day.put("1.stream", &damaged);
 

@@ -72,7 +72,7 @@ fn crashed(fault: Fault, operation: u64) -> (Machine<FaultyStorage>, Run) {
 
 /// The files of both days, and how much the first day's end says was sent.
 fn files(disk: &MemoryStorage) -> impl PartialEq + use<> {
-    let root = disk.open_folder(STREAM_FOLDER).unwrap();
+    let root = disk.open_folder(STREAM_DIRECTORY).unwrap();
     let days = DAYS.map(|date| root.open_folder(&date.to_string()).ok());
     let end = days[0].as_ref().and_then(|day| DayEnd::read(day).unwrap());
     let get =
@@ -88,8 +88,8 @@ fn assert_complete(machine: &mut Machine<FaultyStorage>, what: &str) -> Vec<Stri
     let said = reported();
     life.kill();
     let replayed = machine.disk.inner().copy();
-    replayed.remove_folder(STREAM_FOLDER).unwrap();
-    let journal = replayed.open_folder(JOURNAL_FOLDER).unwrap();
+    replayed.remove_folder(STREAM_DIRECTORY).unwrap();
+    let journal = replayed.open_folder(JOURNAL_DIRECTORY).unwrap();
     for index in snapshot::list(&journal).unwrap() {
         journal.delete(&snapshot_name(index)).unwrap();
     }
@@ -142,14 +142,14 @@ fn an_earlier_day_that_was_unsynced_at_a_reboot_is_verified_or_rebuilt() {
     let whole = machine.disk.inner().copy();
     let mut reboot = |change: &dyn Fn(&MemoryStorage), fault, operation| {
         let disk = whole.copy();
-        let root = disk.open_folder(STREAM_FOLDER).unwrap();
+        let root = disk.open_folder(STREAM_DIRECTORY).unwrap();
         change(&root.open_folder(&DAYS[0].to_string()).unwrap());
         machine.boot(FaultyStorage::new(disk, fault, operation));
         if operation != 0 {
             // The power fails again, during the start.
             drop(machine.try_start(true));
             let hit = machine.disk.hits().pop()?;
-            if !hit.path.starts_with(STREAM_FOLDER) {
+            if !hit.path.starts_with(STREAM_DIRECTORY) {
                 return Some(Vec::new());
             }
             let disk = machine.disk.after_power_cut();

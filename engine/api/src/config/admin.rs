@@ -1,21 +1,24 @@
-//! Decides who may do what over the admin socket. The kernel says which user has connected.
+//! The `[admin]` section: access control for the admin socket, based on the peer's credentials.
 
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 
-/// The admin socket: `[admin]` of the configuration.
-#[derive(Clone, Debug, Deserialize, Serialize, PartialEq, Eq)]
+/// The admin socket and its access control.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
 #[serde(deny_unknown_fields, default)]
 pub struct AdminConfig {
-    /// Whether the node serves the socket.
+    /// Serve the admin socket.
     pub enabled: bool,
-    /// Path of the socket; absent: `admin.sock` in the data directory.
+    /// Path of the socket, at most 107 bytes. By default, `admin.sock` in `data.directory`.
     pub socket: Option<PathBuf>,
-    /// Users and groups that may only view.
+    /// Users with read-only access.
     pub view_uids: Vec<u32>,
+    /// Groups with read-only access.
     pub view_gids: Vec<u32>,
-    /// Users and groups that may also give commands. The user who runs the node always may.
+    /// Users that may run all commands. The user that runs the node always may.
     pub operate_uids: Vec<u32>,
+    /// Groups that may run all commands.
     pub operate_gids: Vec<u32>,
 }
 
@@ -32,7 +35,7 @@ impl Default for AdminConfig {
     }
 }
 
-/// Longest path that fits into a Unix socket's address, in bytes.
+/// Maximum path length in a Unix socket address, in bytes.
 pub const SOCKET_PATH_MAX: usize = 107;
 
 impl AdminConfig {
@@ -42,7 +45,7 @@ impl AdminConfig {
         self.socket.clone().unwrap_or_else(default)
     }
 
-    /// Returns whether only the user who runs the node may connect.
+    /// Returns whether only the user that runs the node may connect.
     pub fn is_private(&self) -> bool {
         self.view_uids.is_empty()
             && self.view_gids.is_empty()
@@ -50,7 +53,7 @@ impl AdminConfig {
             && self.operate_gids.is_empty()
     }
 
-    /// What a peer may do; `None`: nothing. `owner` is the user who runs the node.
+    /// The peer's role, or `None` if it has no access. `owner` is the user that runs the node.
     pub fn role(&self, peer: &Peer, owner: u32) -> Option<Role> {
         let among = |gids: &[u32]| peer.gids.iter().any(|gid| gids.contains(gid));
         let operates =
@@ -63,14 +66,14 @@ impl AdminConfig {
     }
 }
 
-/// What a peer may do. *Operate* includes *view*.
+/// An access level. `Operate` includes `View`.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Role {
     View,
     Operate,
 }
 
-/// The user who has connected, as the kernel says.
+/// The credentials of a connected process, as reported by the kernel.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct Peer {
     pub pid: i32,
@@ -92,12 +95,12 @@ mod tests {
     }
 
     #[test]
-    fn the_owner_operates_and_nobody_else_unless_listed() {
-        let nobody_listed = AdminConfig::default();
-        assert_eq!(nobody_listed.role(&peer(7, &[7]), 7), Some(Role::Operate));
-        assert_eq!(nobody_listed.role(&peer(8, &[7]), 7), None);
-        assert_eq!(nobody_listed.role(&peer(0, &[0]), 7), None, "not even root");
-        assert!(nobody_listed.is_private());
+    fn only_the_owner_has_access_by_default() {
+        let default = AdminConfig::default();
+        assert_eq!(default.role(&peer(7, &[7]), 7), Some(Role::Operate));
+        assert_eq!(default.role(&peer(8, &[7]), 7), None);
+        assert_eq!(default.role(&peer(0, &[0]), 7), None, "not even root");
+        assert!(default.is_private());
     }
 
     #[test]
@@ -120,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_socket_is_in_the_data_directory_by_default() {
+    fn socket_defaults_to_the_data_directory() {
         let data = Path::new("/var/venue");
         let mut config = AdminConfig::default();
         assert_eq!(config.socket_path(data), data.join("admin.sock"));

@@ -1,0 +1,256 @@
+//! The one declaration of an instrument's fields (decision 0064).
+//!
+//! The TOML key, the command-line option, the admin JSON, the reload difference, `show instrument`, the journal tools
+//! and the configuration reference are derived from [`InstrumentFields`]. To add a field, declare it there and add its
+//! row to `InstrumentFields::parts`.
+
+use super::text::entries;
+use crate::config::units::{Milliseconds, Percent, Price, Stored, Value};
+use clap::{Args, ValueEnum};
+use lockstep_core::inspect::AuctionRules;
+use lockstep_record::PartTag;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+use std::str::FromStr;
+use std::sync::LazyLock;
+
+/// The settings of an instrument. An absent field keeps its current value.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
+pub struct InstrumentFields {
+    /// Minimum price increment.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PRICE")]
+    pub tick_size: Option<Value<Price>>,
+    /// Quantity of one lot.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "QUANTITY")]
+    pub lot_size: Option<u32>,
+    /// Tick sizes for higher prices: up to 20 bands in ascending order of price. `tick_size` applies below the first
+    /// band. An empty list removes all bands.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "FROM_PRICE:TICK_SIZE,...", value_delimiter = ',', num_args = 0..)]
+    pub tick_bands: Option<Vec<TickBand>>,
+    /// How an aggressor's quantity is allocated among the displayed orders at one price (docs/matching.md).
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    pub allocation: Option<AllocationMethod>,
+    /// Minimum quantity of a pro-rata allocation. Valid only together with the allocation `pro-rata`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "QUANTITY", requires = "allocation")]
+    pub allocation_minimum: Option<u32>,
+    /// Percentage of the aggressor's quantity, 1 to 100, that is allocated first to the oldest order at a price. Valid
+    /// only together with the allocation `top-share`, which requires it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "1..100", requires = "allocation")]
+    pub top_share: Option<u32>,
+    /// Maximum distance of a trade from the reference price, at most 100%. 0% disables the collar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PERCENT")]
+    pub static_collar: Option<Value<Percent>>,
+    /// Maximum distance of a trade from the last trade price, at most 100%. 0% disables the collar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "PERCENT")]
+    pub dynamic_collar: Option<Value<Percent>>,
+    /// What happens to an order that would trade outside a collar.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long)]
+    pub collar_action: Option<CollarAction>,
+    /// Duration of a volatility auction that a collar triggers, at most 24h.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "DURATION")]
+    pub auction_duration: Option<Value<Milliseconds>>,
+    /// Maximum random extension of such a volatility auction, at most 1h.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "DURATION")]
+    pub auction_random_end: Option<Value<Milliseconds>>,
+    /// Interval between indications during an auction, 10ms to 1h. 0s publishes only one, at the start.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    #[arg(long, value_name = "DURATION")]
+    pub indication_interval: Option<Value<Milliseconds>>,
+}
+
+impl InstrumentFields {
+    /// The fields that are stored in one record part each, with the tag of that part.
+    fn parts(&mut self) -> Vec<(PartTag, &mut dyn PartField)> {
+        vec![
+            (PartTag::STATIC_COLLAR, &mut self.static_collar),
+            (PartTag::DYNAMIC_COLLAR, &mut self.dynamic_collar),
+            (PartTag::COLLAR_ACTION, &mut self.collar_action),
+            (PartTag::AUCTION_DURATION, &mut self.auction_duration),
+            (PartTag::AUCTION_RANDOM_END, &mut self.auction_random_end),
+            (PartTag::INDICATION_INTERVAL, &mut self.indication_interval),
+        ]
+    }
+
+    /// The tag and the stored value of each part field that is set.
+    pub(super) fn part_values(&self) -> Vec<(PartTag, u64)> {
+        let mut fields = self.clone();
+        let parts = fields.parts().into_iter();
+        let set = parts.filter_map(|(tag, field)| Some((tag, field.get()?)));
+        set.collect()
+    }
+
+    /// Sets each part field to the stored value that `value` returns for its tag, and no other field.
+    pub(super) fn from_parts(value: impl Fn(PartTag) -> Option<u64>) -> Self {
+        let mut fields = Self::default();
+        for (tag, field) in fields.parts() {
+            field.set(value(tag));
+        }
+        fields
+    }
+
+    /// The key and the formatted value of one part. `None` if the part is not a field or the value is invalid.
+    pub(super) fn part_entry(tag: PartTag, raw: u64) -> Option<(String, String)> {
+        entries(&Self::from_parts(|other| (other == tag).then_some(raw))).pop()
+    }
+
+    /// The key of the field that is stored in this part.
+    pub fn part_key(tag: PartTag) -> Option<&'static str> {
+        let (_, key) = PART_KEYS.iter().find(|(other, _)| *other == tag)?;
+        Some(key)
+    }
+
+    /// Formats the stored value of the part field `key`: 500 is `5%` for a collar.
+    pub fn format_part(key: &str, raw: u64) -> Option<String> {
+        let (tag, _) = PART_KEYS.iter().find(|(_, other)| other == key)?;
+        Self::part_entry(*tag, raw).map(|(_, text)| text)
+    }
+}
+
+/// Cached, because the journal tools look up every field of every record.
+static PART_KEYS: LazyLock<Vec<(PartTag, String)>> = LazyLock::new(|| {
+    let key = |tag| {
+        let (key, _) = InstrumentFields::part_entry(tag, AuctionRules::NONE.get(tag)?)?;
+        Some((tag, key))
+    };
+    AuctionRules::tags().filter_map(key).collect()
+});
+
+/// An optional field, accessed by its stored value.
+trait PartField {
+    fn get(&self) -> Option<u64>;
+    fn set(&mut self, raw: Option<u64>);
+}
+
+impl<T: Stored> PartField for Option<T> {
+    fn get(&self) -> Option<u64> {
+        self.raw()
+    }
+
+    fn set(&mut self, raw: Option<u64>) {
+        *self = raw.and_then(T::from_raw);
+    }
+}
+
+/// The tick size that applies from a price up to the next band.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(deny_unknown_fields)]
+pub struct TickBand {
+    /// Lowest price of the band.
+    pub from_price: Value<Price>,
+    /// Tick size in the band; a multiple of the instrument's `tick_size`.
+    pub tick_size: Value<Price>,
+}
+
+impl FromStr for TickBand {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let (from_price, tick_size) = text
+            .split_once(':')
+            .ok_or("write a tick band as FROM_PRICE:TICK_SIZE, such as 10.00:0.05")?;
+        Ok(Self {
+            from_price: from_price.parse()?,
+            tick_size: tick_size.parse()?,
+        })
+    }
+}
+
+// The discriminant is the letter in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+#[repr(u8)]
+pub enum AllocationMethod {
+    /// The oldest order first.
+    PriceTime = b'F',
+    /// In proportion to the orders' quantities.
+    ProRata = b'P',
+    /// A percentage to the oldest order, the rest to the other orders.
+    TopShare = b'T',
+}
+
+// The discriminant is the letter in the log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema, ValueEnum)]
+#[serde(rename_all = "kebab-case")]
+#[repr(u8)]
+pub enum CollarAction {
+    /// The order is rejected.
+    Reject = b'R',
+    /// A volatility auction starts.
+    Auction = b'V',
+}
+
+impl Stored for CollarAction {
+    fn from_raw(raw: u64) -> Option<Self> {
+        let mut all = Self::value_variants().iter().copied();
+        all.find(|action| *action as u64 == raw)
+    }
+
+    fn raw(&self) -> Option<u64> {
+        Some(*self as u64)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn fields_and_state_have_the_same_parts() {
+        let mut fields = InstrumentFields::default();
+        let mut declared: Vec<_> = fields.parts().into_iter().map(|(tag, _)| tag).collect();
+        let mut stored: Vec<_> = AuctionRules::tags().collect();
+        declared.sort_unstable();
+        stored.sort_unstable();
+        assert_eq!(declared, stored);
+        assert_eq!(PART_KEYS.len(), stored.len());
+    }
+
+    #[test]
+    fn parts_are_named_and_formatted_by_their_field() {
+        let key = InstrumentFields::part_key(PartTag::STATIC_COLLAR);
+        assert_eq!(key, Some("static_collar"));
+        assert_eq!(InstrumentFields::part_key(PartTag::OPERATOR), None);
+        let format = InstrumentFields::format_part;
+        assert_eq!(format("static_collar", 500).as_deref(), Some("5%"));
+        assert_eq!(
+            format("auction_duration", 1_500).as_deref(),
+            Some("1s500ms")
+        );
+        assert_eq!(format("quantity", 500), None);
+    }
+
+    #[test]
+    fn command_line_toml_and_json_use_the_same_notation() {
+        #[derive(clap::Parser)]
+        struct Line {
+            #[command(flatten)]
+            fields: InstrumentFields,
+        }
+        let options = |line: &str| {
+            let words = line.split(' ');
+            <Line as clap::Parser>::try_parse_from(words)
+                .unwrap()
+                .fields
+        };
+        let fields = options("define --static-collar 2.5% --tick-bands 10:0.05,50:0.1");
+        let json = r#"{"tick_bands":[{"from_price":"10.00","tick_size":"0.05"},{"from_price":"50.00","tick_size":"0.10"}],"static_collar":"2.5%"}"#;
+        assert_eq!(serde_json::to_string(&fields).unwrap(), json);
+        assert_eq!(serde_json::from_str(json).ok().as_ref(), Some(&fields));
+        let toml = "static_collar = \"2.5%\"\n\
+            tick_bands = [{ from_price = 10.0, tick_size = 0.05 }, { from_price = 50.0, tick_size = 0.1 }]";
+        assert_eq!(toml::from_str(toml).ok(), Some(fields));
+        assert_eq!(options("define --tick-bands").tick_bands, Some(Vec::new()));
+        assert_eq!(options("define"), InstrumentFields::default());
+    }
+}

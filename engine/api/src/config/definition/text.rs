@@ -1,0 +1,61 @@
+//! Definitions as text: padded names, and fields as key-value pairs for display and comparison.
+
+use lockstep_runtime::notation;
+use serde::Serialize;
+use toml::Value;
+
+/// Keys and values in the notation of the configuration file, in declaration order.
+pub type Entries = Vec<(String, String)>;
+
+/// The fields of a struct that are set.
+pub fn entries(fields: &impl Serialize) -> Entries {
+    let table = toml::Table::try_from(fields).unwrap_or_default();
+    let entry = |(key, value)| (key, plain(&value));
+    table.into_iter().map(entry).collect()
+}
+
+/// A value without quotes. A table is written as on the command line: `10.00:0.05`.
+fn plain(value: &Value) -> String {
+    match value {
+        Value::String(text) => text.clone(),
+        Value::Array(items) => {
+            let items: Vec<_> = items.iter().map(plain).collect();
+            format!("[{}]", items.join(","))
+        }
+        Value::Table(table) => table.values().map(plain).collect::<Vec<_>>().join(":"),
+        other => other.to_string(),
+    }
+}
+
+/// One line for each key whose value differs: `static_collar 5% -> 6%`. A missing key has the value `none`.
+pub fn changes(before: &Entries, after: &Entries) -> Vec<String> {
+    let find = |entries: &Entries, key: &String| {
+        let entry = entries.iter().find(|(other, _)| other == key);
+        entry.map(|(_, value)| value.clone())
+    };
+    let removed = before.iter().filter(|(key, _)| find(after, key).is_none());
+    let change = |(key, _): &(String, String)| {
+        let [old, new] = [before, after].map(|all| find(all, key).unwrap_or("none".to_owned()));
+        (old != new).then(|| format!("{key} {old} -> {new}"))
+    };
+    after.iter().chain(removed).filter_map(change).collect()
+}
+
+/// Formats a duration given in milliseconds.
+pub fn milliseconds(ms: u32) -> String {
+    notation::duration(u64::from(ms) * 1_000_000)
+}
+
+/// Removes the padding of a fixed-width name.
+pub fn trimmed(name: &[u8]) -> String {
+    String::from_utf8_lossy(name).trim_end().to_owned()
+}
+
+/// Pads a name with spaces on the right. The caller has checked that it fits.
+pub fn padded<const N: usize>(text: &str) -> [u8; N] {
+    let mut field = [b' '; N];
+    for (to, from) in field.iter_mut().zip(text.bytes()) {
+        *to = from;
+    }
+    field
+}

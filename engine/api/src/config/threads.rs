@@ -1,0 +1,118 @@
+//! The `[[thread]]` entries, which assign agents to threads, and the `[memory]` section.
+
+use super::validate;
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub enum Idle {
+    Spin,
+    Yield,
+    Backoff,
+    Park,
+}
+
+#[derive(
+    Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, PartialOrd, Ord,
+)]
+#[serde(rename_all = "snake_case")]
+pub enum AgentName {
+    Gateway,
+    Sequencer,
+    Consensus,
+    Journal,
+    Engine,
+    Stream,
+    /// Optional. It may block on the disk, so it needs a dedicated thread.
+    Snapshot,
+}
+
+impl AgentName {
+    /// The mandatory agents in data-flow order. Agents that share a thread run and stop in this order.
+    pub const ALL: [Self; 6] = [
+        Self::Gateway,
+        Self::Sequencer,
+        Self::Consensus,
+        Self::Journal,
+        Self::Engine,
+        Self::Stream,
+    ];
+}
+
+/// A thread and the agents that it runs. Without any entry, one thread runs all agents with the idle strategy
+/// `backoff`.
+#[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[serde(deny_unknown_fields)]
+pub struct ThreadConfig {
+    /// The core to which the thread is pinned. By default it is not pinned.
+    #[serde(default)]
+    pub core: Option<u32>,
+    /// Idle strategy.
+    pub idle: Idle,
+    /// Nice value, -20 to 19, for cores that are not isolated; by default that of the process. Applied only if the host
+    /// allows it: a negative value needs CAP_SYS_NICE or `ulimit -e`. The worker that creates segments uses the value
+    /// of the journal's thread, unless a worker shares a core with an agent.
+    #[serde(default)]
+    pub nice: Option<i32>,
+    /// Each agent must be on exactly one thread.
+    pub agents: Vec<AgentName>,
+}
+
+/// Memory locking.
+#[derive(Clone, Debug, Default, Deserialize, Serialize, JsonSchema, PartialEq)]
+#[serde(default, deny_unknown_fields)]
+pub struct MemoryConfig {
+    /// Lock each page in memory on first use, so that it is never swapped out. The node does not start unless it has an
+    /// unlimited `ulimit -l` or CAP_IPC_LOCK.
+    pub lock: bool,
+}
+
+/// Adds the default threads: one for all mandatory agents, and one for the snapshot agent if it is needed.
+pub(super) fn add_defaults(threads: &mut Vec<ThreadConfig>, needs_snapshot: bool) {
+    if threads.is_empty() {
+        threads.push(ThreadConfig {
+            core: None,
+            idle: Idle::Backoff,
+            nice: None,
+            agents: AgentName::ALL.to_vec(),
+        });
+    }
+    let has_snapshot = |thread: &ThreadConfig| thread.agents.contains(&AgentName::Snapshot);
+    if needs_snapshot && !threads.iter().any(has_snapshot) {
+        threads.push(ThreadConfig {
+            core: None,
+            idle: Idle::Park,
+            nice: None,
+            agents: vec![AgentName::Snapshot],
+        });
+    }
+}
+
+pub(super) fn check(threads: &[ThreadConfig]) -> Result<(), String> {
+    for name in AgentName::ALL {
+        let agents = threads.iter().flat_map(|t| &t.agents);
+        let n = agents.filter(|a| **a == name).count();
+        if n != 1 {
+            return Err(format!(
+                "[[thread]]: agent {name:?} is on {n} threads; each agent must be on exactly one"
+            ));
+        }
+    }
+    let snapshot = |thread: &&ThreadConfig| thread.agents.contains(&AgentName::Snapshot);
+    let mut with_snapshot = threads.iter().filter(snapshot);
+    let is_dedicated = with_snapshot
+        .next()
+        .is_none_or(|thread| thread.agents.len() == 1);
+    if !is_dedicated || with_snapshot.next().is_some() {
+        return Err(
+            "[[thread]]: agent Snapshot may block on the disk; give it one dedicated thread"
+                .to_owned(),
+        );
+    }
+    for (thread, number) in threads.iter().zip(1..) {
+        let nice = thread.nice.unwrap_or(0);
+        validate::range(&format!("[[thread]] {number}: nice"), nice, -20..=19)?;
+    }
+    validate::unique("[[thread]]: core", threads.iter().filter_map(|t| t.core))
+}

@@ -1,0 +1,296 @@
+//! Values with a unit: `tick_size = "0.01"`, `static_collar = "5%"`, `heartbeat = "1s"`, `segment_bytes = "64MiB"`.
+//!
+//! Each value is stored as an integer and written as text. A bare integer other than 0 is rejected, because it could be
+//! meant in either form. Sizes are the exception: a bare integer is a number of bytes.
+
+use bytesize::{ByteSize, GIB, KIB, MIB, TIB};
+use lockstep_runtime::notation;
+use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
+use serde::de::{self, Deserializer, Unexpected, Visitor};
+use serde::{Deserialize, Serialize, Serializer};
+use std::borrow::Cow;
+use std::fmt;
+use std::marker::PhantomData;
+use std::str::FromStr;
+
+/// The text form of an integer.
+///
+/// Use it on an integer field as `#[serde(with = "Milliseconds")]` with this trait in scope, or as the parameter of
+/// [`Value`].
+pub trait Unit: Sized {
+    /// The `format` in the JSON schema.
+    const FORMAT: &'static str;
+    /// Completes the error message "expected …".
+    const EXPECTED: &'static str;
+    /// Whether a bare integer is accepted as the stored value.
+    const ACCEPTS_INTEGER: bool = false;
+
+    fn parse(text: &str) -> Result<u64, String>;
+    fn format(value: u64) -> String;
+
+    fn deserialize<'de, T: Stored, D: Deserializer<'de>>(from: D) -> Result<T, D::Error> {
+        let raw = from.deserialize_any(UnitVisitor::<Self>(PhantomData))?;
+        narrow::<Self, T>(raw).map_err(de::Error::custom)
+    }
+
+    fn serialize<T: Stored, S: Serializer>(value: &T, to: S) -> Result<S::Ok, S::Error> {
+        match value.raw() {
+            Some(raw) => to.serialize_str(&Self::format(raw)),
+            None => to.serialize_none(),
+        }
+    }
+}
+
+fn narrow<U: Unit, T: Stored>(raw: u64) -> Result<T, String> {
+    T::from_raw(raw).ok_or_else(|| format!("{} is too large", U::format(raw)))
+}
+
+/// An integer that carries its unit, so that TOML, JSON and the command line all parse it in the same way.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Value<U>(u32, PhantomData<U>);
+
+impl<U> Value<U> {
+    pub const fn get(&self) -> u32 {
+        self.0
+    }
+}
+
+impl<U> From<u32> for Value<U> {
+    fn from(raw: u32) -> Self {
+        Self(raw, PhantomData)
+    }
+}
+
+impl<U: Unit> FromStr for Value<U> {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        narrow::<U, Self>(U::parse(text)?)
+    }
+}
+
+impl<U: Unit> fmt::Display for Value<U> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&U::format(self.0.into()))
+    }
+}
+
+impl<U: Unit> Serialize for Value<U> {
+    fn serialize<S: Serializer>(&self, to: S) -> Result<S::Ok, S::Error> {
+        to.collect_str(self)
+    }
+}
+
+impl<'de, U: Unit> Deserialize<'de> for Value<U> {
+    fn deserialize<D: Deserializer<'de>>(from: D) -> Result<Self, D::Error> {
+        U::deserialize(from)
+    }
+}
+
+impl<U: Unit> JsonSchema for Value<U> {
+    fn inline_schema() -> bool {
+        true
+    }
+
+    fn schema_name() -> Cow<'static, str> {
+        U::FORMAT.into()
+    }
+
+    fn json_schema(_: &mut SchemaGenerator) -> Schema {
+        if U::ACCEPTS_INTEGER {
+            json_schema!({ "type": ["string", "integer"], "format": U::FORMAT })
+        } else {
+            json_schema!({ "type": "string", "format": U::FORMAT })
+        }
+    }
+}
+
+/// A price, stored in 1/10,000 of the currency unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "Value<Price>")]
+pub struct Price;
+
+impl Unit for Price {
+    const FORMAT: &'static str = "price";
+    const EXPECTED: &'static str = "a decimal price such as \"101.25\"";
+
+    fn parse(text: &str) -> Result<u64, String> {
+        notation::parse_price(text).map_err(|e| e.to_string())
+    }
+
+    fn format(value: u64) -> String {
+        notation::short_price(value)
+    }
+}
+
+/// A percentage, stored in basis points.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "Value<Percent>")]
+pub struct Percent;
+
+impl Unit for Percent {
+    const FORMAT: &'static str = "percentage";
+    const EXPECTED: &'static str = "a percentage such as \"5%\"";
+
+    fn parse(text: &str) -> Result<u64, String> {
+        let basis_points = notation::parse_percent(text).map_err(|e| e.to_string())?;
+        Ok(basis_points.into())
+    }
+
+    fn format(value: u64) -> String {
+        notation::percent(value as u32)
+    }
+}
+
+/// A duration, stored in multiples of `NS` nanoseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "Value<Duration<NS>>")]
+pub struct Duration<const NS: u64>;
+
+pub type Microseconds = Duration<1_000>;
+pub type Milliseconds = Duration<1_000_000>;
+pub type Seconds = Duration<1_000_000_000>;
+
+impl<const NS: u64> Unit for Duration<NS> {
+    // In JSON Schema, the format `duration` means ISO 8601.
+    const FORMAT: &'static str = "duration-with-unit";
+    const EXPECTED: &'static str = "a duration with a unit, such as \"30s\" or \"500ms\"";
+
+    fn parse(text: &str) -> Result<u64, String> {
+        let ns = notation::parse_duration(text).map_err(|e| e.to_string())?;
+        if !ns.is_multiple_of(NS) {
+            return Err(format!("{text:?} is not a multiple of {}", Self::format(1)));
+        }
+        Ok(ns / NS)
+    }
+
+    fn format(value: u64) -> String {
+        notation::duration(value.saturating_mul(NS))
+    }
+}
+
+/// A time of day, stored in milliseconds after midnight in the venue's time zone.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "Value<ClockTime>")]
+pub struct ClockTime;
+
+impl Unit for ClockTime {
+    const FORMAT: &'static str = "time-of-day";
+    const EXPECTED: &'static str = "a time of day such as \"09:30\"";
+
+    fn parse(text: &str) -> Result<u64, String> {
+        let ms = notation::parse_clock_time(text).map_err(|e| e.to_string())?;
+        Ok(ms.into())
+    }
+
+    fn format(value: u64) -> String {
+        notation::clock_time(value as u32)
+    }
+}
+
+/// A size, stored in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, JsonSchema)]
+#[schemars(with = "Value<Bytes>")]
+pub struct Bytes;
+
+impl Unit for Bytes {
+    const FORMAT: &'static str = "size";
+    const EXPECTED: &'static str = "a size such as \"64MiB\", or a number of bytes";
+    const ACCEPTS_INTEGER: bool = true;
+
+    fn parse(text: &str) -> Result<u64, String> {
+        let size = text.parse::<ByteSize>();
+        let size = size.map_err(|_| format!("{text:?} is not a size; write it as 64MiB"))?;
+        Ok(size.as_u64())
+    }
+
+    /// Uses the largest unit that divides the size. `ByteSize` would round, and the text must parse to the same value.
+    fn format(value: u64) -> String {
+        let units = [(TIB, "TiB"), (GIB, "GiB"), (MIB, "MiB"), (KIB, "KiB")];
+        let divides = |(size, _): &(u64, &str)| value != 0 && value.is_multiple_of(*size);
+        let (size, name) = units.into_iter().find(divides).unwrap_or((1, "B"));
+        format!("{}{name}", value / size)
+    }
+}
+
+struct UnitVisitor<U>(PhantomData<U>);
+
+impl<U: Unit> Visitor<'_> for UnitVisitor<U> {
+    type Value = u64;
+
+    fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(U::EXPECTED)
+    }
+
+    fn visit_str<E: de::Error>(self, text: &str) -> Result<u64, E> {
+        U::parse(text).map_err(E::custom)
+    }
+
+    /// Up to 15 digits, the shortest decimal form of a float is the text from which it was parsed.
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<u64, E> {
+        self.visit_str(&number.to_string())
+    }
+
+    fn visit_i64<E: de::Error>(self, number: i64) -> Result<u64, E> {
+        match u64::try_from(number) {
+            Ok(number) => self.visit_u64(number),
+            Err(_) => Err(E::custom(format!("{number} is negative"))),
+        }
+    }
+
+    fn visit_u64<E: de::Error>(self, number: u64) -> Result<u64, E> {
+        // 0 is the same in every unit.
+        if number != 0 && !U::ACCEPTS_INTEGER {
+            return Err(E::invalid_type(Unexpected::Unsigned(number), &self));
+        }
+        Ok(number)
+    }
+}
+
+/// A type that is stored as an unsigned integer, or an `Option` of one.
+pub trait Stored: Sized {
+    /// `None` if `raw` is not a value of this type.
+    fn from_raw(raw: u64) -> Option<Self>;
+    /// `None` for an absent option.
+    fn raw(&self) -> Option<u64>;
+}
+
+impl Stored for u32 {
+    fn from_raw(raw: u64) -> Option<Self> {
+        raw.try_into().ok()
+    }
+
+    fn raw(&self) -> Option<u64> {
+        Some((*self).into())
+    }
+}
+
+impl Stored for u64 {
+    fn from_raw(raw: u64) -> Option<Self> {
+        Some(raw)
+    }
+
+    fn raw(&self) -> Option<u64> {
+        Some(*self)
+    }
+}
+
+impl<U> Stored for Value<U> {
+    fn from_raw(raw: u64) -> Option<Self> {
+        u32::from_raw(raw).map(Self::from)
+    }
+
+    fn raw(&self) -> Option<u64> {
+        self.0.raw()
+    }
+}
+
+impl<T: Stored> Stored for Option<T> {
+    fn from_raw(raw: u64) -> Option<Self> {
+        T::from_raw(raw).map(Some)
+    }
+
+    fn raw(&self) -> Option<u64> {
+        self.as_ref().and_then(T::raw)
+    }
+}

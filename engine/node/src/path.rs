@@ -2,7 +2,7 @@
 //!
 //! A node adds its gateway to it. A bench uses the same path and fills the rings itself.
 
-use lockstep_api::config::{AcknowledgePolicy, AfterOutage, Config};
+use lockstep_api::config::{AcknowledgementPolicy, AfterOutage, Config};
 use lockstep_core::StateMachine;
 use lockstep_journal::folder::JournalMeta;
 use lockstep_journal::segment::SegmentPreparer;
@@ -114,7 +114,7 @@ impl<S: Storage> OrderPath<S> {
             None => Leadership::default(),
         });
         let policy = config.acknowledge.policy;
-        status.set_may_write_late(policy != AcknowledgePolicy::Durable);
+        status.set_may_write_late(policy != AcknowledgementPolicy::Durable);
         let bounds = BatchLimits {
             records_max: config.journal.batch_records_max,
             // The journal's segments may be shorter than the present configuration would make them.

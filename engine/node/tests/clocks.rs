@@ -4,7 +4,7 @@ use super::by_hand::TEN_O_CLOCK_NS;
 use super::group::Group;
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{AcceptedLoss, Command, Outcome, PromoteNode};
-use lockstep_api::config::AcknowledgePolicy;
+use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_runtime::platform::Platform;
 use std::time::Duration;
 
@@ -144,7 +144,7 @@ fn a_promotion_continues_from_cluster_time_or_needs_a_large_step_confirmed() {
 #[test]
 fn a_node_with_possible_data_loss_does_not_lead_without_cluster_time() {
     let mut group = Group::of(&[1, 2], |config| {
-        config.acknowledge.policy = AcknowledgePolicy::Replicated;
+        config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     });
     group.await_leader();
     group.run_for(LONG);

@@ -5,7 +5,7 @@ use super::group::{Group, Node};
 use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
 use super::site::{STANDBY, Venue};
 use lockstep_api::admin::protocol::{MemberView, Outcome};
-use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
 use std::time::Duration;
@@ -140,7 +140,7 @@ fn an_operator_can_do_without_a_voter_that_never_returns() {
 #[test]
 fn a_kill_with_unsynced_acknowledgements_restricts_no_vote() {
     let replicated =
-        Group::with(|config| config.acknowledge.policy = AcknowledgePolicy::Replicated);
+        Group::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let (mut group, mut clients, [leader, slow, _]) = trading(replicated);
     group.run_for(LONG);
     group.nodes[slow].hanging = Some(AgentName::Journal);

@@ -4,7 +4,7 @@ use super::by_hand::formatted;
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
 use lockstep_api::admin::protocol::{AcceptLoss, AcceptedLoss, Command, Outcome, ProblemCode};
-use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_DIRECTORY, ThreadConfig};
+use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, ThreadConfig};
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder;
@@ -75,7 +75,7 @@ fn a_new_group_begins_when_every_node_has_met_every_other_one() {
 #[test]
 fn a_group_that_forgot_stands_still_until_an_operator_accepts_the_loss() {
     let mut group = Group::with(|config| {
-        config.acknowledge.policy = AcknowledgePolicy::Replicated;
+        config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     });
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);

@@ -4,7 +4,7 @@
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
 use lockstep_api::admin::protocol::Outcome;
-use lockstep_api::config::{AcknowledgePolicy, AgentName};
+use lockstep_api::config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
 
 /// Longer than any election.
@@ -80,7 +80,10 @@ fn a_group_whose_folders_were_all_copied_goes_on_at_an_operators_word() {
 /// A group of one waited for others that could fill it, for ever: after its folder was copied, and after a power cut.
 #[test]
 fn a_group_of_one_goes_on_with_what_it_has() {
-    for policy in [AcknowledgePolicy::Durable, AcknowledgePolicy::Replicated] {
+    for policy in [
+        AcknowledgementPolicy::Durable,
+        AcknowledgementPolicy::Replicated,
+    ] {
         let mut group = Group::of(&[1], |config| config.acknowledge.policy = policy);
         let mut clients = group.log_in(Default::default());
         group.trade(&mut clients, 1);
@@ -134,7 +137,7 @@ fn a_node_that_is_only_in_the_file_has_no_vote() {
 #[test]
 fn a_new_policy_does_not_make_a_node_forget_that_it_has_forgotten() {
     let mut group = Group::with(|config| {
-        config.acknowledge.policy = AcknowledgePolicy::Replicated;
+        config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     });
     let mut clients = group.log_in(Default::default());
     group.trade(&mut clients, 1);
@@ -150,7 +153,7 @@ fn a_new_policy_does_not_make_a_node_forget_that_it_has_forgotten() {
     group.nodes[forgetful].hanging = None;
     group.nodes[leader].running = None;
     for node in &mut group.nodes {
-        node.config.acknowledge.policy = AcknowledgePolicy::Durable;
+        node.config.acknowledge.policy = AcknowledgementPolicy::Durable;
     }
     group.nodes[forgetful].start();
     group.nodes[behind].start();

@@ -1,7 +1,7 @@
 //! `cluster policy`: a group changes what it acknowledges by, while clients trade.
 
 use super::group::Group;
-use lockstep_api::config::{AcknowledgePolicy, AgentName};
+use lockstep_api::config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
 
 /// Longer than any election.
@@ -91,7 +91,7 @@ fn a_node_that_lost_power_after_the_change_knows_that_it_may_have_forgotten() {
 fn a_new_group_needs_one_policy() {
     let mut group = Group::with(|config| {
         if config.cluster.node != 2 {
-            config.acknowledge.policy = AcknowledgePolicy::Replicated;
+            config.acknowledge.policy = AcknowledgementPolicy::Replicated;
         }
     });
     group.run_for(LONG);

@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
     AcceptLoss, AcceptedLoss, AddNode, ChangeState, ClusterPolicy, Command, Outcome, Problem,
     ProblemCode, PromoteNode, PromotionView, RemoveNode, SwitchSite, SwitchView,
 };
-use lockstep_api::config::{AcknowledgePolicy, AgentName, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::ClusterId;
 use lockstep_journal::folder::{HARD_STATE_NAME, read_meta, remake};
 use lockstep_journal::storage::{MemoryStorage, Storage};
@@ -310,7 +310,8 @@ fn a_switch_that_has_begun_is_never_refused_and_can_be_repeated() {
 /// Story: under `replicated`, a switch to a site with one node left acknowledged orders in the memory of one machine.
 #[test]
 fn a_switch_to_one_voter_makes_the_policy_durable() {
-    let mut group = Group::with(|config| config.acknowledge.policy = AcknowledgePolicy::Replicated);
+    let mut group =
+        Group::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let leader = group.await_leader();
     join(&mut group, leader, 4, &[1, 2, 3, 4]);
     assert_eq!(group.view(leader).policy, "replicated");

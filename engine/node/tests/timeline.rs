@@ -9,7 +9,7 @@ use lockstep_api::admin::protocol::{
     AcceptedLoss, ChangeState, Command, MemberView, OpenDay, Outcome, PromoteNode, Reply,
     SwitchSite,
 };
-use lockstep_api::config::{AcknowledgePolicy, AgentName, ClusterConfig, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AcknowledgementPolicy, AgentName, ClusterConfig, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::{HardState, HardStateLoad, read_meta};
 use lockstep_journal::storage::{MemoryStorage, Storage, StorageFile, WriteMode};
 use lockstep_record::SessionName;
@@ -168,7 +168,7 @@ fn an_accepted_loss_starts_a_timeline_whoever_leads_and_a_failover_does_not() {
         (600, false),
     ] {
         let mut group = Group::with(|config| {
-            config.acknowledge.policy = AcknowledgePolicy::Replicated;
+            config.acknowledge.policy = AcknowledgementPolicy::Replicated;
         });
         let mut clients = group.log_in(Default::default());
         group.trade(&mut clients, 1);
@@ -243,13 +243,14 @@ fn restore(group: &mut Group, at: usize) {
 /// term to its peers. At the next failover, every client got End of Session.
 #[test]
 fn a_power_loss_of_a_joining_node_keeps_the_session() {
-    let mut group = Group::with(|config| config.acknowledge.policy = AcknowledgePolicy::Replicated);
+    let mut group =
+        Group::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let old = session(&mut group);
     let (leader, add) = (group.await_leader(), add_standby(Some(4)));
     until_done(&mut group, leader, &add, ChangeState::AwaitingNode);
     group.add(4, &[1, 2, 3, 4]);
     group.nodes[STANDBY].running = None;
-    group.nodes[STANDBY].config.acknowledge.policy = AcknowledgePolicy::Replicated;
+    group.nodes[STANDBY].config.acknowledge.policy = AcknowledgementPolicy::Replicated;
     group.nodes[STANDBY].start();
     group.run("its term", |group| hard_state(group, STANDBY).term != 0);
     group.nodes[STANDBY].hanging_helper = Some("votes");
@@ -403,7 +404,7 @@ fn a_site_switch_keeps_the_session() {
     assert_eq!(name(&venue.clients[0]), old);
 }
 
-fn single_node(policy: AcknowledgePolicy) -> Group {
+fn single_node(policy: AcknowledgementPolicy) -> Group {
     Group::of(&[1], |config| {
         config.cluster = ClusterConfig::default();
         config.acknowledge.policy = policy;
@@ -422,7 +423,7 @@ fn trade(group: &mut Group, user_ref: u32) -> Client {
 
 #[test]
 fn a_cluster_of_one_node_starts_a_timeline_after_it_lost_unsynced_acknowledgements() {
-    let replicated = AcknowledgePolicy::Replicated;
+    let replicated = AcknowledgementPolicy::Replicated;
     let mut group = Group::of(&[1], |config| config.acknowledge.policy = replicated);
     let old = session(&mut group);
     group.nodes[0].lose_power();
@@ -439,7 +440,7 @@ fn a_cluster_of_one_node_starts_a_timeline_after_it_lost_unsynced_acknowledgemen
 
 #[test]
 fn a_single_node_starts_a_timeline_only_if_it_may_have_lost_acknowledged_orders() {
-    use AcknowledgePolicy::{Durable, Local};
+    use AcknowledgementPolicy::{Durable, Local};
     for (policy, loses_power) in [(Local, false), (Durable, true), (Local, true)] {
         let mut group = single_node(policy);
         let old = name(&trade(&mut group, 1));
@@ -472,7 +473,7 @@ fn a_single_node_starts_a_timeline_only_if_it_may_have_lost_acknowledged_orders(
 /// Story: match number 1036 named two different trades, one before a restore and one after it.
 #[test]
 fn two_restores_of_one_backup_reuse_no_name_and_no_number() {
-    let mut group = single_node(AcknowledgePolicy::Durable);
+    let mut group = single_node(AcknowledgementPolicy::Durable);
     trade(&mut group, 1);
     group.stop(0);
     let backup = group.nodes[0].disk.backup();
@@ -518,7 +519,7 @@ fn overwrite_journal(disk: &MemoryStorage, older: &MemoryStorage) {
 #[test]
 fn a_journal_that_is_behind_the_stream_files_starts_a_timeline() {
     for loses_a_day in [false, true] {
-        let mut group = single_node(AcknowledgePolicy::Durable);
+        let mut group = single_node(AcknowledgementPolicy::Durable);
         let old = name(&trade(&mut group, 1));
         group.stop(0);
         let older = group.nodes[0].disk.copy();
@@ -546,7 +547,7 @@ fn a_journal_that_is_behind_the_stream_files_starts_a_timeline() {
 /// Story: after a recovery, `open-day` showed the date as the session name, and no client could log in with that.
 #[test]
 fn an_opening_shows_the_session_name_that_clients_get() {
-    let mut group = single_node(AcknowledgePolicy::Local);
+    let mut group = single_node(AcknowledgementPolicy::Local);
     trade(&mut group, 1);
     group.tell(0, "\"close_day\"");
     group.run_for(Duration::from_millis(300));
@@ -575,7 +576,7 @@ fn an_opening_shows_the_session_name_that_clients_get() {
 /// Story: a login to an earlier day was refused while all readers were busy, and its client went on without the end of that day.
 #[test]
 fn a_login_to_an_earlier_day_waits_for_a_reader() {
-    let mut group = single_node(AcknowledgePolicy::Durable);
+    let mut group = single_node(AcknowledgementPolicy::Durable);
     let old = name(&trade(&mut group, 1));
     group.tell(0, "\"close_day\"");
     group.tell(0, "\"reopen_day\"");

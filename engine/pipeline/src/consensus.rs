@@ -3,7 +3,7 @@
 //! The caller reports appended and persisted batches. [`Solo`] implements the trait for a
 //! standalone node, `lockstep_cluster` for a node of a cluster.
 
-use lockstep_api::config::AcknowledgePolicy;
+use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_journal::BatchView;
 use lockstep_record::command::StartTimeline;
 use lockstep_record::{LogIndex, Term};
@@ -103,7 +103,7 @@ const IN_FLIGHT_MAX: usize = 4096;
 #[derive(Debug)]
 pub struct Solo {
     term: Term,
-    policy: AcknowledgePolicy,
+    policy: AcknowledgementPolicy,
     in_flight: std::collections::VecDeque<LogEnd>,
     persisted: u64,
     committed: LogEnd,
@@ -112,7 +112,7 @@ pub struct Solo {
 
 impl Solo {
     /// `committed`: the end of the recovered log. All of it is on stable storage.
-    pub fn new(term: Term, policy: AcknowledgePolicy, committed: LogEnd) -> Self {
+    pub fn new(term: Term, policy: AcknowledgementPolicy, committed: LogEnd) -> Self {
         Self {
             term,
             policy,
@@ -144,8 +144,10 @@ impl Consensus for Solo {
         assert_eq!(term, self.term, "a batch of another term");
         assert!(end.index.0 > self.committed.index.0 && end.position > self.committed.position);
         match self.policy {
-            AcknowledgePolicy::Local | AcknowledgePolicy::Replicated => self.committed = end,
-            AcknowledgePolicy::Durable => {
+            AcknowledgementPolicy::Local | AcknowledgementPolicy::Replicated => {
+                self.committed = end
+            }
+            AcknowledgementPolicy::Durable => {
                 if self.in_flight.len() == IN_FLIGHT_MAX {
                     self.in_flight.pop_back();
                 }
@@ -191,7 +193,7 @@ mod tests {
 
     #[test]
     fn durable_commits_only_fully_persisted_batches() {
-        let mut solo = Solo::new(Term(3), AcknowledgePolicy::Durable, end(7, 1000));
+        let mut solo = Solo::new(Term(3), AcknowledgementPolicy::Durable, end(7, 1000));
         assert_eq!(solo.poll_leadership(), Some(Term(3)));
         solo.handle_appended(entry(3, 8, 1320));
         solo.handle_appended(entry(3, 9, 1640));
@@ -210,7 +212,7 @@ mod tests {
 
     #[test]
     fn local_commits_on_append() {
-        let mut solo = Solo::new(Term(1), AcknowledgePolicy::Local, end(0, 0));
+        let mut solo = Solo::new(Term(1), AcknowledgementPolicy::Local, end(0, 0));
         solo.handle_appended(entry(1, 1, 320));
         assert_eq!(solo.poll_commit(), end(1, 320));
     }
@@ -218,7 +220,7 @@ mod tests {
     /// With more batches in flight than `Solo` tracks, commits may be late but must never be wrong.
     #[test]
     fn overflow_only_merges() {
-        let mut solo = Solo::new(Term(1), AcknowledgePolicy::Durable, end(0, 0));
+        let mut solo = Solo::new(Term(1), AcknowledgementPolicy::Durable, end(0, 0));
         let last = IN_FLIGHT_MAX as u64 + 10;
         for i in 1..=last {
             solo.handle_appended(entry(1, i, i * 64));

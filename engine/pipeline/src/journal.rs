@@ -1,8 +1,7 @@
 //! The journal agent, and the mapping of journal errors to exit codes.
 
 use crate::status::Status;
-use lockstep_api::config::AcknowledgePolicy;
-use lockstep_journal::folder::{AcknowledgementPolicy, FolderError, HardStateError};
+use lockstep_journal::folder::{FolderError, HardStateError};
 use lockstep_journal::journal::OpenError;
 use lockstep_journal::reader::ReadError;
 use lockstep_journal::recovery::RecoveryError;
@@ -226,14 +225,6 @@ fn header_code(error: &HeaderBlockError) -> ExitCode {
     match error {
         HeaderBlockError::OtherFormat { .. } => ExitCode::NewerFormat,
         _ => ExitCode::JournalDamaged,
-    }
-}
-
-pub fn journal_policy(policy: AcknowledgePolicy) -> AcknowledgementPolicy {
-    match policy {
-        AcknowledgePolicy::Durable => AcknowledgementPolicy::Durable,
-        AcknowledgePolicy::Replicated => AcknowledgementPolicy::Replicated,
-        AcknowledgePolicy::Local => AcknowledgementPolicy::Local,
     }
 }
 

@@ -539,7 +539,7 @@ fn new_wait(before_ns: u64, after_ns: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::config::AcknowledgePolicy;
+    use lockstep_api::config::AcknowledgementPolicy;
     use lockstep_pipeline::poison::skip_record;
     use lockstep_record::{Record, Sequence};
 
@@ -548,7 +548,7 @@ mod tests {
     /// violated no invariant.
     #[test]
     fn only_the_injected_panic_counts_as_a_poison_record() {
-        let config = venue::config(AcknowledgePolicy::Durable);
+        let config = venue::config(AcknowledgementPolicy::Durable);
         let (network, random) = (MemoryNetwork::new(1), Random::new(1, "machine"));
         let machine = Machine::new(1, config, &network, FaultPlan::default(), random).unwrap();
         let record = skip_record(1, "any record");

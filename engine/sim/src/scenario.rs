@@ -2,7 +2,7 @@
 
 use crate::fault::FaultKind;
 use crate::random::Random;
-use lockstep_api::config::AcknowledgePolicy;
+use lockstep_api::config::AcknowledgementPolicy;
 use std::time::Duration;
 
 /// A named set of faults.
@@ -17,7 +17,7 @@ pub struct Scenario {
     /// Whether each seed enables a random subset of the faults (swarm testing). Faults that always
     /// occur together can mask a bug.
     pub is_mixed: bool,
-    pub policy: AcknowledgePolicy,
+    pub policy: AcknowledgementPolicy,
     /// Replaces [`FaultKind::interval`] for kills.
     pub kill_interval: Option<Duration>,
     /// The number of hosts. Several form a cluster.
@@ -35,7 +35,7 @@ const PLAIN: Scenario = Scenario {
     faults: &[],
     essential: &[],
     is_mixed: false,
-    policy: AcknowledgePolicy::Durable,
+    policy: AcknowledgementPolicy::Durable,
     kill_interval: None,
     nodes: 1,
     standbys: 0,
@@ -110,7 +110,7 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "the policy `local`, with process crashes but no power loss",
         faults: &[Kill, Stop, Disk, SlowDisk, Network, Clients, Operator],
         is_mixed: true,
-        policy: AcknowledgePolicy::Local,
+        policy: AcknowledgementPolicy::Local,
         ..PLAIN
     },
     Scenario {
@@ -118,7 +118,7 @@ pub const SCENARIOS: &[Scenario] = &[
         about: "power cuts lose acknowledged orders under the policy `local`; clients must never see a fork",
         faults: &[Kill, PowerCut, Stop, SlowDisk, Clients, Operator, Days],
         essential: &[PowerCut],
-        policy: AcknowledgePolicy::Local,
+        policy: AcknowledgementPolicy::Local,
         ..PLAIN
     },
     Scenario {

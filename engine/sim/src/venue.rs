@@ -1,6 +1,6 @@
 //! The simulated venue. It is small, so that starts are fast and most orders match.
 
-use lockstep_api::config::{AcknowledgePolicy, ClusterConfig, ClusterNode, Config};
+use lockstep_api::config::{AcknowledgementPolicy, ClusterConfig, ClusterNode, Config};
 use lockstep_journal::seal::SealKey;
 use std::net::SocketAddr;
 
@@ -46,7 +46,7 @@ pub fn member(node: u64, host: u8) -> ClusterNode {
 }
 
 /// The configuration of host `number`, if the venue has this number of nodes.
-pub fn on_host(number: u8, nodes: u8, policy: AcknowledgePolicy, config: &Config) -> Config {
+pub fn on_host(number: u8, nodes: u8, policy: AcknowledgementPolicy, config: &Config) -> Config {
     let mut config = config.clone();
     if nodes == 1 {
         return config;
@@ -55,7 +55,7 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgePolicy, config: &Config
     config.network.listen = address(number, 7000);
     config.cluster = ClusterConfig {
         node: u64::from(number),
-        members: (1..=nodes).map(|n| member(n.into(), n)).collect(),
+        nodes: (1..=nodes).map(|n| member(n.into(), n)).collect(),
         key_file: Some("none".into()),
         // Longer than in production, so that a simulated second needs fewer steps.
         heartbeat_ms: 20,
@@ -65,11 +65,11 @@ pub fn on_host(number: u8, nodes: u8, policy: AcknowledgePolicy, config: &Config
 }
 
 /// The configuration of a venue with one node, in the form that an operator writes.
-pub fn config(policy: AcknowledgePolicy) -> Config {
+pub fn config(policy: AcknowledgementPolicy) -> Config {
     let policy = match policy {
-        AcknowledgePolicy::Local => "local",
+        AcknowledgementPolicy::Local => "local",
         // `replicated` needs a cluster: see `on_host`.
-        AcknowledgePolicy::Durable | AcknowledgePolicy::Replicated => "durable",
+        AcknowledgementPolicy::Durable | AcknowledgementPolicy::Replicated => "durable",
     };
     let mut text = format!(
         "[data]\ndirectory = \"on no disk\"\n\

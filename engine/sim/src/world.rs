@@ -25,7 +25,7 @@ use crate::scenario::Scenario;
 use crate::trace::Trace;
 use crate::venue;
 pub use finish::SERVES_WITHIN;
-use lockstep_api::config::{AcknowledgePolicy, AfterOutage};
+use lockstep_api::config::{AcknowledgementPolicy, AfterOutage};
 use lockstep_net::MemoryNetwork;
 use lockstep_node::by_hand::NodeByHand;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -100,10 +100,10 @@ impl World {
         let may_replicate =
             scenario.nodes > 1 && !chosen.contains(&FaultKind::PowerCut) && !has_commands;
         let policy = match may_replicate && random.happens(50) {
-            true => AcknowledgePolicy::Replicated,
+            true => AcknowledgementPolicy::Replicated,
             false => scenario.policy,
         };
-        let has_power = policy != AcknowledgePolicy::Durable;
+        let has_power = policy != AcknowledgementPolicy::Durable;
         let mut config = venue::config(scenario.policy);
         // With the usual limit, hardly any batch is full.
         if seed.is_multiple_of(7) {
@@ -524,7 +524,7 @@ impl World {
     }
 
     fn is_local(&self) -> bool {
-        self.machines[0].config.acknowledge.policy == AcknowledgePolicy::Local
+        self.machines[0].config.acknowledge.policy == AcknowledgementPolicy::Local
     }
 
     /// The auditor reads the committed batches.

@@ -1,8 +1,8 @@
 //! The `[cluster]` section.
 
-use super::storage::AcknowledgePolicy;
 use super::units::{Milliseconds, Unit};
 use super::validate;
+use lockstep_journal::folder::AcknowledgementPolicy;
 use lockstep_raft::VOTERS_MAX;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -63,17 +63,17 @@ impl ClusterConfig {
         self.nodes.iter().find(|entry| entry.node == self.node)
     }
 
-    pub(super) fn check(&self, policy: AcknowledgePolicy) -> Result<(), String> {
+    pub(super) fn check(&self, policy: AcknowledgementPolicy) -> Result<(), String> {
         if !self.is_enabled() {
             return match (self.node, policy) {
-                (0, AcknowledgePolicy::Replicated) => {
+                (0, AcknowledgementPolicy::Replicated) => {
                     Err("acknowledge.policy = \"replicated\" needs cluster.nodes".into())
                 }
                 (0, _) => Ok(()),
                 (node, _) => Err(format!("cluster.node = {node}, but cluster.nodes is empty")),
             };
         }
-        if policy == AcknowledgePolicy::Local {
+        if policy == AcknowledgementPolicy::Local {
             return Err(
                 "acknowledge.policy = \"local\" is for a standalone node; in a cluster, use \"replicated\"".into(),
             );

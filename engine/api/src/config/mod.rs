@@ -27,6 +27,7 @@ pub use cluster::{ClusterConfig, ClusterNode};
 pub use day::{AfterOutage, DayConfig, DayOpening, Weekday, ZoneName};
 use definition::{InstrumentFields, SessionFields};
 pub use instrument::InstrumentConfig;
+pub use lockstep_journal::folder::AcknowledgementPolicy;
 pub use lockstep_runtime::event_log::{LogConfig, LogFormat};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 pub use lockstep_runtime::notation::TimeOfDay;
@@ -43,8 +44,8 @@ use serde::{Deserialize, Serialize};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 pub use storage::{
-    AcknowledgeConfig, AcknowledgePolicy, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig,
-    JournalConfig, SealConfig, SnapshotConfig, StreamsConfig,
+    AcknowledgeConfig, ArchiveConfig, CapacityConfig, DataConfig, DiskConfig, JournalConfig,
+    SealConfig, SnapshotConfig, StreamsConfig,
 };
 pub use threads::{AgentName, Idle, MemoryConfig, ThreadConfig};
 

@@ -4,6 +4,7 @@
 use super::units::{Bytes, Seconds, Unit};
 use super::validate;
 use lockstep_journal::BATCH_LENGTH_MAX;
+use lockstep_journal::folder::AcknowledgementPolicy;
 use lockstep_journal::storage::LANE_DEPTH_MAX;
 use lockstep_journal::stream::STREAM_SESSIONS_MAX;
 use schemars::JsonSchema;
@@ -23,9 +24,10 @@ pub struct DataConfig {
     pub log_buffer: Option<PathBuf>,
 }
 
-#[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq)]
-#[serde(rename_all = "snake_case")]
-pub enum AcknowledgePolicy {
+// A remote derive, so that the journal crate does not depend on serde.
+#[derive(Deserialize, Serialize, JsonSchema)]
+#[serde(remote = "AcknowledgementPolicy", rename_all = "snake_case")]
+enum PolicyDef {
     /// When it is on stable storage; in a cluster, on that of a quorum.
     Durable,
     /// Standalone only: when it is in the log buffer, which survives a process crash but not a power failure. The disk
@@ -41,7 +43,8 @@ pub enum AcknowledgePolicy {
 pub struct AcknowledgeConfig {
     /// When a request is acknowledged. In a cluster this is only the initial policy; `lockstep cluster policy` changes
     /// it.
-    pub policy: AcknowledgePolicy,
+    #[serde(with = "PolicyDef")]
+    pub policy: AcknowledgementPolicy,
     /// Allow `durable` on a memory file system, for tests and demonstrations.
     pub allow_volatile: bool,
 }
@@ -49,7 +52,7 @@ pub struct AcknowledgeConfig {
 impl Default for AcknowledgeConfig {
     fn default() -> Self {
         Self {
-            policy: AcknowledgePolicy::Durable,
+            policy: AcknowledgementPolicy::Durable,
             allow_volatile: false,
         }
     }

@@ -10,7 +10,7 @@ const SMALL: &str = r#"
 #[test]
 fn effective_configuration_parses_again() {
     let config = Config::parse(SMALL).unwrap();
-    assert_eq!(config.acknowledge.policy, AcknowledgePolicy::Durable);
+    assert_eq!(config.acknowledge.policy, AcknowledgementPolicy::Durable);
     assert_eq!(config.threads[0].agents.len(), AgentName::ALL.len());
     assert_eq!(Config::parse(&config.effective()).unwrap(), config);
 }

@@ -1,7 +1,7 @@
 //! The membership of a new cluster, and the checks that keep a node from bootstrapping a second cluster.
 
 use crate::protocol::members;
-use lockstep_api::config::{AcknowledgePolicy, Config, JOURNAL_DIRECTORY};
+use lockstep_api::config::{AcknowledgementPolicy, Config, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::storage::Storage;
 use lockstep_raft::{Membership, NodeId};
@@ -18,7 +18,7 @@ pub fn configured_membership(config: &Config) -> Membership {
         unreachable!("the configuration was checked");
     };
     membership.with_policy(match config.acknowledge.policy {
-        AcknowledgePolicy::Durable => lockstep_raft::AcknowledgePolicy::Durable,
+        AcknowledgementPolicy::Durable => lockstep_raft::AcknowledgePolicy::Durable,
         _ => lockstep_raft::AcknowledgePolicy::Replicated,
     })
 }

@@ -10,7 +10,7 @@ use lockstep_api::admin::protocol::{
     SnapshotState, SnapshotView, StatusView,
 };
 use lockstep_api::config;
-use lockstep_api::config::AcknowledgePolicy;
+use lockstep_api::config::AcknowledgementPolicy;
 use lockstep_core::{StateMachine, inspect};
 use lockstep_order_entry::credentials;
 use lockstep_pipeline::queries;
@@ -242,9 +242,9 @@ impl CommandContext {
                     true => "replicated".to_owned(),
                     false => "durable".to_owned(),
                 },
-                AcknowledgePolicy::Durable => "durable".to_owned(),
-                AcknowledgePolicy::Local => "local".to_owned(),
-                AcknowledgePolicy::Replicated => "replicated".to_owned(),
+                AcknowledgementPolicy::Durable => "durable".to_owned(),
+                AcknowledgementPolicy::Local => "local".to_owned(),
+                AcknowledgementPolicy::Replicated => "replicated".to_owned(),
             },
             term: seen.term,
             index: seen.index,

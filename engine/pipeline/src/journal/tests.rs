@@ -1,6 +1,6 @@
 use super::*;
 use crate::status::AppliedDigest;
-use lockstep_journal::folder::{FormatOptions, OpenOptions, format};
+use lockstep_journal::folder::{AcknowledgementPolicy, FormatOptions, OpenOptions, format};
 use lockstep_journal::journal::{Journal, StartOptions};
 use lockstep_journal::recovery::Decides;
 use lockstep_journal::storage::{DirectStorage, MemoryStorage};

@@ -30,7 +30,7 @@ use lockstep_journal::{
 };
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_pipeline::journal::{
-    folder_fatal, journal_policy, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
+    folder_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
 };
 use lockstep_pipeline::poison::Hold;
 use lockstep_record::LogIndex;
@@ -349,7 +349,7 @@ fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
     match config.cluster.is_enabled().then(group).flatten() {
         Some(group) if group.is_replicated => AcknowledgementPolicy::Replicated,
         Some(_) => AcknowledgementPolicy::Durable,
-        None => journal_policy(config.acknowledge.policy),
+        None => config.acknowledge.policy,
     }
 }
 

@@ -5,9 +5,9 @@ use lockstep_core::image::IMAGE_VERSION;
 use lockstep_core::{REGISTRY, known_features};
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::platform::Platform;
+use zerocopy::little_endian::U16;
+use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-/// Length of a report without the node, whose connection says it.
-pub const REPORT_LENGTH: usize = 56;
 /// Features for which a report between nodes has room. The log has room for more. A release that needs this sends another
 /// message to nodes that know it: each node greets with its release.
 const FEATURES_SENT: usize = 32;
@@ -22,32 +22,6 @@ pub fn of_this_program(node: u64, platform: &dyn Platform) -> ReportMember {
         features: known_features(&platform.capacity()),
         release: BuildVersion::of_this_program().0,
         image_version: IMAGE_VERSION as u16,
-    }
-}
-
-pub fn encode(report: &ReportMember) -> [u8; REPORT_LENGTH] {
-    let mut bytes = [0; REPORT_LENGTH];
-    bytes[..16].copy_from_slice(&report.program);
-    bytes[16..48].copy_from_slice(&report.features[..FEATURES_SENT]);
-    let [major, minor, patch] = report.release;
-    let numbers = [major, minor, patch, report.image_version];
-    for (slot, number) in bytes[48..].chunks_exact_mut(2).zip(numbers) {
-        slot.copy_from_slice(&number.to_le_bytes());
-    }
-    bytes
-}
-
-/// The report of an unnamed node.
-pub fn decode(bytes: &[u8; REPORT_LENGTH]) -> ReportMember {
-    let number = |at: usize| u16::from_le_bytes([bytes[at], bytes[at + 1]]);
-    let mut features = [0; 256];
-    features[..FEATURES_SENT].copy_from_slice(&bytes[16..16 + FEATURES_SENT]);
-    ReportMember {
-        node: 0,
-        program: std::array::from_fn(|at| bytes[at]),
-        features,
-        release: [48, 50, 52].map(number),
-        image_version: number(54),
     }
 }
 
@@ -70,5 +44,37 @@ impl std::fmt::Display for BuildVersion {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let [major, minor, patch] = self.0;
         write!(f, "{major}.{minor}.{patch}")
+    }
+}
+
+/// A report in a control message. The connection identifies the node.
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+pub(super) struct CapabilitiesBody {
+    binary_hash: [u8; 16],
+    features: [u8; FEATURES_SENT],
+    release: [U16; 3],
+    image_version: U16,
+}
+
+impl CapabilitiesBody {
+    pub fn new(report: &ReportMember) -> Self {
+        Self {
+            binary_hash: report.program,
+            features: std::array::from_fn(|at| report.features[at]),
+            release: report.release.map(U16::new),
+            image_version: report.image_version.into(),
+        }
+    }
+
+    /// The report, with node 0.
+    pub fn to_report(&self) -> ReportMember {
+        ReportMember {
+            node: 0,
+            program: self.binary_hash,
+            features: std::array::from_fn(|at| self.features.get(at).copied().unwrap_or(0)),
+            release: self.release.map(U16::get),
+            image_version: self.image_version.get(),
+        }
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! The layout is normative in `docs/cluster-protocol.md`.
 
-use super::capabilities;
+use super::capabilities::CapabilitiesBody;
 use crate::fencing::fenced_nodes::{CutOffNode, Knows};
 use crate::fencing::timeline::TimelineRank;
 use lockstep_journal::filling::{Copied, PieceAt};
@@ -15,6 +15,8 @@ use lockstep_raft::{NodeId, Restriction};
 use lockstep_record::command::ReportMember;
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use thiserror::Error;
+use zerocopy::little_endian::{U16, U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes, TryFromBytes, transmute, try_transmute};
 
 const VERSION: u16 = 0;
 /// Kinds from here on are notices; lower ones are messages of consensus.
@@ -168,248 +170,333 @@ pub enum ControlError {
     Reserved,
 }
 
+#[derive(Clone, Copy, TryFromBytes, IntoBytes)]
+#[repr(u8)]
+enum Kind {
+    Position = FIRST_KIND,
+    State = 129,
+    Login = 130,
+    OtherJournal = 131,
+    AcceptLoss = 132,
+    WantPiece = 133,
+    Piece = 134,
+    Capabilities = 135,
+    Address = 136,
+    Unreached = 137,
+    Copied = 138,
+    Fenced = 139,
+    Superseded = 140,
+    Acknowledged = 141,
+    Clock = 144,
+    LossTerm = 145,
+    Ping = 150,
+    Pong = 151,
+    Audit = 155,
+}
+
+/// A control message on the wire. The meaning of `flags`, `extra` and `body` depends on the kind.
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+struct Layout {
+    version: U16,
+    kind: u8,
+    flags: u8,
+    extra: U32,
+    /// Seven numbers, or one of the structures below.
+    body: Body,
+}
+
+type Body = [u8; 8 * WORDS];
+
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+struct LoginBody {
+    mac: [u8; 32],
+    network: U64,
+    used_s: U64,
+    _reserved: U64,
+}
+
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+struct AddressBody {
+    node: U64,
+    link: WireAddress,
+    clients: [u8; CLIENTS_LENGTH_MAX],
+}
+
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+struct FencedBody {
+    node: U64,
+    address: WireAddress,
+    timeline: U64,
+    since: U64,
+    _reserved: U64,
+}
+
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+struct WireAddress {
+    /// IPv6, or IPv4 mapped to IPv6.
+    ip: [u8; 16],
+    port: U16,
+    _reserved: [u8; 6],
+}
+
+impl From<SocketAddr> for WireAddress {
+    fn from(address: SocketAddr) -> Self {
+        let ip = match address.ip() {
+            IpAddr::V4(ip) => ip.to_ipv6_mapped(),
+            IpAddr::V6(ip) => ip,
+        };
+        Self {
+            ip: ip.octets(),
+            port: address.port().into(),
+            _reserved: [0; 6],
+        }
+    }
+}
+
+impl From<WireAddress> for SocketAddr {
+    fn from(wire: WireAddress) -> Self {
+        Self::new(Ipv6Addr::from(wire.ip).to_canonical(), wire.port.get())
+    }
+}
+
+impl Layout {
+    fn new(kind: Kind, body: Body) -> Self {
+        Self {
+            version: VERSION.into(),
+            kind: kind as u8,
+            flags: 0,
+            extra: U32::ZERO,
+            body,
+        }
+    }
+
+    /// A message whose body is these numbers, and then zeros.
+    fn of_numbers(kind: Kind, numbers: &[u64]) -> Self {
+        let words: [U64; WORDS] =
+            std::array::from_fn(|at| numbers.get(at).copied().unwrap_or(0).into());
+        Self::new(kind, transmute!(words))
+    }
+
+    fn with(self, flags: u8, extra: u32) -> Self {
+        Self {
+            flags,
+            extra: extra.into(),
+            ..self
+        }
+    }
+}
+
 impl ControlMessage {
-    /// | offset | length | field |
-    /// |--:|--:|---|
-    /// | 0 | 2 | version |
-    /// | 2 | 1 | kind |
-    /// | 3 | 1 | flags |
-    /// | 4 | 4 | session of a proof, checksum of a piece |
-    /// | 8 | 56 | seven numbers |
     pub fn encode(&self) -> [u8; MESSAGE_LENGTH] {
-        let (kind, flags, session, words) = match self {
+        let layout = match *self {
             Self::Place(p) => {
-                let words = [
+                let numbers = [
                     p.term,
                     p.last,
                     p.last_term,
                     p.timestamp,
                     p.sequence,
                     p.known_start,
-                    0,
                 ];
+                let restriction = p.restriction.map_or(0, |restriction| restriction as u8);
                 let leader = u32::try_from(p.leader).unwrap_or(0);
-                let flags = p.restriction.map_or(0, |restriction| restriction as u8);
-                (128, flags, leader, words)
+                Layout::of_numbers(Kind::Position, &numbers).with(restriction, leader)
             }
             Self::Clock(clock) => {
-                let words = [clock.host_ns, clock.cluster_ns.unwrap_or(0), 0, 0, 0, 0, 0];
-                (144, u8::from(clock.leads), 0, words)
+                let numbers = [clock.host_ns, clock.cluster_ns.unwrap_or(0)];
+                Layout::of_numbers(Kind::Clock, &numbers).with(clock.leads.into(), 0)
             }
-            Self::State(s) => {
-                let words = [s.index, s.digest, s.same_index, s.other_index, 0, 0, 0];
-                (129, 0, 0, words)
+            Self::State(s) => Layout::of_numbers(
+                Kind::State,
+                &[s.index, s.digest, s.same_index, s.other_index],
+            ),
+            Self::Proof(login) => {
+                let body = LoginBody {
+                    mac: login.mac,
+                    network: login.network.into(),
+                    used_s: login.used_s.into(),
+                    _reserved: U64::ZERO,
+                };
+                Layout::new(Kind::Login, transmute!(body)).with(0, login.session)
             }
-            Self::Proof(proof) => {
-                let mut words = [0; WORDS];
-                for (word, bytes) in words.iter_mut().zip(proof.mac.chunks_exact(8)) {
-                    *word = word_of(bytes);
-                }
-                (words[4], words[5]) = (proof.network, proof.used_s);
-                (130, 0, proof.session, words)
-            }
-            Self::Report(report) => {
-                let mut words = [0; WORDS];
-                let bytes = capabilities::encode(report);
-                for (word, bytes) in words.iter_mut().zip(bytes.chunks_exact(8)) {
-                    *word = word_of(bytes);
-                }
-                (135, 0, 0, words)
-            }
-            Self::OtherJournal => (131, 0, 0, [0; WORDS]),
-            Self::AcceptLoss => (132, 0, 0, [0; WORDS]),
-            Self::LossTerm(term) => (145, 0, 0, [*term, 0, 0, 0, 0, 0, 0]),
-            Self::WantPiece(at) => (133, 0, 0, [at.list, at.file, at.offset, 0, 0, 0, 0]),
-            Self::Ping(number) => (150, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
-            Self::Pong(number) => (151, 0, 0, [*number, 0, 0, 0, 0, 0, 0]),
-            Self::Acknowledged(a) => (141, 0, 0, [a.term, a.index, 0, 0, 0, 0, 0]),
-            Self::Unreached(nodes) => (137, 0, 0, *nodes),
-            Self::Copied(Copied { done, all }) => (138, 0, 0, [*done, *all, 0, 0, 0, 0, 0]),
-            Self::Address(gossip) => {
-                let mut words = [0; WORDS];
-                let numbers = octets(gossip.link.ip()).into_iter().chain(gossip.clients);
-                let numbers: Vec<_> = numbers.collect();
-                let slots = [1, 2, 4, 5, 6];
-                for (slot, bytes) in slots.into_iter().zip(numbers.chunks_exact(8)) {
-                    words[slot] = word_of(bytes);
-                }
-                (words[0], words[3]) = (gossip.node, u64::from(gossip.link.port()));
-                (136, 0, 0, words)
-            }
-            Self::Fenced(known) => {
-                let [first, second] = words_of(octets(known.address.ip()));
-                let port = u64::from(known.address.port());
-                let words = [
-                    known.node.0,
-                    first,
-                    second,
-                    port,
-                    known.lineage,
-                    known.since,
-                    0,
-                ];
-                (139, known.knows as u8, 0, words)
-            }
-            Self::Audit(fragment) => {
-                let words = std::array::from_fn(|at| word_of(&fragment.bytes[8 * at..][..8]));
-                (155, fragment.index, fragment.last_term, words)
-            }
-            Self::Superseded(by) => {
-                let words = [by.lineage, by.records_log2.into(), 0, 0, 0, 0, 0];
-                (140, 0, 0, words)
+            Self::Report(report) => Layout::new(
+                Kind::Capabilities,
+                transmute!(CapabilitiesBody::new(&report)),
+            ),
+            Self::OtherJournal => Layout::of_numbers(Kind::OtherJournal, &[]),
+            Self::AcceptLoss => Layout::of_numbers(Kind::AcceptLoss, &[]),
+            Self::LossTerm(term) => Layout::of_numbers(Kind::LossTerm, &[term]),
+            Self::WantPiece(at) => {
+                Layout::of_numbers(Kind::WantPiece, &[at.list, at.file, at.offset])
             }
             Self::Piece(piece) => {
-                let PieceAt { list, file, offset } = piece.at;
-                let words = [list, file, offset, piece.list_length, 0, 0, 0];
-                (134, u8::from(piece.leads), piece.checksum, words)
+                let numbers = [
+                    piece.at.list,
+                    piece.at.file,
+                    piece.at.offset,
+                    piece.list_length,
+                ];
+                Layout::of_numbers(Kind::Piece, &numbers).with(piece.leads.into(), piece.checksum)
+            }
+            Self::Ping(number) => Layout::of_numbers(Kind::Ping, &[number]),
+            Self::Pong(number) => Layout::of_numbers(Kind::Pong, &[number]),
+            Self::Acknowledged(a) => Layout::of_numbers(Kind::Acknowledged, &[a.term, a.index]),
+            Self::Unreached(nodes) => Layout::of_numbers(Kind::Unreached, &nodes),
+            Self::Copied(Copied { done, all }) => Layout::of_numbers(Kind::Copied, &[done, all]),
+            Self::Address(address) => {
+                let body = AddressBody {
+                    node: address.node.into(),
+                    link: address.link.into(),
+                    clients: address.clients,
+                };
+                Layout::new(Kind::Address, transmute!(body))
+            }
+            Self::Fenced(fenced) => {
+                let body = FencedBody {
+                    node: fenced.node.0.into(),
+                    address: fenced.address.into(),
+                    timeline: fenced.lineage.into(),
+                    since: fenced.since.into(),
+                    _reserved: U64::ZERO,
+                };
+                Layout::new(Kind::Fenced, transmute!(body)).with(fenced.knows as u8, 0)
+            }
+            Self::Audit(fragment) => {
+                Layout::new(Kind::Audit, fragment.bytes).with(fragment.index, fragment.last_term)
+            }
+            Self::Superseded(by) => {
+                Layout::of_numbers(Kind::Superseded, &[by.lineage, by.records_log2.into()])
             }
         };
-        let mut bytes = [0; MESSAGE_LENGTH];
-        bytes[..2].copy_from_slice(&VERSION.to_le_bytes());
-        (bytes[2], bytes[3]) = (kind, flags);
-        bytes[4..8].copy_from_slice(&session.to_le_bytes());
-        for (slot, word) in bytes[8..].chunks_exact_mut(8).zip(words) {
-            slot.copy_from_slice(&word.to_le_bytes());
-        }
-        bytes
+        transmute!(layout)
     }
 
     /// Never panics, whatever the bytes are.
     pub fn decode(bytes: &[u8; MESSAGE_LENGTH]) -> Result<Self, ControlError> {
-        let found = u16::from_le_bytes([bytes[0], bytes[1]]);
-        if found != VERSION {
-            return Err(ControlError::Version { found });
+        let Layout {
+            version,
+            kind,
+            flags,
+            extra,
+            body,
+        } = transmute!(*bytes);
+        if version != VERSION {
+            return Err(ControlError::Version {
+                found: version.get(),
+            });
         }
-        let session = u32::from_le_bytes([bytes[4], bytes[5], bytes[6], bytes[7]]);
-        let mut words = [0; WORDS];
-        for (word, bytes) in words.iter_mut().zip(bytes[8..].chunks_exact(8)) {
-            *word = word_of(bytes);
-        }
-        let control = match bytes[2] {
-            128 => Self::Place(Place {
-                term: words[0],
-                last: words[1],
-                last_term: words[2],
-                timestamp: words[3],
-                sequence: words[4],
-                leader: u64::from(session),
-                restriction: match bytes[3] {
-                    0 => None,
-                    1 => Some(Restriction::TruncatedTail),
-                    _ => Some(Restriction::DataLoss),
-                },
-                known_start: words[5],
-            }),
-            144 => Self::Clock(ClockReport {
+        let known: Result<Kind, _> = try_transmute!(kind);
+        let kind = known.map_err(|_| ControlError::Kind { found: kind })?;
+        let message = Self::from_parts(kind, flags, extra.get(), body);
+        // Whatever a later version puts into unused bytes is refused, not ignored.
+        message
+            .filter(|message| message.encode() == *bytes)
+            .ok_or(ControlError::Reserved)
+    }
+
+    fn from_parts(kind: Kind, flags: u8, extra: u32, body: Body) -> Option<Self> {
+        let words: [U64; WORDS] = transmute!(body);
+        let words = words.map(U64::get);
+        let at = PieceAt {
+            list: words[0],
+            file: words[1],
+            offset: words[2],
+        };
+        Some(match kind {
+            Kind::Position => {
+                let [term, last, last_term, timestamp, sequence, known_start, _] = words;
+                let restrictions = [Restriction::TruncatedTail, Restriction::DataLoss];
+                let restriction = restrictions.into_iter().find(|known| *known as u8 == flags);
+                Self::Place(Place {
+                    term,
+                    last,
+                    last_term,
+                    timestamp,
+                    sequence,
+                    leader: extra.into(),
+                    restriction,
+                    known_start,
+                })
+            }
+            Kind::Clock => Self::Clock(ClockReport {
                 host_ns: words[0],
                 cluster_ns: Some(words[1]).filter(|ns| *ns != 0),
-                leads: bytes[3] == 1,
+                leads: flags == 1,
             }),
-            129 => Self::State(StateDigest {
-                index: words[0],
-                digest: words[1],
-                same_index: words[2],
-                other_index: words[3],
-            }),
-            130 => {
-                let mut mac = [0; 32];
-                mac.copy_from_slice(&bytes[8..40]);
+            Kind::State => {
+                let [index, digest, same_index, other_index, ..] = words;
+                Self::State(StateDigest {
+                    index,
+                    digest,
+                    same_index,
+                    other_index,
+                })
+            }
+            Kind::Login => {
+                let body: LoginBody = transmute!(body);
                 Self::Proof(Proof {
-                    session,
-                    mac,
-                    network: words[4],
-                    used_s: words[5],
+                    session: extra,
+                    mac: body.mac,
+                    network: body.network.get(),
+                    used_s: body.used_s.get(),
                 })
             }
-            131 => Self::OtherJournal,
-            132 => Self::AcceptLoss,
-            145 => Self::LossTerm(words[0]),
-            137 => Self::Unreached(words),
-            150 => Self::Ping(words[0]),
-            151 => Self::Pong(words[0]),
-            138 => Self::Copied(Copied {
-                done: words[0],
-                all: words[1],
+            Kind::Capabilities => Self::Report(CapabilitiesBody::to_report(&transmute!(body))),
+            Kind::OtherJournal => Self::OtherJournal,
+            Kind::AcceptLoss => Self::AcceptLoss,
+            Kind::LossTerm => Self::LossTerm(words[0]),
+            Kind::WantPiece => Self::WantPiece(at),
+            Kind::Piece => Self::Piece(SentPiece {
+                at,
+                list_length: words[3],
+                checksum: extra,
+                leads: flags == 1,
             }),
-            136 => {
-                let mut clients = [0; CLIENTS_LENGTH_MAX];
-                clients.copy_from_slice(&bytes[40..]);
-                let port = u16::from_le_bytes([bytes[32], bytes[33]]);
-                Self::Address(GossipAddress {
-                    node: words[0],
-                    link: address(bytes, port),
-                    clients,
-                })
-            }
-            139 => Self::Fenced(CutOffNode {
-                node: NodeId(words[0]),
-                address: address(bytes, words[3] as u16),
-                lineage: words[4],
-                since: words[5],
-                knows: Knows::of_number(bytes[3]).ok_or(ControlError::Reserved)?,
-            }),
-            155 => Self::Audit(Fragment {
-                index: bytes[3],
-                last_term: session,
-                bytes: std::array::from_fn(|at| bytes[8 + at]),
-            }),
-            140 => Self::Superseded(TimelineRank {
-                lineage: words[0],
-                records_log2: words[1] as u8,
-            }),
-            141 => Self::Acknowledged(Acknowledged {
+            Kind::Ping => Self::Ping(words[0]),
+            Kind::Pong => Self::Pong(words[0]),
+            Kind::Acknowledged => Self::Acknowledged(Acknowledged {
                 term: words[0],
                 index: words[1],
             }),
-            133 | 134 => {
-                let at = PieceAt {
-                    list: words[0],
-                    file: words[1],
-                    offset: words[2],
-                };
-                match bytes[2] {
-                    133 => Self::WantPiece(at),
-                    _ => Self::Piece(SentPiece {
-                        at,
-                        list_length: words[3],
-                        checksum: session,
-                        leads: bytes[3] == 1,
-                    }),
-                }
+            Kind::Unreached => Self::Unreached(words),
+            Kind::Copied => Self::Copied(Copied {
+                done: words[0],
+                all: words[1],
+            }),
+            Kind::Address => {
+                let body: AddressBody = transmute!(body);
+                Self::Address(GossipAddress {
+                    node: body.node.get(),
+                    link: body.link.into(),
+                    clients: body.clients,
+                })
             }
-            135 => Self::Report(capabilities::decode(
-                bytes[8..].first_chunk().expect("seven words"),
-            )),
-            found => return Err(ControlError::Kind { found }),
-        };
-        // Whatever a later version puts into other places is refused, not ignored.
-        match control.encode() == *bytes {
-            true => Ok(control),
-            false => Err(ControlError::Reserved),
-        }
+            Kind::Fenced => {
+                let body: FencedBody = transmute!(body);
+                Self::Fenced(CutOffNode {
+                    node: NodeId(body.node.get()),
+                    address: body.address.into(),
+                    lineage: body.timeline.get(),
+                    since: body.since.get(),
+                    knows: Knows::of_number(flags)?,
+                })
+            }
+            Kind::Audit => Self::Audit(Fragment {
+                index: flags,
+                last_term: extra,
+                bytes: body,
+            }),
+            Kind::Superseded => Self::Superseded(TimelineRank {
+                lineage: words[0],
+                records_log2: words[1] as u8,
+            }),
+        })
     }
-}
-
-fn octets(ip: IpAddr) -> [u8; 16] {
-    match ip {
-        IpAddr::V4(ip) => ip.to_ipv6_mapped().octets(),
-        IpAddr::V6(ip) => ip.octets(),
-    }
-}
-
-/// The address whose IP is in the second and third number of a notice.
-fn address(bytes: &[u8; MESSAGE_LENGTH], port: u16) -> SocketAddr {
-    let mut ip = [0; 16];
-    ip.copy_from_slice(&bytes[16..32]);
-    SocketAddr::new(Ipv6Addr::from(ip).to_canonical(), port)
-}
-
-fn words_of(bytes: [u8; 16]) -> [u64; 2] {
-    [word_of(&bytes[..8]), word_of(&bytes[8..])]
-}
-
-fn word_of(bytes: &[u8]) -> u64 {
-    bytes.try_into().map_or(0, u64::from_le_bytes)
 }
 
 #[cfg(test)]
@@ -505,6 +592,16 @@ mod tests {
                 leads: true,
             }),
         ]
+    }
+
+    /// Nodes of different releases must agree on these bytes. A round trip would not notice two fields that change places.
+    #[test]
+    fn the_encoding_is_stable() {
+        let bytes = messages().map(|message| message.encode()).concat();
+        assert_eq!(
+            lockstep_journal::Checksum::of(&bytes).0[..4],
+            0x99f0_61d7_u32.to_le_bytes()
+        );
     }
 
     #[test]

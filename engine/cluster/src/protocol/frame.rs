@@ -9,12 +9,25 @@ use lockstep_journal::{BATCH_LENGTH_MAX, Checksum};
 use lockstep_raft::Message;
 use lockstep_raft::message::{DecodeError, MESSAGE_LENGTH};
 use thiserror::Error;
+use zerocopy::little_endian::{U32, U64};
+use zerocopy::{FromBytes, Immutable, IntoBytes};
 
-pub const HEADER_LENGTH: usize = 16;
+pub const HEADER_LENGTH: usize = size_of::<Header>();
 /// Header and message.
 pub const HEAD_LENGTH: usize = HEADER_LENGTH + MESSAGE_LENGTH;
 /// Longest frame, without its header.
 pub const FRAME_LENGTH_MAX: u32 = (MESSAGE_LENGTH as u64 + BATCH_LENGTH_MAX) as u32;
+
+#[derive(FromBytes, IntoBytes, Immutable)]
+#[repr(C)]
+struct Header {
+    /// The number of bytes that follow the header.
+    length: U32,
+    /// CRC-32C of header and message, with this field as zeros.
+    checksum: [u8; 4],
+    /// Counts the frames of one direction, from 1.
+    number: U64,
+}
 
 /// Why bytes are not a frame of a member. The connection is then closed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -79,24 +92,24 @@ pub fn encode_keepalive(number: u64) -> [u8; HEADER_LENGTH] {
     head
 }
 
-/// | offset | length | field |
-/// |--:|--:|---|
-/// | 0 | 4 | bytes that follow the header |
-/// | 4 | 4 | CRC-32C of header and message, this field as zeros |
-/// | 8 | 8 | number of the frame in its direction, from 1 |
+/// Writes the header in front of the message in `head`.
 fn seal(head: &mut [u8], number: u64, length: usize) {
-    head[..4].copy_from_slice(&(length as u32).to_le_bytes());
-    head[8..16].copy_from_slice(&number.to_le_bytes());
-    let checksum = Checksum::of(head).0;
-    head[4..8].copy_from_slice(&checksum[..4]);
+    let mut header = Header {
+        length: (length as u32).into(),
+        checksum: [0; 4],
+        number: number.into(),
+    };
+    head[..HEADER_LENGTH].copy_from_slice(header.as_bytes());
+    header.checksum.copy_from_slice(&Checksum::of(head).0[..4]);
+    head[..HEADER_LENGTH].copy_from_slice(header.as_bytes());
 }
 
 /// Decodes the frame at the start of `bytes`. `None`: it is not complete yet.
 pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame<'_>>, FrameError> {
-    let Some(header) = bytes.first_chunk::<HEADER_LENGTH>() else {
+    let Ok((header, _)) = Header::read_from_prefix(bytes) else {
         return Ok(None);
     };
-    let length = u32::from_le_bytes([header[0], header[1], header[2], header[3]]);
+    let length = header.length.get();
     let is_possible = length == 0 || length as usize >= MESSAGE_LENGTH;
     if length > length_max || !is_possible {
         let max = length_max;
@@ -107,14 +120,14 @@ pub fn decode(bytes: &[u8], number: u64, length_max: u32) -> Result<Option<Frame
         return Ok(None);
     };
     let (head, batches) = frame.split_at(end.min(HEAD_LENGTH));
-    let mut zeroed = [0; HEAD_LENGTH];
-    let zeroed = &mut zeroed[..head.len()];
-    zeroed.copy_from_slice(head);
-    zeroed[4..8].fill(0);
-    if Checksum::of(zeroed).0[..4] != head[4..8] {
+    let mut expected = [0; HEAD_LENGTH];
+    let expected = &mut expected[..head.len()];
+    expected.copy_from_slice(head);
+    let found = header.number.get();
+    seal(expected, found, length as usize);
+    if expected[..HEADER_LENGTH] != *header.as_bytes() {
         return Err(FrameError::Checksum);
     }
-    let found = u64::from_le_bytes(head[8..16].try_into().expect("eight bytes"));
     if found != number {
         let expected = number;
         return Err(FrameError::Number { expected, found });
@@ -194,7 +207,6 @@ mod tests {
         bytes.extend_from_slice(b"abc");
         let mut head = [0; HEAD_LENGTH];
         head.copy_from_slice(&bytes[..HEAD_LENGTH]);
-        head[4..8].fill(0);
         seal(&mut head, 1, MESSAGE_LENGTH + 3);
         bytes[..HEAD_LENGTH].copy_from_slice(&head);
         let length = 3;

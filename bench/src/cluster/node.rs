@@ -5,7 +5,7 @@ use anyhow::{Result, anyhow, bail};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::protocol::capabilities;
 use lockstep_cluster::startup::{LogEnds, SharedParts};
-use lockstep_cluster::{ClusterTime, LinkCounters, OperatorRequests};
+use lockstep_cluster::{AdminRequester, ClusterTime, LinkCounters};
 use lockstep_journal::LogBuffer;
 use lockstep_journal::folder::{FormatOptions, format};
 use lockstep_journal::seal::SealKey;
@@ -71,7 +71,7 @@ pub(super) struct Node<S: Storage> {
     helpers: Vec<Box<dyn Helper>>,
     platform: SharedPlatform,
     /// Nobody asks, but consensus looks.
-    _requests: OperatorRequests,
+    _requests: AdminRequester,
     /// Holds the journal's lock.
     _finish: Finish<S>,
 }

@@ -1,12 +1,12 @@
 //! Requests from the admin server to the replica, which runs on another thread, and their responses.
 
-use crate::fencing::fenced_nodes::CutOffNode;
-use crate::health::peer_reports::Other;
+use crate::fencing::fenced_nodes::FencedNode;
+use crate::health::peer_reports::PeerReport;
 use crate::mailbox::Requester;
-use crate::membership::change::{Joining, Progress, SwitchProgress, SwitchRequest};
-use crate::membership::loss::{LossRefused, Outlook};
-use crate::membership::promotion::{Demand, PromotionRefused};
-use crate::protocol::control::Place;
+use crate::membership::change::{ChangeProgress, JoinRequest, SwitchProgress, SwitchRequest};
+use crate::membership::loss::{LossRefused, PromotionPreview};
+use crate::membership::promotion::{PromotionRefused, PromotionRequest};
+use crate::protocol::control::LogReport;
 use crate::replication::log::Lag;
 use crate::transport::LinkStatus;
 use lockstep_api::admin::protocol::AcceptedLoss;
@@ -21,7 +21,7 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 const PAUSE: Duration = Duration::from_micros(50);
 
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Question {
+pub enum AdminRequest {
     Status,
     /// Hand leadership to this node, or to the fittest.
     Transfer(Option<NodeId>),
@@ -32,75 +32,75 @@ pub enum Question {
     /// Answered like [`Self::SetPolicy`], but starts no change.
     CheckPolicy(AcknowledgePolicy),
     /// Take the next step to bring a new node into the group.
-    Join(Joining),
+    Join(JoinRequest),
     /// Go on with what is left, although too many nodes may have forgotten what they confirmed.
     AcceptLoss(AcceptedLoss),
     /// Make the standbys the voters, and the voters standbys.
     SwitchSite(SwitchRequest),
     /// Go on alone, because the group is lost.
-    Promote(Demand),
+    Promote(PromotionRequest),
 }
 
 #[derive(Debug)]
-pub enum Answer {
-    Status(Box<GroupStatus>),
+pub enum AdminResponse {
+    Status(Box<ClusterStatus>),
     /// Whether the handover has begun.
     Transfer(Result<(), TransferRefused>),
     AcceptLoss(Result<(), LossRefused>),
-    Remove(Result<Progress, ChangeRefused>),
+    Remove(Result<ChangeProgress, ChangeRefused>),
     /// Whether the change has begun. It is complete when the next question is refused with
     /// [`ChangeRefused::HasPolicy`].
     SetPolicy(Result<(), ChangeRefused>),
     SwitchSite(Result<SwitchProgress, ChangeRefused>),
     /// What it means. The node leads a moment later.
-    Promote(Result<Outlook, PromotionRefused>),
+    Promote(Result<PromotionPreview, PromotionRefused>),
     /// The new node, and how far it is.
-    Join(Result<(NodeId, Progress), ChangeRefused>),
+    Join(Result<(NodeId, ChangeProgress), ChangeRefused>),
 }
 
 /// The group as this node knows it.
 #[derive(Clone, Debug)]
-pub struct GroupStatus {
+pub struct ClusterStatus {
     pub consensus: Status,
     pub links: Vec<LinkStatus>,
     /// What this node's program has.
     pub report: ReportMember,
     /// Where this node's log ends.
-    pub place: Place,
+    pub position: LogReport,
     /// What the others say of themselves.
-    pub others: Vec<Other>,
+    pub peer_reports: Vec<PeerReport>,
     /// What a promotion of this node would lose now.
-    pub outlook: Outlook,
+    pub preview: PromotionPreview,
     /// What each other member lacks. Only the leader knows.
     pub lags: Vec<(NodeId, Lag)>,
     /// Nodes that a promotion has cut off, until an operator has brought them back.
-    pub cut_off: Vec<CutOffNode>,
+    pub fenced: Vec<FencedNode>,
     /// Why the group could not move to its standbys now.
     pub switch_refused: Option<ChangeRefused>,
     /// The journal was restored for a drill.
     pub is_drill: bool,
-    /// The clock of `consensus.peers[].heard_ns`.
+    /// The clock of `consensus.peers[].last_contact_ns`.
     pub now_ns: u64,
     /// A member that is silent for longer does not count as alive.
     pub silence_ns: u64,
 }
 
-impl GroupStatus {
+impl ClusterStatus {
     /// What the members have said of their programs: this one, and those that are connected. A member without a connection may
     /// have come back with another program, and only the leader of that time knows.
     pub fn reports(&self) -> impl Iterator<Item = ReportMember> {
         let connected = self.links.iter().filter(|link| link.is_up);
-        let others = connected.filter_map(|link| link.report);
-        others.chain([self.report])
+        let peer_reports = connected.filter_map(|link| link.report);
+        peer_reports.chain([self.report])
     }
 
     /// The leader that other nodes know, if this one does not reach it.
     pub fn leader_elsewhere(&self) -> Option<u64> {
-        let places = self.others.iter().filter_map(|other| other.place);
-        let leading = places.filter(|p| p.leader != 0 && p.term >= self.consensus.term.0);
+        let positions = self.peer_reports.iter().filter_map(|other| other.position);
+        let leading = positions.filter(|p| p.leader != 0 && p.term >= self.consensus.term.0);
         leading
-            .max_by_key(|place| place.term)
-            .map(|place| place.leader)
+            .max_by_key(|position| position.term)
+            .map(|position| position.leader)
     }
 
     /// Whether the group would go on without `node`. Only the leader knows.
@@ -111,18 +111,18 @@ impl GroupStatus {
 }
 
 /// Where operators ask consensus.
-pub type OperatorRequests = Requester<Question, Answer>;
+pub type AdminRequester = Requester<AdminRequest, AdminResponse>;
 
 /// The operator's side.
 #[derive(Debug)]
-pub struct GroupQueries {
-    requests: OperatorRequests,
+pub struct ReplicaClient {
+    requests: AdminRequester,
     steps: Steps,
 }
 
-impl GroupQueries {
+impl ReplicaClient {
     /// `steps` belongs to the task that asks.
-    pub fn new(requests: OperatorRequests, steps: Steps) -> Self {
+    pub fn new(requests: AdminRequester, steps: Steps) -> Self {
         Self { requests, steps }
     }
 
@@ -131,17 +131,17 @@ impl GroupQueries {
     }
 
     /// `None`: consensus does not answer in time.
-    pub async fn ask(&mut self, question: Question) -> Option<Answer> {
+    pub async fn ask(&mut self, question: AdminRequest) -> Option<AdminResponse> {
         let until_ns = self.steps.now_ns() + TIMEOUT.as_nanos() as u64;
         // An earlier question may have been given up. Its answer comes first.
         if self.requests.is_waiting() {
             self.next_response(until_ns).await?;
         }
-        self.requests.ask(question);
+        self.requests.send(question);
         self.next_response(until_ns).await
     }
 
-    async fn next_response(&mut self, until_ns: u64) -> Option<Answer> {
+    async fn next_response(&mut self, until_ns: u64) -> Option<AdminResponse> {
         let (steps, requests) = (&self.steps, &mut self.requests);
         steps.wait_until(until_ns, PAUSE, || requests.poll()).await
     }

@@ -153,19 +153,19 @@ impl Lifecycle {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::membership::promotion::Demand;
+    use crate::membership::promotion::PromotionRequest;
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     const TIMELINE: u64 = 7;
 
     fn promotion() -> Promotion {
-        let request = Demand {
-            cut_off: "powered off".to_owned(),
+        let request = PromotionRequest {
+            fenced_by: "powered off".to_owned(),
             identity: "operator".to_owned(),
             accept_clock: false,
             accepted_loss: Default::default(),
             since_ns: 0,
-            only_judge: false,
+            dry_run: false,
         };
         Promotion::new(TIMELINE, request)
     }

@@ -68,7 +68,7 @@ impl<Q, A> Requester<Q, A> {
     }
 
     /// Call it only if [`Self::is_waiting`] is false.
-    pub fn ask(&mut self, request: Q) {
+    pub fn send(&mut self, request: Q) {
         assert!(!self.is_waiting, "one request at a time");
         self.is_waiting = true;
         *self.requests.state() = State::Pending(request);
@@ -90,7 +90,7 @@ impl<Q, A> Requester<Q, A> {
         }
         self.is_waiting = false;
         match std::mem::replace(&mut *state, State::Empty) {
-            State::Done(answer) => Some(answer),
+            State::Done(response) => Some(response),
             _ => None,
         }
     }
@@ -119,8 +119,8 @@ impl<Q, A> Responder<Q, A> {
         }
     }
 
-    pub fn answer(&self, answer: A) {
-        *self.0.state() = State::Done(answer);
+    pub fn respond(&self, response: A) {
+        *self.0.state() = State::Done(response);
         if let Some(waker) = self.0.requester.get() {
             waker.wake();
         }
@@ -136,11 +136,11 @@ mod tests {
         let (mut requester, responder) = create::<u32, u32>();
         for request in 0..3 {
             assert!(responder.take().is_none() && requester.poll().is_none());
-            requester.ask(request);
+            requester.send(request);
             assert_eq!(responder.take(), Some(request));
             assert!(responder.take().is_none() && requester.poll().is_none());
             assert!(requester.is_waiting());
-            responder.answer(request + 10);
+            responder.respond(request + 10);
             assert_eq!(requester.poll(), Some(request + 10));
             assert!(!requester.is_waiting());
         }

@@ -1,6 +1,6 @@
 //! Derives the initial state of a replica from the configuration, the hard state and the recovered log.
 
-use crate::admin::OperatorRequests;
+use crate::admin::AdminRequester;
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker;
 use crate::handshake::Identity;
@@ -51,7 +51,7 @@ const GROUP_KEY_LENGTH_MIN: usize = 32;
 pub struct Prepared {
     pub parts: ReplicaParts,
     pub helpers: Vec<Box<dyn Helper>>,
-    pub requests: OperatorRequests,
+    pub requests: AdminRequester,
 }
 
 /// The node's log, as the replica and its worker threads read it.
@@ -148,9 +148,9 @@ pub fn prepare<S: Storage>(
     let loss_term = resolve_loss(&mut recovered, ends.tail.term, is_only_copy);
     let state = log_state((changed_at, membership), &recovered, ends, log)?;
     recovered.follower.set_lineage(lineage);
-    let cut_off = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
+    let fenced = FencedNodes::read(&log.storage).map_err(|e| storage_fatal(&e))?;
     let (writer, to_writer) =
-        HardStateWriter::new(recovered.hard_state, log.storage.clone(), cut_off);
+        HardStateWriter::new(recovered.hard_state, log.storage.clone(), fenced);
     let offer = Offer::new(
         log.storage.clone(),
         log.streams.clone(),
@@ -214,7 +214,7 @@ pub fn prepare<S: Storage>(
                 loss_term,
                 journals: stored.members,
                 group: stored.group,
-                cut_off,
+                fenced,
             },
             clean_inputs: None,
         },
@@ -226,7 +226,7 @@ pub fn prepare<S: Storage>(
             early_addresses: Vec::new(),
         },
         fencing: Fencing {
-            nodes: cut_off,
+            nodes: fenced,
             marker: marker::Marker::new(&log.storage),
             previous_id,
             first_timeline: log.meta.lineage,

@@ -4,7 +4,7 @@ use crate::path::LogShare;
 use crate::stage::MakeAgent;
 use lockstep_api::config::Config;
 use lockstep_cluster::startup::{self, LogEnds, LogFiles, Prepared, SharedParts};
-use lockstep_cluster::{OperatorRequests, Replica};
+use lockstep_cluster::{AdminRequester, Replica};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::Storage;
 use lockstep_order_entry::Network;
@@ -22,7 +22,7 @@ pub struct ReplicaAgent {
     pub agent: MakeAgent,
     pub helpers: Vec<Box<dyn Helper>>,
     /// Carries admin requests to the agent.
-    pub requests: OperatorRequests,
+    pub requests: AdminRequester,
 }
 
 pub fn build<S: Storage, N: Network + 'static>(

@@ -13,10 +13,10 @@ pub struct Health {
     /// Nothing confirms the node's clock. It votes and counts, but never leads.
     pub lacks_cluster_time: bool,
     /// The node does not yet have the whole log. It never leads, votes or counts.
-    pub is_being_filled: bool,
+    pub is_catching_up: bool,
     /// The node has never met some of the voters, so it cannot know whether it has lost its journal: it never leads, votes or
     /// counts.
-    pub is_new: bool,
+    pub is_bootstrapping: bool,
 }
 
 impl Health {
@@ -26,15 +26,15 @@ impl Health {
 
     /// Whether others may rely on what the node has and says.
     pub fn counts(&self) -> bool {
-        !self.is_being_filled && !self.is_new
+        !self.is_catching_up && !self.is_bootstrapping
     }
 
     pub(crate) fn to_bits(self) -> u8 {
         u8::from(self.engine_lags)
             | u8::from(self.disk_fails) << 1
             | u8::from(self.clock_is_wrong) << 2
-            | u8::from(self.is_being_filled) << 3
-            | u8::from(self.is_new) << 4
+            | u8::from(self.is_catching_up) << 3
+            | u8::from(self.is_bootstrapping) << 4
             | u8::from(self.lacks_cluster_time) << 5
     }
 
@@ -43,8 +43,8 @@ impl Health {
             engine_lags: bits & 1 != 0,
             disk_fails: bits & 2 != 0,
             clock_is_wrong: bits & 4 != 0,
-            is_being_filled: bits & 8 != 0,
-            is_new: bits & 16 != 0,
+            is_catching_up: bits & 8 != 0,
+            is_bootstrapping: bits & 16 != 0,
             lacks_cluster_time: bits & 32 != 0,
         })
     }

@@ -39,11 +39,11 @@ pub struct PeerStatus {
     pub buffered: LogIndex,
     pub stored: LogIndex,
     /// When the leader last heard from it; `None`: not in this term.
-    pub heard_ns: Option<u64>,
+    pub last_contact_ns: Option<u64>,
     pub health: Health,
     pub is_recovering: bool,
     /// It needs batches that the leader no longer has. It must get them as segments or from the archive.
-    pub must_be_filled: bool,
+    pub needs_state_sync: bool,
 }
 
 impl Status {
@@ -61,7 +61,7 @@ impl Status {
                             && !peer.is_recovering
                             && peer.health.counts()
                             && peer
-                                .heard_ns
+                                .last_contact_ns
                                 .is_some_and(|at| now_ns.saturating_sub(at) <= silence_ns)
                     }))
         };

@@ -22,25 +22,25 @@ const HEADING: &str = "# Nodes that an operator has cut off: number, address, hi
 
 /// What a node that was cut off knows.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug, Default)]
-pub enum Knows {
+pub enum FenceState {
     /// It may still serve clients when it comes back.
     #[default]
-    Nothing = 0,
+    Pending = 0,
     /// It has heard that the group has gone on. A copy of its folder may not have.
-    Told = 1,
+    Notified = 1,
     /// An operator has brought its machine back under another number, or has removed it.
     Settled = 2,
 }
 
-impl Knows {
+impl FenceState {
     const ALL: [(Self, &'static str); 3] = [
-        (Self::Nothing, "waits"),
-        (Self::Told, "told"),
+        (Self::Pending, "waits"),
+        (Self::Notified, "told"),
         (Self::Settled, "settled"),
     ];
 
     pub fn of_number(number: u8) -> Option<Self> {
-        Self::ALL.get(usize::from(number)).map(|(knows, _)| *knows)
+        Self::ALL.get(usize::from(number)).map(|(state, _)| *state)
     }
 
     fn name(self) -> &'static str {
@@ -49,7 +49,7 @@ impl Knows {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CutOffNode {
+pub struct FencedNode {
     pub node: NodeId,
     /// Its address for other nodes. Port 0: not known.
     pub address: SocketAddr,
@@ -57,13 +57,13 @@ pub struct CutOffNode {
     pub lineage: u64,
     /// The last record before that history.
     pub since: u64,
-    pub knows: Knows,
+    pub state: FenceState,
 }
 
 /// See the module.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub struct FencedNodes {
-    nodes: [Option<CutOffNode>; FENCED_NODES_MAX],
+    nodes: [Option<FencedNode>; FENCED_NODES_MAX],
 }
 
 impl FencedNodes {
@@ -77,22 +77,22 @@ impl FencedNodes {
     ) {
         for node in group.nodes().into_iter().filter(|node| *node != this) {
             let unknown = SocketAddr::from((Ipv4Addr::UNSPECIFIED, 0));
-            self.learn(CutOffNode {
+            self.learn(FencedNode {
                 node,
                 address: address(node).unwrap_or(unknown),
                 lineage,
                 since,
-                knows: Knows::Nothing,
+                state: FenceState::Pending,
             });
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &CutOffNode> {
+    pub fn iter(&self) -> impl Iterator<Item = &FencedNode> {
         self.nodes.iter().flatten()
     }
 
     /// The nodes that have to hear of the present history. The others are from a promotion that was cut off by a crash.
-    pub fn valid(&self, lineage: u64) -> impl Iterator<Item = &CutOffNode> {
+    pub fn valid(&self, lineage: u64) -> impl Iterator<Item = &FencedNode> {
         let generation = timeline::generation;
         self.iter().filter(move |known| {
             known.lineage == lineage || generation(known.lineage) < generation(lineage)
@@ -115,11 +115,11 @@ impl FencedNodes {
     }
 
     /// Takes note of what another member knows of a node. Returns whether it was news.
-    pub fn learn(&mut self, received: CutOffNode) -> bool {
+    pub fn learn(&mut self, received: FencedNode) -> bool {
         let mut known = self.nodes.iter_mut().flatten();
         if let Some(known) = known.find(|known| known.node == received.node) {
             // A promotion may be repeated after a crash. The later one counts.
-            let order = |known: &CutOffNode| (known.lineage, known.knows);
+            let order = |known: &FencedNode| (known.lineage, known.state);
             let mut next = match order(&received) > order(known) {
                 true => received,
                 false => *known,
@@ -133,10 +133,12 @@ impl FencedNodes {
         }
         let free = self.nodes.iter().position(Option::is_none);
         // There is always room for those that know nothing, unless there are too many of them.
-        let settled = || self.slot_of(Knows::Settled);
-        let at = free.or_else(settled).or_else(|| self.slot_of(Knows::Told));
+        let settled = || self.slot_of(FenceState::Settled);
+        let at = free
+            .or_else(settled)
+            .or_else(|| self.slot_of(FenceState::Notified));
         match at {
-            Some(at) if free.is_some() || received.knows == Knows::Nothing => {
+            Some(at) if free.is_some() || received.state == FenceState::Pending => {
                 self.nodes[at] = Some(received);
                 true
             }
@@ -144,49 +146,51 @@ impl FencedNodes {
         }
     }
 
-    fn slot_of(&self, knows: Knows) -> Option<usize> {
+    fn slot_of(&self, state: FenceState) -> Option<usize> {
         let mut nodes = self.nodes.iter();
-        nodes.position(|known| known.is_some_and(|known| known.knows == knows))
+        nodes.position(|known| known.is_some_and(|known| known.state == state))
     }
 
     /// Takes note of what a node knows now. Returns it if that was news.
-    pub fn note(&mut self, node: NodeId, knows: Knows) -> Option<CutOffNode> {
+    pub fn note(&mut self, node: NodeId, state: FenceState) -> Option<FencedNode> {
         let mut known = self.nodes.iter_mut().flatten();
-        let known = known.find(|known| known.node == node && known.knows < knows)?;
-        known.knows = knows;
+        let known = known.find(|known| known.node == node && known.state < state)?;
+        known.state = state;
         Some(*known)
     }
 
     fn encode(&self) -> String {
         let mut text = HEADING.to_owned();
         for known in self.iter() {
-            let CutOffNode {
+            let FencedNode {
                 node,
                 address,
                 lineage,
                 since,
-                knows,
+                state,
             } = known;
-            let name = knows.name();
+            let name = state.name();
             let _ = writeln!(text, "{node} {address} {lineage:016x} {name} {since}");
         }
         text
     }
 
-    fn line(line: &str) -> Option<CutOffNode> {
+    fn line(line: &str) -> Option<FencedNode> {
         let mut words = line.split_whitespace();
         let node = NodeId(words.next()?.parse().ok()?);
         let address = words.next()?.parse().ok()?;
         let lineage = u64::from_str_radix(words.next()?, 16).ok()?;
         let name = words.next()?;
-        let (knows, _) = Knows::ALL.into_iter().find(|(_, known)| *known == name)?;
+        let (state, _) = FenceState::ALL
+            .into_iter()
+            .find(|(_, known)| *known == name)?;
         let since = words.next().map_or(Some(0), |word| word.parse().ok())?;
-        Some(CutOffNode {
+        Some(FencedNode {
             node,
             address,
             lineage,
             since,
-            knows,
+            state,
         })
     }
 
@@ -221,13 +225,13 @@ mod tests {
     use super::*;
     use lockstep_journal::storage::MemoryStorage;
 
-    fn cut_off(node: u64, lineage: u64, knows: Knows) -> CutOffNode {
-        CutOffNode {
+    fn fenced(node: u64, lineage: u64, state: FenceState) -> FencedNode {
+        FencedNode {
             node: NodeId(node),
             address: SocketAddr::from(([10, 0, 0, node as u8], 9100)),
             lineage,
             since: 5,
-            knows,
+            state,
         }
     }
 
@@ -237,9 +241,9 @@ mod tests {
         assert_eq!(FencedNodes::read(&storage), Ok(FencedNodes::default()));
         let mut all = FencedNodes::default();
         let nodes = [
-            cut_off(1, 1 << 60, Knows::Nothing),
-            cut_off(2, 7, Knows::Told),
-            cut_off(3, 7, Knows::Settled),
+            fenced(1, 1 << 60, FenceState::Pending),
+            fenced(2, 7, FenceState::Notified),
+            fenced(3, 7, FenceState::Settled),
         ];
         for node in nodes {
             assert!(all.learn(node) && !all.learn(node));
@@ -256,9 +260,9 @@ mod tests {
     #[test]
     fn what_a_node_knows_goes_only_forward() {
         let update = [
-            cut_off(1, 7, Knows::Nothing),
-            cut_off(1, 7, Knows::Settled),
-            cut_off(1, 7, Knows::Told),
+            fenced(1, 7, FenceState::Pending),
+            fenced(1, 7, FenceState::Settled),
+            fenced(1, 7, FenceState::Notified),
         ];
         for order in [[0, 1, 2], [2, 1, 0], [1, 0, 2], [1, 2, 0]] {
             let mut all = FencedNodes::default();
@@ -268,10 +272,18 @@ mod tests {
             assert!(all.iter().eq([&update[1]]), "{order:?}");
         }
         let mut all = FencedNodes::default();
-        assert_eq!(all.note(NodeId(1), Knows::Told), None, "it is not known");
+        assert_eq!(
+            all.note(NodeId(1), FenceState::Notified),
+            None,
+            "it is not known"
+        );
         all.learn(update[0]);
-        assert_eq!(all.note(NodeId(1), Knows::Told), Some(update[2]));
-        assert_eq!(all.note(NodeId(1), Knows::Told), None, "it is no news");
+        assert_eq!(all.note(NodeId(1), FenceState::Notified), Some(update[2]));
+        assert_eq!(
+            all.note(NodeId(1), FenceState::Notified),
+            None,
+            "it is no news"
+        );
     }
 
     /// A list that is full forgets first what needs no work.
@@ -279,17 +291,17 @@ mod tests {
     fn nodes_that_know_nothing_are_forgotten_last() {
         let mut all = FencedNodes::default();
         for node in 1..=FENCED_NODES_MAX as u64 {
-            let knows = match node {
-                5 => Knows::Settled,
-                3 => Knows::Told,
-                _ => Knows::Nothing,
+            let state = match node {
+                5 => FenceState::Settled,
+                3 => FenceState::Notified,
+                _ => FenceState::Pending,
             };
-            assert!(all.learn(cut_off(node, 7, knows)));
+            assert!(all.learn(fenced(node, 7, state)));
         }
-        assert!(!all.learn(cut_off(98, 7, Knows::Told)));
+        assert!(!all.learn(fenced(98, 7, FenceState::Notified)));
         let has = |all: &FencedNodes, node| all.iter().any(|known| known.node == NodeId(node));
-        assert!(all.learn(cut_off(99, 7, Knows::Nothing)) && !has(&all, 5));
-        assert!(all.learn(cut_off(100, 7, Knows::Nothing)) && !has(&all, 3));
-        assert!(!all.learn(cut_off(101, 7, Knows::Nothing)));
+        assert!(all.learn(fenced(99, 7, FenceState::Pending)) && !has(&all, 5));
+        assert!(all.learn(fenced(100, 7, FenceState::Pending)) && !has(&all, 3));
+        assert!(!all.learn(fenced(101, 7, FenceState::Pending)));
     }
 }

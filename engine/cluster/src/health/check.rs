@@ -38,9 +38,9 @@ pub struct Sample {
     pub clock_is_wrong: bool,
     pub lacks_cluster_time: bool,
     /// This node has not yet met all voters.
-    pub is_new: bool,
+    pub is_bootstrapping: bool,
     /// It does not have the whole log yet.
-    pub is_being_filled: bool,
+    pub is_catching_up: bool,
     /// It leads. A leader is judged more mildly than a follower: its disk may hang for a third longer, and is trusted again in
     /// half the time. So when the disks of all nodes hang and recover together, no follower ever looks better, and the leader
     /// stays.
@@ -134,8 +134,8 @@ impl HealthCheck {
             disk_fails: sample.disk_is_full || self.stalled_ns.is_some(),
             clock_is_wrong: sample.clock_is_wrong,
             lacks_cluster_time: sample.lacks_cluster_time,
-            is_being_filled: sample.is_being_filled,
-            is_new: sample.is_new,
+            is_catching_up: sample.is_catching_up,
+            is_bootstrapping: sample.is_bootstrapping,
         }
     }
 }

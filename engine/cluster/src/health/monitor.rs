@@ -5,7 +5,7 @@
 use super::check::{HealthCheck, Sample};
 use super::cluster_time::ClusterTime;
 use super::peer_reports::{PeerReports, Verdict};
-use crate::protocol::control::{ControlMessage, Place};
+use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
 use jiff::Timestamp;
@@ -40,7 +40,7 @@ const WARNING_PERIOD_NS: u64 = 30_000 * MS;
 #[derive(Debug)]
 pub struct HealthMonitor {
     node: NodeId,
-    pub others: PeerReports,
+    pub peer_reports: PeerReports,
     pub time: ClusterTime,
     health_check: HealthCheck,
     trail: Arc<DigestTrail>,
@@ -67,7 +67,7 @@ pub struct HealthMonitor {
     /// As they were at the last look.
     voters: Vec<NodeId>,
     /// What a promotion of this node would lose depends on it.
-    pub furthest: Option<Place>,
+    pub furthest: Option<LogReport>,
     /// When another voter has last told where its log ends.
     pub voter_report_ns: Option<u64>,
 }
@@ -76,7 +76,7 @@ pub struct HealthMonitor {
 #[derive(Debug)]
 pub struct MonitorParts {
     pub node: NodeId,
-    pub others: Vec<NodeId>,
+    pub peer_reports: Vec<NodeId>,
     /// The random number of this start.
     pub start: u64,
     pub election_timeout_ns: u64,
@@ -90,7 +90,7 @@ impl HealthMonitor {
     pub fn new(parts: MonitorParts, now: Now) -> Self {
         Self {
             node: parts.node,
-            others: PeerReports::new(parts.others.into_iter()),
+            peer_reports: PeerReports::new(parts.peer_reports.into_iter()),
             time: parts.time,
             health_check: HealthCheck::new(parts.election_timeout_ns, now.monotonic_ns),
             trail: parts.trail,
@@ -119,20 +119,20 @@ impl HealthMonitor {
     pub fn handle(&mut self, reported: &PeerEvent) {
         match *reported {
             PeerEvent::Connection(node) => {
-                self.others.forget(node);
+                self.peer_reports.forget(node);
                 self.time.forget(node);
                 // It hears at once where this node is.
                 (self.digest_sent_index, self.position_sent_ns) = (0, 0);
             }
-            PeerEvent::Control(from, ControlMessage::Place(place)) => {
-                self.check_held(from, &place);
+            PeerEvent::Control(from, ControlMessage::LogReport(position)) => {
+                self.check_held(from, &position);
                 if self.voters.contains(&from) {
                     self.voter_report_ns = Some(self.platform.monotonic_ns());
                 }
-                self.others.handle_position(from, place);
+                self.peer_reports.handle_position(from, position);
                 let known = self.furthest.map(|furthest| furthest.order());
-                if known.is_none_or(|known| place.order() >= known) {
-                    self.furthest = Some(place);
+                if known.is_none_or(|known| position.order() >= known) {
+                    self.furthest = Some(position);
                 }
             }
             PeerEvent::Control(from, ControlMessage::Clock(report)) => {
@@ -140,15 +140,15 @@ impl HealthMonitor {
                 self.time.handle_report(from, report, sequences);
             }
             PeerEvent::Control(from, ControlMessage::State(state)) => {
-                self.others.handle_state(from, state);
+                self.peer_reports.handle_state(from, state);
                 // A new leader waits for it.
                 self.checked_ns = 0;
             }
             PeerEvent::Control(from, ControlMessage::Unreached(nodes)) => {
-                self.others.handle_unreached(from, nodes)
+                self.peer_reports.handle_unreached(from, nodes)
             }
             PeerEvent::Control(from, ControlMessage::Copied(copied)) => {
-                self.others.handle_copied(from, copied)
+                self.peer_reports.handle_copied(from, copied)
             }
             PeerEvent::Control(..) | PeerEvent::FenceAcknowledged(_) => {}
         }
@@ -156,13 +156,13 @@ impl HealthMonitor {
 
     /// The others may have left the record out before which this node waits, at an operator's word. That word is in a later batch, which each of
     /// them had before it applied anything. So this node first gets all that one of them has now.
-    fn check_held(&mut self, from: NodeId, place: &Place) {
+    fn check_held(&mut self, from: NodeId, position: &LogReport) {
         if self.held_end.is_none()
             && let Some(held) = self.status.held_index()
-            && self.others.have_applied(&self.voters, held.0)
-            && self.others.has_applied(from, held.0)
+            && self.peer_reports.have_applied(&self.voters, held.0)
+            && self.peer_reports.has_applied(from, held.0)
         {
-            self.held_end = Some(place.last);
+            self.held_end = Some(position.last);
         }
     }
 
@@ -176,9 +176,9 @@ impl HealthMonitor {
             // Nobody else votes, but a standby knows how far this node was. If all of them are away, it goes on without them.
             true => {
                 let waited_ns = now.monotonic_ns.saturating_sub(self.begun_ns);
-                self.others.any_knows_start(self.start) || waited_ns > STANDBYS_NS_MAX
+                self.peer_reports.any_knows_start(self.start) || waited_ns > STANDBYS_NS_MAX
             }
-            false => self.others.know_start(voters, self.start),
+            false => self.peer_reports.know_start(voters, self.start),
         };
         self.is_start_known
     }
@@ -193,13 +193,13 @@ impl HealthMonitor {
         now.monotonic_ns.saturating_sub(self.checked_ns) >= CHECK_NS
     }
 
-    /// Judges state and health. `is_new`: this node has not met all voters. `is_joining`: because it has no place in the group
+    /// Judges state and health. `is_bootstrapping`: this node has not met all voters. `is_joining`: because it has no place in the group
     /// yet. `is_refused`: other nodes do not talk to it.
     pub fn check(
         &mut self,
         now: Now,
         log: &mut ReplicatedLog,
-        is_new: bool,
+        is_bootstrapping: bool,
         is_joining: bool,
         is_refused: bool,
     ) -> Result<(), Fatal> {
@@ -210,9 +210,9 @@ impl HealthMonitor {
         if self.voters != voters {
             self.voters = voters.to_vec();
         }
-        self.warn_if_leaderless(now, log, is_new, is_refused);
-        self.others.compare(&self.trail, applied);
-        let confirmed = self.others.confirmed_index(voters, applied);
+        self.warn_if_leaderless(now, log, is_bootstrapping, is_refused);
+        self.peer_reports.compare(&self.trail, applied);
+        let confirmed = self.peer_reports.confirmed_index(voters, applied);
         self.status.set_confirmed_index(confirmed);
         if self
             .held_end
@@ -239,7 +239,7 @@ impl HealthMonitor {
             now_ns: now.monotonic_ns,
             committed: self.status.commit_index().0,
             applied,
-            applied_by_peer: self.others.applied_max(),
+            applied_by_peer: self.peer_reports.applied_max(),
             engine_progress: self.status.engine_progress(),
             published,
             durable,
@@ -249,8 +249,8 @@ impl HealthMonitor {
             // A restricted node can win a unanimous election although no peer has stored its start.
             lacks_cluster_time: (is_start_known || log.raft.is_recovering())
                 && !self.time.is_known(),
-            is_new: !is_joining && (is_new || !is_start_known),
-            is_being_filled: is_joining,
+            is_bootstrapping: !is_joining && (is_bootstrapping || !is_start_known),
+            is_catching_up: is_joining,
             leads: log.raft.is_leader(),
         });
         let before = log.raft.health();
@@ -262,7 +262,7 @@ impl HealthMonitor {
     }
 
     fn check_divergence(&mut self, voters: &[NodeId]) -> Result<(), Fatal> {
-        let verdict = self.others.verdict(voters);
+        let verdict = self.peer_reports.verdict(voters);
         if verdict != self.verdict {
             self.verdict = verdict;
             let must_be_silent = matches!(verdict, Verdict::Undecided | Verdict::InMinority);
@@ -271,10 +271,10 @@ impl HealthMonitor {
             self.log_verdict();
         }
         // The report names the batch, so it waits for the search.
-        if verdict != Verdict::InMinority || self.others.is_searching() {
+        if verdict != Verdict::InMinority || self.peer_reports.is_searching() {
             return Ok(());
         }
-        let (same, other) = self.others.diverged().unwrap_or_default();
+        let (same, other) = self.peer_reports.diverged().unwrap_or_default();
         let what = format!(
             "the state of node {} differs from that of a majority of the group: it was the same after batch {same}, and \
              another one after batch {other}. This node has stopped before it could answer anybody. Keep its journal, and \
@@ -286,7 +286,7 @@ impl HealthMonitor {
 
     #[cold]
     fn log_verdict(&self) {
-        let (same, other) = self.others.diverged().unwrap_or_default();
+        let (same, other) = self.peer_reports.diverged().unwrap_or_default();
         match self.verdict {
             Verdict::Same => tracing::info!("cluster: all states are the same again"),
             Verdict::InMajority => tracing::error!(
@@ -340,12 +340,12 @@ impl HealthMonitor {
             // Before the place, which may make the receiver's start known.
             let clock = ControlMessage::Clock(self.time.report(log.raft.is_leader()));
             peers.send_control(to, |_| Some(clock));
-            let place = self.place(log);
+            let position = self.position(log);
             peers.send_control(to, |node| {
                 let known_start = journals.start(node.0).id;
-                Some(ControlMessage::Place(Place {
+                Some(ControlMessage::LogReport(LogReport {
                     known_start,
-                    ..place
+                    ..position
                 }))
             });
         }
@@ -354,7 +354,7 @@ impl HealthMonitor {
             (self.term, self.term_ns) = (term, now_ns);
         }
         let applied = self.status.applied_index().0;
-        let period_ns = match self.others.is_searching() {
+        let period_ns = match self.peer_reports.is_searching() {
             true => CHECK_NS,
             false if applied == self.digest_sent_index => return,
             false if now_ns.saturating_sub(self.term_ns) < NEW_TERM_NS => CHECK_NS,
@@ -365,8 +365,8 @@ impl HealthMonitor {
             return;
         }
         (self.digest_sent_ns, self.digest_sent_index) = (now_ns, applied);
-        let (others, trail) = (&mut self.others, &self.trail);
-        peers.send_control(to, |node| others.state_for(node, trail, applied));
+        let (peer_reports, trail) = (&mut self.peer_reports, &self.trail);
+        peers.send_control(to, |node| peer_reports.state_for(node, trail, applied));
     }
 
     /// Says why no node leads, and what to do about it.
@@ -374,7 +374,7 @@ impl HealthMonitor {
         &mut self,
         now: Now,
         log: &ReplicatedLog,
-        is_new: bool,
+        is_bootstrapping: bool,
         is_refused: bool,
     ) {
         let now_ns = now.monotonic_ns;
@@ -388,20 +388,23 @@ impl HealthMonitor {
         self.warn_ns = now_ns + WARNING_PERIOD_NS;
         let voters = log.raft.membership().voters;
         let reported = |node: NodeId| {
-            self.others
+            self.peer_reports
                 .iter()
-                .any(|o| o.node == node && o.place.is_some())
+                .any(|o| o.node == node && o.position.is_some())
         };
         let away = voters
             .iter()
             .filter(|node| *node != self.node && !reported(*node));
         let away: Vec<_> = away.map(|node| node.to_string()).collect();
         let (away, reached) = (away.join(", "), voters.len() - away.len());
-        let own = self.place(log);
-        let places = self.others.iter().filter_map(|o| Some((o.node, o.place?)));
-        let places: Vec<_> = [(self.node, own)].into_iter().chain(places).collect();
-        let any_is = |kind| places.iter().any(|(_, p)| p.restriction == Some(kind));
-        let leader = self.others.leader(log.raft.term().0);
+        let own = self.position(log);
+        let positions = self
+            .peer_reports
+            .iter()
+            .filter_map(|o| Some((o.node, o.position?)));
+        let positions: Vec<_> = [(self.node, own)].into_iter().chain(positions).collect();
+        let any_is = |kind| positions.iter().any(|(_, p)| p.restriction == Some(kind));
+        let leader = self.peer_reports.leader(log.raft.term().0);
         if is_refused {
             tracing::warn!(
                 "cluster: this node has no part in its group, because other nodes refuse it; the lines before say why. The group \
@@ -424,16 +427,19 @@ impl HealthMonitor {
                 "cluster: no leader: a node truncated its log tail at its start, and votes only when all voters are present. Start \
                  the missing voters. If one never returns, see `lockstep cluster status`"
             );
-        } else if is_new && !away.is_empty() {
+        } else if is_bootstrapping && !away.is_empty() {
             tracing::warn!(
                 away,
                 "cluster: no node leads yet: at a group's first start each node must meet each other one once; start those that \
                  are away"
             );
-        } else if places.iter().any(|(_, place)| place.restriction.is_some()) {
-            let ends: Vec<_> = places
+        } else if positions
+            .iter()
+            .any(|(_, position)| position.restriction.is_some())
+        {
+            let ends: Vec<_> = positions
                 .iter()
-                .map(|(node, place)| end_text(*node, place))
+                .map(|(node, position)| end_text(*node, position))
                 .collect();
             tracing::error!(
                 "cluster: too many nodes may have forgotten what they confirmed, so the group stands still. {}. If a node that has \
@@ -452,9 +458,9 @@ impl HealthMonitor {
     }
 
     /// Where this node's log ends.
-    pub fn place(&self, log: &ReplicatedLog) -> Place {
+    pub fn position(&self, log: &ReplicatedLog) -> LogReport {
         let tail = log.last_tail();
-        Place {
+        LogReport {
             term: log.raft.term().0,
             last: tail.index,
             last_term: tail.term,
@@ -489,14 +495,14 @@ fn log_health(before: Health, now: Health) {
     }
 }
 
-fn end_text(node: NodeId, place: &Place) -> String {
-    let time = Timestamp::from_nanosecond(i128::from(place.timestamp)).unwrap_or_default();
-    let forgot = match place.restriction.is_some() {
+fn end_text(node: NodeId, position: &LogReport) -> String {
+    let time = Timestamp::from_nanosecond(i128::from(position.timestamp)).unwrap_or_default();
+    let forgot = match position.restriction.is_some() {
         true => " (may have forgotten more)",
         false => "",
     };
     format!(
         "node {node} ends with record {} of {time:.3}{forgot}",
-        place.sequence
+        position.sequence
     )
 }

@@ -3,7 +3,7 @@
 //! Every node sends its digests to every other one. A digest covers all events since the beginning of the log, so two
 //! states that differ once stay different. A node that differs from a majority halts.
 
-use crate::protocol::control::{ControlMessage, Place, StateDigest};
+use crate::protocol::control::{ControlMessage, LogReport, StateDigest};
 use lockstep_journal::filling::Copied;
 use lockstep_journal::folder::NodeNumbers;
 use lockstep_pipeline::digests::DigestTrail;
@@ -14,9 +14,9 @@ const SEARCH_STEPS_MAX: u32 = 32;
 
 /// What one other member has said since its connection was made.
 #[derive(Clone, Copy, Debug)]
-pub struct Other {
+pub struct PeerReport {
     pub node: NodeId,
-    pub place: Option<Place>,
+    pub position: Option<LogReport>,
     /// The voters that it has never reached, if it has no vote; `None`: it has not said so yet.
     unreached: Option<NodeNumbers>,
     /// How far it has copied the files of another node, before it starts; `None`: it copies nothing.
@@ -47,14 +47,14 @@ pub enum Verdict {
 /// See the module.
 #[derive(Debug)]
 pub struct PeerReports {
-    others: Vec<Other>,
+    others: Vec<PeerReport>,
 }
 
-impl Other {
+impl PeerReport {
     fn new(node: NodeId) -> Self {
         Self {
             node,
-            place: None,
+            position: None,
             unreached: None,
             copied: None,
             pending: None,
@@ -96,41 +96,42 @@ impl Other {
 impl PeerReports {
     pub fn new(nodes: impl Iterator<Item = NodeId>) -> Self {
         Self {
-            others: nodes.map(Other::new).collect(),
+            others: nodes.map(PeerReport::new).collect(),
         }
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = &Other> {
+    pub fn iter(&self) -> impl Iterator<Item = &PeerReport> {
         self.others.iter()
     }
 
     /// The node that leads in `term` or later, if another one says so, and who says it.
     pub fn leader(&self, term: u64) -> Option<(NodeId, u64)> {
-        let places = self
+        let positions = self
             .others
             .iter()
-            .filter_map(|other| Some((other.node, other.place?)));
-        let leading = places.filter(|(_, place)| place.leader != 0 && place.term >= term);
-        let newest = leading.max_by_key(|(_, place)| place.term);
-        newest.map(|(node, place)| (node, place.leader))
+            .filter_map(|other| Some((other.node, other.position?)));
+        let leading =
+            positions.filter(|(_, position)| position.leader != 0 && position.term >= term);
+        let newest = leading.max_by_key(|(_, position)| position.term);
+        newest.map(|(node, position)| (node, position.leader))
     }
 
-    fn find(&mut self, node: NodeId) -> Option<&mut Other> {
+    fn find(&mut self, node: NodeId) -> Option<&mut PeerReport> {
         self.others.iter_mut().find(|other| other.node == node)
     }
 
     /// There is a new connection, or none: its process may be another one, with another state.
     pub fn forget(&mut self, node: NodeId) {
         match self.find(node) {
-            Some(other) => *other = Other::new(node),
+            Some(other) => *other = PeerReport::new(node),
             // It has joined the group.
-            None => self.others.push(Other::new(node)),
+            None => self.others.push(PeerReport::new(node)),
         }
     }
 
-    pub fn handle_position(&mut self, from: NodeId, place: Place) {
+    pub fn handle_position(&mut self, from: NodeId, position: LogReport) {
         if let Some(other) = self.find(from) {
-            other.place = Some(place);
+            other.position = Some(position);
         }
     }
 
@@ -203,7 +204,7 @@ impl PeerReports {
 
     /// Whether it is not yet known after which batch the states parted, and may still be found out.
     pub fn is_searching(&self) -> bool {
-        self.others.iter().any(Other::is_searching)
+        self.others.iter().any(PeerReport::is_searching)
     }
 
     /// Counts this node and the others; `voters`: of the group.
@@ -217,7 +218,7 @@ impl PeerReports {
             return Verdict::Same;
         };
         let majority = voters.len() / 2 + 1;
-        let is_same = |other: &&Other| other.other_index == 0 && other.same_index >= first;
+        let is_same = |other: &&PeerReport| other.other_index == 0 && other.same_index >= first;
         if differing.count() >= majority {
             Verdict::InMinority
         } else if 1 + voting().filter(is_same).count() >= majority {
@@ -256,7 +257,7 @@ impl PeerReports {
 
     /// Whether a majority of the voters, without this node, has applied a batch.
     pub fn have_applied(&self, voters: &[NodeId], index: u64) -> bool {
-        let has = |other: &&Other| {
+        let has = |other: &&PeerReport| {
             let state = other.state.filter(|state| state.index >= index);
             voters.contains(&other.node) && state.is_some()
         };
@@ -274,17 +275,19 @@ impl PeerReports {
     /// Whether a majority, with this node, has stored that it started, and so would notice an older state of its disk.
     /// `start`: the random number of this start.
     pub fn know_start(&self, voters: &[NodeId], start: u64) -> bool {
-        let knows = |other: &&Other| {
-            let place = other.place.filter(|place| place.known_start == start);
-            voters.contains(&other.node) && place.is_some()
+        let has_stored = |other: &&PeerReport| {
+            let position = other
+                .position
+                .filter(|position| position.known_start == start);
+            voters.contains(&other.node) && position.is_some()
         };
-        self.others.iter().filter(knows).count() + 1 > voters.len() / 2
+        self.others.iter().filter(has_stored).count() + 1 > voters.len() / 2
     }
 
     /// Whether any other member has stored that this node started.
     pub fn any_knows_start(&self, start: u64) -> bool {
-        let mut places = self.others.iter().filter_map(|other| other.place);
-        places.any(|place| place.known_start == start)
+        let mut positions = self.others.iter().filter_map(|other| other.position);
+        positions.any(|position| position.known_start == start)
     }
 }
 

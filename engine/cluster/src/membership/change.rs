@@ -14,7 +14,7 @@ use lockstep_raft::{
 
 /// Which node joins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Joining {
+pub struct JoinRequest {
     /// The node whose place it takes; `None`: the group grows.
     pub old: Option<NodeId>,
     /// `None`: only propose an id, and change nothing.
@@ -25,19 +25,19 @@ pub struct Joining {
 
 /// How far the new node is.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Progress {
+pub enum ChangeProgress {
     /// Nothing was changed. The id is that of a node which is joining, or else the next free one.
     Proposed,
     /// The new node is not connected. It must be started now.
-    Awaited,
+    AwaitingNode,
     /// It copies the files of another node, before it starts.
     Copying(Copied),
     /// It lacks so many batches.
-    Filling {
-        lacks: u64,
+    CatchingUp {
+        lag_batches: u64,
     },
     /// It has the log, and has not reached all voters yet.
-    Apart,
+    Connecting,
     /// It needs batches that the leader's journal does not have any more.
     Stuck,
     /// The group writes a change of its members.
@@ -80,10 +80,10 @@ pub fn remove(
     this: NodeId,
     node: NodeId,
     highest_known: NodeId,
-) -> Result<Progress, ChangeRefused> {
+) -> Result<ChangeProgress, ChangeRefused> {
     let members = *log.raft.membership();
     if log.is_changing() || members.is_joint() {
-        return Ok(Progress::Changing);
+        return Ok(ChangeProgress::Changing);
     }
     if node == this && log.raft.is_leader() {
         return Err(ChangeRefused::Leads(node));
@@ -93,13 +93,13 @@ pub fn remove(
         false => MembershipChange::RemoveVoter(node),
     };
     match log.change_members(change) {
-        Err(ChangeRefused::UnderWay) => Ok(Progress::Changing),
+        Err(ChangeRefused::UnderWay) => Ok(ChangeProgress::Changing),
         Err(ChangeRefused::NotVoter(_)) if node > highest_known => {
             Err(ChangeRefused::Unknown(node))
         }
         // The command is repeated until this is so.
-        Err(ChangeRefused::NotVoter(_)) => Ok(Progress::Done),
-        changed => changed.map(|()| Progress::Changing),
+        Err(ChangeRefused::NotVoter(_)) => Ok(ChangeProgress::Done),
+        changed => changed.map(|()| ChangeProgress::Changing),
     }
 }
 
@@ -121,7 +121,9 @@ pub fn check_lost(
     }
     let is_healthy = |peer: &PeerStatus| {
         let is_recent = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
-        peer.health.is_healthy() && !peer.is_recovering && peer.heard_ns.is_some_and(is_recent)
+        peer.health.is_healthy()
+            && !peer.is_recovering
+            && peer.last_contact_ns.is_some_and(is_recent)
     };
     let peer = status.peers.iter().find(|peer| peer.node == old);
     match is_connected && peer.is_some_and(is_healthy) {
@@ -131,42 +133,42 @@ pub fn check_lost(
 }
 
 /// Takes the next step, if it is due. Returns the new node, and how far it is. `highest`: of all nodes that were ever members.
-/// If the old node left earlier, and nobody is joining, there is nothing to do: the old one is returned as [`Progress::Done`].
-/// `others`: what the nodes say of themselves. `since`: the present time, and the longest silence of a node
+/// If the old node left earlier, and nobody is joining, there is nothing to do: the old one is returned as [`ChangeProgress::Done`].
+/// `peer_reports`: what the nodes say of themselves. `since`: the present time, and the longest silence of a node
 /// that is alive.
 pub fn advance(
     log: &mut ReplicatedLog,
-    asked: Joining,
+    request: JoinRequest,
     highest: NodeId,
-    others: &PeerReports,
+    peer_reports: &PeerReports,
     (now_ns, silence_ns): (u64, u64),
-) -> Result<(NodeId, Progress), ChangeRefused> {
+) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     // One that is to stay without a vote gets none by mistake, but an operator may name it.
-    let is_expected = |node: &NodeId| members.standbys.contains(*node) == asked.is_standby;
+    let is_expected = |node: &NodeId| members.standbys.contains(*node) == request.is_standby;
     let learner = members.learners.iter().filter(is_expected);
     let learner = learner
-        .filter(|node| !asked.is_standby || !log.raft.is_caught_up(*node))
+        .filter(|node| !request.is_standby || !log.raft.is_caught_up(*node))
         .max();
     let next_free = NodeId(highest.0.saturating_add(1));
-    let new = asked.new.or(learner).unwrap_or(next_free);
-    let left = asked.old.filter(|old| !members.voters.contains(*old));
+    let new = request.new.or(learner).unwrap_or(next_free);
+    let left = request.old.filter(|old| !members.voters.contains(*old));
     if log.is_changing() || members.is_joint() {
-        return Ok((new, Progress::Changing));
+        return Ok((new, ChangeProgress::Changing));
     }
-    if asked.new.is_none() && left.is_none() {
-        return Ok((new, Progress::Proposed));
+    if request.new.is_none() && left.is_none() {
+        return Ok((new, ChangeProgress::Proposed));
     }
-    if asked.is_standby {
-        return add_standby(log, new, highest, others, (now_ns, silence_ns));
+    if request.is_standby {
+        return add_standby(log, new, highest, peer_reports, (now_ns, silence_ns));
     }
-    if members.voters.contains(new) && left == asked.old {
-        return Ok((new, Progress::Done));
+    if members.voters.contains(new) && left == request.old {
+        return Ok((new, ChangeProgress::Done));
     }
     if let Some(old) = left {
-        return match asked.new.is_none() && learner.is_none() {
+        return match request.new.is_none() && learner.is_none() {
             _ if old > highest => Err(ChangeRefused::Unknown(old)),
-            true => Ok((old, Progress::Done)),
+            true => Ok((old, ChangeProgress::Done)),
             false => Err(ChangeRefused::NotVoter(old)),
         };
     }
@@ -176,15 +178,18 @@ pub fn advance(
         }
         return begin(log, new, MembershipChange::AddLearner(new));
     }
-    let change = match asked.old {
+    let change = match request.old {
         Some(old) => MembershipChange::Replace { old, new },
         None => MembershipChange::Promote(new),
     };
     // With a vote, a node counts only when it has reached each other voter once. Until then the group would have one voter more to
     // outvote, and none more to count on.
     if let Ok(next) = log.raft.propose_change(change) {
-        let Some(unreached) = others.unreached(new) else {
-            return Ok((new, sync_progress(log, new, others, (now_ns, silence_ns))));
+        let Some(unreached) = peer_reports.unreached(new) else {
+            return Ok((
+                new,
+                sync_progress(log, new, peer_reports, (now_ns, silence_ns)),
+            ));
         };
         if let Some(missing) = next
             .voters
@@ -193,19 +198,20 @@ pub fn advance(
         {
             let status = log.raft.status();
             let peer = status.peers.iter().find(|peer| peer.node == missing);
-            let heard_ns = peer.and_then(|peer| peer.heard_ns);
-            let is_up = heard_ns.is_some_and(|at| now_ns.saturating_sub(at) <= silence_ns);
+            let last_contact_ns = peer.and_then(|peer| peer.last_contact_ns);
+            let is_up = last_contact_ns.is_some_and(|at| now_ns.saturating_sub(at) <= silence_ns);
             return match is_up || missing == status.node {
-                true => Ok((new, Progress::Apart)),
+                true => Ok((new, ChangeProgress::Connecting)),
                 false => Err(ChangeRefused::NotReached { new, missing }),
             };
         }
     }
     match log.change_members(change) {
-        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
-        Err(ChangeRefused::NotCaughtUp(_)) => {
-            Ok((new, sync_progress(log, new, others, (now_ns, silence_ns))))
-        }
+        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, ChangeProgress::Changing)),
+        Err(ChangeRefused::NotCaughtUp(_)) => Ok((
+            new,
+            sync_progress(log, new, peer_reports, (now_ns, silence_ns)),
+        )),
         Err(refused) => Err(refused),
     }
 }
@@ -215,14 +221,14 @@ fn add_standby(
     log: &mut ReplicatedLog,
     new: NodeId,
     highest: NodeId,
-    others: &PeerReports,
+    peer_reports: &PeerReports,
     since: (u64, u64),
-) -> Result<(NodeId, Progress), ChangeRefused> {
+) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     let members = *log.raft.membership();
     if members.standbys.contains(new) {
         let progress = match log.raft.is_caught_up(new) {
-            true => Progress::Done,
-            false => sync_progress(log, new, others, since),
+            true => ChangeProgress::Done,
+            false => sync_progress(log, new, peer_reports, since),
         };
         return Ok((new, progress));
     }
@@ -240,9 +246,9 @@ fn begin(
     log: &mut ReplicatedLog,
     new: NodeId,
     change: MembershipChange,
-) -> Result<(NodeId, Progress), ChangeRefused> {
+) -> Result<(NodeId, ChangeProgress), ChangeRefused> {
     match log.change_members(change) {
-        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, Progress::Changing)),
+        Ok(()) | Err(ChangeRefused::UnderWay) => Ok((new, ChangeProgress::Changing)),
         Err(refused) => Err(refused),
     }
 }
@@ -250,21 +256,21 @@ fn begin(
 fn sync_progress(
     log: &ReplicatedLog,
     new: NodeId,
-    others: &PeerReports,
+    peer_reports: &PeerReports,
     (now_ns, silence_ns): (u64, u64),
-) -> Progress {
-    if let Some(copied) = others.copied(new) {
-        return Progress::Copying(copied);
+) -> ChangeProgress {
+    if let Some(copied) = peer_reports.copied(new) {
+        return ChangeProgress::Copying(copied);
     }
     let status = log.raft.status();
     let peer = status.peers.iter().find(|peer| peer.node == new);
     let is_up = |at: u64| now_ns.saturating_sub(at) <= silence_ns;
     match peer {
-        Some(peer) if peer.must_be_filled && log.knows_archived_terms() => Progress::Stuck,
-        Some(peer) if peer.heard_ns.is_some_and(is_up) => Progress::Filling {
-            lacks: status.last.0.saturating_sub(peer.buffered.0),
+        Some(peer) if peer.needs_state_sync && log.knows_archived_terms() => ChangeProgress::Stuck,
+        Some(peer) if peer.last_contact_ns.is_some_and(is_up) => ChangeProgress::CatchingUp {
+            lag_batches: status.last.0.saturating_sub(peer.buffered.0),
         },
-        _ => Progress::Awaited,
+        _ => ChangeProgress::AwaitingNode,
     }
 }
 

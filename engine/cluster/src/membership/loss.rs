@@ -2,7 +2,7 @@
 
 use crate::health::cluster_time::TimeStep;
 use crate::health::monitor::HealthMonitor;
-use crate::protocol::control::Place;
+use crate::protocol::control::LogReport;
 use crate::replication::log::ReplicatedLog;
 use lockstep_api::admin::protocol::AcceptedLoss;
 use lockstep_raft::{NodeId, NodeSet, RaftNode};
@@ -10,25 +10,25 @@ use thiserror::Error;
 
 /// What a promotion of this node would mean now.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Outlook {
+pub struct PromotionPreview {
     /// The last record of this node, and its time.
     pub sequence: u64,
     pub timestamp: u64,
     pub time_step: TimeStep,
     /// How many records other nodes have told of that this one lacks, and how much later their last one is.
-    pub lacks: u64,
-    pub lacks_ns: u64,
+    pub lag_records: u64,
+    pub lag_ns: u64,
     /// False: any number of further records may be lost.
     pub is_loss_known: bool,
     /// Since another voter has told where its log ends. In this time it may have acknowledged more. `None`: none has since this
     /// node's start.
     pub silent_ns: Option<u64>,
     /// The other voters that are not connected. They may be trading without this node.
-    pub away: NodeSet,
+    pub absent: NodeSet,
     /// Batches that this node's engine must apply before it serves clients.
     pub unapplied: u64,
     /// Whether the node belongs to a group and has its log. Otherwise it cannot go on alone.
-    pub is_filled: bool,
+    pub is_synced: bool,
     /// The policy would change from `replicated` to `durable`.
     pub becomes_durable: bool,
 }
@@ -61,27 +61,31 @@ pub enum LossRefused {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 pub enum LossExceeded {
     #[error(
-        "The loss is unknown: this node lacks {lacks} records ({lacks_ms} ms) that other nodes have reported, and voters that are \
+        "The loss is unknown: this node lacks {lag_records} records ({lag_ms} ms) that other nodes have reported, and voters that are \
          unreachable or have lost data may have acknowledged any number more. If no node that has them can be started, accept it with \
          `--accept-loss unknown`"
     )]
-    Unknown { lacks: u64, lacks_ms: u64 },
+    Unknown { lag_records: u64, lag_ms: u64 },
     #[error(
-        "This node lacks {lacks} records that other nodes have reported, and `--accept-loss` permits {accepted}. If no node that has \
-         them can be started, accept it with `--accept-loss {lacks}`"
+        "This node lacks {lag_records} records that other nodes have reported, and `--accept-loss` permits {accepted}. If no node that has \
+         them can be started, accept it with `--accept-loss {lag_records}`"
     )]
-    Records { lacks: u64, accepted: u64 },
+    Records { lag_records: u64, accepted: u64 },
 }
 
 impl LossExceeded {
-    pub fn check(accepted: AcceptedLoss, outlook: &Outlook) -> Result<(), LossExceeded> {
-        let (lacks, lacks_ms) = (outlook.lacks, outlook.lacks_ns / 1_000_000);
+    pub fn check(accepted: AcceptedLoss, preview: &PromotionPreview) -> Result<(), LossExceeded> {
+        let (lag_records, lag_ms) = (preview.lag_records, preview.lag_ns / 1_000_000);
         match accepted {
-            AcceptedLoss::Records(_) if !outlook.is_loss_known => {
-                Err(LossExceeded::Unknown { lacks, lacks_ms })
-            }
-            AcceptedLoss::Records(accepted) if lacks > accepted => {
-                Err(LossExceeded::Records { lacks, accepted })
+            AcceptedLoss::Records(_) if !preview.is_loss_known => Err(LossExceeded::Unknown {
+                lag_records,
+                lag_ms,
+            }),
+            AcceptedLoss::Records(accepted) if lag_records > accepted => {
+                Err(LossExceeded::Records {
+                    lag_records,
+                    accepted,
+                })
             }
             AcceptedLoss::Records(_) | AcceptedLoss::Unknown => Ok(()),
         }
@@ -90,13 +94,13 @@ impl LossExceeded {
 
 /// Whether every acknowledged record is on this node or a connected one. That is so only if each quorum contains one of them with an
 /// intact log. What a lost voter has last reported is no limit: it may have served clients for any time after that.
-pub fn is_known(raft: &RaftNode, connected: &[(NodeId, Place)]) -> bool {
+pub fn is_known(raft: &RaftNode, connected: &[(NodeId, LogReport)]) -> bool {
     let is_intact = |node: NodeId| {
         if node == raft.node() {
             return !raft.is_recovering() && raft.health().counts();
         }
         let mut others = connected.iter();
-        others.any(|(other, place)| *other == node && place.restriction.is_none())
+        others.any(|(other, position)| *other == node && position.restriction.is_none())
     };
     let meets_every_quorum = |voters: NodeSet| {
         voters.iter().filter(|node| !is_intact(*node)).count() <= voters.len() / 2
@@ -118,9 +122,9 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
     if !voters.contains(log.raft.node()) {
         return Err(LossRefused::NoVote);
     }
-    let heard = health.others.iter();
+    let heard = health.peer_reports.iter();
     let heard: Vec<_> = heard
-        .filter_map(|other| Some((other.node, other.place?)))
+        .filter_map(|other| Some((other.node, other.position?)))
         .collect();
     let voting = heard.iter().filter(|(node, _)| voters.contains(*node));
     let (reached, count) = (1 + voting.clone().count(), voters.len());
@@ -128,17 +132,19 @@ pub fn check_recovery(health: &HealthMonitor, log: &ReplicatedLog) -> Result<(),
         let voters = count;
         return Err(LossRefused::NoMajority { reached, voters });
     }
-    let own = health.place(log);
-    let mut places = voting.map(|(_, place)| place).chain([&own]);
-    if places.all(|place| place.restriction.is_none()) {
+    let own = health.position(log);
+    let mut positions = voting.map(|(_, position)| position).chain([&own]);
+    if positions.all(|position| position.restriction.is_none()) {
         return Err(LossRefused::NothingForgotten);
     }
-    let longest = heard.iter().max_by_key(|(_, place)| place.order());
+    let longest = heard.iter().max_by_key(|(_, position)| position.order());
     match longest {
-        Some((node, place)) if place.order() > own.order() => Err(match voters.contains(*node) {
-            true => LossRefused::OtherHasMore(*node),
-            false => LossRefused::StandbyHasMore(*node),
-        }),
+        Some((node, position)) if position.order() > own.order() => {
+            Err(match voters.contains(*node) {
+                true => LossRefused::OtherHasMore(*node),
+                false => LossRefused::StandbyHasMore(*node),
+            })
+        }
         _ => Ok(()),
     }
 }
@@ -150,7 +156,7 @@ mod tests {
     /// Story: `--accept-loss 1` meant "any number" on a restarted standby, and 70 records were lost.
     #[test]
     fn a_number_is_a_limit_and_never_covers_an_unknown_loss() {
-        for (accepted, lacks, is_loss_known, is_accepted) in [
+        for (accepted, lag_records, is_loss_known, is_accepted) in [
             ("0", 0, true, true),
             ("70", 70, true, true),
             ("69", 70, true, false),
@@ -158,14 +164,14 @@ mod tests {
             ("18446744073709551615", 0, false, false),
             ("unknown", 70, false, true),
         ] {
-            let outlook = Outlook {
-                lacks,
+            let preview = PromotionPreview {
+                lag_records,
                 is_loss_known,
-                ..Outlook::default()
+                ..PromotionPreview::default()
             };
             let accepted: AcceptedLoss = accepted.parse().unwrap();
             assert_eq!(
-                LossExceeded::check(accepted, &outlook).is_ok(),
+                LossExceeded::check(accepted, &preview).is_ok(),
                 is_accepted,
                 "{accepted:?}"
             );

@@ -4,10 +4,10 @@
 //! and the log keeps it. Until the batch with the new membership is committed and the hard state names the new lineage, nothing is
 //! applied and nobody is served: a crash before that changes nothing, and the operator gives the command again.
 
-use super::loss::{self, LossExceeded, Outlook};
+use super::loss::{self, LossExceeded, PromotionPreview};
 use crate::health::cluster_time::TimeStep;
 use crate::health::monitor::HealthMonitor;
-use crate::protocol::control::Place;
+use crate::protocol::control::LogReport;
 use crate::protocol::members;
 use crate::replication::log::ReplicatedLog;
 use crate::transport::probe::Contact;
@@ -24,9 +24,9 @@ pub const FENCING_NOTE_LENGTH_MAX: usize = 200;
 
 /// What an operator demands.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub struct Demand {
+pub struct PromotionRequest {
     /// How the other nodes were cut off, so that none of them acknowledges anything.
-    pub cut_off: String,
+    pub fenced_by: String,
     pub identity: String,
     /// The host's clock is right, however far it moves venue time.
     pub accept_clock: bool,
@@ -34,7 +34,7 @@ pub struct Demand {
     /// When the command was given, on the clock of consensus. Each other member must be probed after that.
     pub since_ns: u64,
     /// Only say what would be lost.
-    pub only_judge: bool,
+    pub dry_run: bool,
 }
 
 /// Voters that this node does not reach. What looks like the loss of the group may be a broken link of this node. Says nothing if there are
@@ -135,26 +135,26 @@ impl PromotionRefused {
 #[derive(Clone, PartialEq, Eq, Debug)]
 pub struct Promotion {
     pub lineage: u64,
-    cut_off: String,
+    fenced_by: String,
     identity: String,
 }
 
 /// What is known of the other nodes.
 #[derive(Clone, Debug)]
 pub struct ClusterState {
-    pub own: Place,
+    pub own: LogReport,
     pub time_step: TimeStep,
     /// The furthest end of a log that a peer has reported.
-    pub furthest: Option<Place>,
+    pub furthest: Option<LogReport>,
     /// When another voter has last told where its log ends.
     pub voter_report_ns: Option<u64>,
     /// The other voters that are not connected.
-    pub away: NodeSet,
+    pub absent: NodeSet,
     /// The other nodes that are connected, and where their logs end.
-    pub connected: Vec<(NodeId, Place)>,
+    pub connected: Vec<(NodeId, LogReport)>,
     pub is_loss_known: bool,
     pub unapplied: u64,
-    pub is_filled: bool,
+    pub is_synced: bool,
     pub becomes_durable: bool,
     pub now_ns: u64,
 }
@@ -169,50 +169,51 @@ impl ClusterState {
         is_member: bool,
         is_up: impl Fn(NodeId) -> bool,
     ) -> Self {
-        let connected = health.others.iter().filter(|other| is_up(other.node));
-        let connected = connected.filter_map(|other| Some((other.node, other.place?)));
+        let connected = health.peer_reports.iter().filter(|other| is_up(other.node));
+        let connected = connected.filter_map(|other| Some((other.node, other.position?)));
         let connected: Vec<_> = connected.collect();
         let committed = health.status.commit_index().0;
-        let own = health.place(log);
+        let own = health.position(log);
         let voters = log.raft.membership().voters;
-        let mut away = voters;
+        let mut absent = voters;
         for node in voters
             .iter()
             .filter(|node| *node == log.raft.node() || is_up(*node))
         {
-            away.remove(node);
+            absent.remove(node);
         }
         Self {
             own,
             furthest: health.furthest,
             voter_report_ns: health.voter_report_ns,
-            away,
+            absent,
             is_loss_known: loss::is_known(&log.raft, &connected),
             connected,
             time_step: health.time.step(own.timestamp),
             unapplied: committed.saturating_sub(health.status.applied_index().0),
-            is_filled: is_member && own.sequence > 0,
+            is_synced: is_member && own.sequence > 0,
             becomes_durable: log.raft.policy_after_promotion() != log.raft.membership().policy,
             now_ns: now.monotonic_ns,
         }
     }
 
-    pub fn outlook(&self) -> Outlook {
+    pub fn preview(&self) -> PromotionPreview {
         let own = &self.own;
         let ahead = self.furthest.filter(|f| f.order() > own.order());
-        let lacks = |of: fn(&Place) -> u64| ahead.map_or(0, |f| of(&f).saturating_sub(of(own)));
-        let silent = |heard_ns: u64| self.now_ns.saturating_sub(heard_ns);
-        Outlook {
+        let lag_records =
+            |of: fn(&LogReport) -> u64| ahead.map_or(0, |f| of(&f).saturating_sub(of(own)));
+        let silent = |last_contact_ns: u64| self.now_ns.saturating_sub(last_contact_ns);
+        PromotionPreview {
             sequence: own.sequence,
             timestamp: own.timestamp,
             time_step: self.time_step,
-            lacks: lacks(|place| place.sequence),
-            lacks_ns: lacks(|place| place.timestamp),
+            lag_records: lag_records(|position| position.sequence),
+            lag_ns: lag_records(|position| position.timestamp),
             is_loss_known: self.is_loss_known,
             silent_ns: self.voter_report_ns.map(silent),
-            away: self.away,
+            absent: self.absent,
             unapplied: self.unapplied,
-            is_filled: self.is_filled,
+            is_synced: self.is_synced,
             becomes_durable: self.becomes_durable,
         }
     }
@@ -221,8 +222,8 @@ impl ClusterState {
     fn check_contacts(&self, contacts: &[(NodeId, Contact)]) -> Result<(), PromotionRefused> {
         let mut pending = None;
         for (node, contact) in contacts.iter().copied() {
-            let place = self.connected.iter().find(|(other, _)| *other == node);
-            let leader = place.map(|(_, place)| NodeId(place.leader));
+            let position = self.connected.iter().find(|(other, _)| *other == node);
+            let leader = position.map(|(_, position)| NodeId(position.leader));
             match (contact, leader) {
                 // A wrong key, or a stray copy of a node's folder, looks like the loss of all others.
                 (Contact::Refused(why), _) => {
@@ -247,9 +248,9 @@ impl ClusterState {
     pub fn check(
         &self,
         log: &ReplicatedLog,
-        demand: &Demand,
+        request: &PromotionRequest,
         contacts: &[(NodeId, Contact)],
-    ) -> Result<Outlook, PromotionRefused> {
+    ) -> Result<PromotionPreview, PromotionRefused> {
         let raft = &log.raft;
         if raft.is_leader() {
             return Err(PromotionRefused::Leads);
@@ -271,31 +272,34 @@ impl ClusterState {
             return Err(PromotionRefused::HasMajority { reached, voters });
         }
         self.check_contacts(contacts)?;
-        if !self.is_filled || raft.health().is_being_filled {
+        if !self.is_synced || raft.health().is_catching_up {
             return Err(PromotionRefused::NotCaughtUp);
         }
-        let longest = self.connected.iter().max_by_key(|(_, place)| place.order());
-        if let Some((node, place)) = longest.filter(|(_, p)| p.order() > self.own.order()) {
-            let records = place.sequence.saturating_sub(self.own.sequence);
+        let longest = self
+            .connected
+            .iter()
+            .max_by_key(|(_, position)| position.order());
+        if let Some((node, position)) = longest.filter(|(_, p)| p.order() > self.own.order()) {
+            let records = position.sequence.saturating_sub(self.own.sequence);
             return Err(PromotionRefused::OtherHasMore {
                 node: *node,
                 records,
             });
         }
-        let outlook = self.outlook();
-        let accepted = LossExceeded::check(demand.accepted_loss, &outlook);
-        accepted.map_err(|exceeded| PromotionRefused::Loss(MayTrade(self.away), exceeded))?;
-        if demand.only_judge {
-            return Ok(outlook);
+        let preview = self.preview();
+        let accepted = LossExceeded::check(request.accepted_loss, &preview);
+        accepted.map_err(|exceeded| PromotionRefused::Loss(MayTrade(self.absent), exceeded))?;
+        if request.dry_run {
+            return Ok(preview);
         }
-        if demand.cut_off.trim().is_empty() {
+        if request.fenced_by.trim().is_empty() {
             return Err(PromotionRefused::NoFence);
         }
-        if demand.cut_off.len() > FENCING_NOTE_LENGTH_MAX {
+        if request.fenced_by.len() > FENCING_NOTE_LENGTH_MAX {
             return Err(PromotionRefused::LongFence);
         }
         if let Some(limit_ns) = self.time_step.exceeded_limit_ns()
-            && !demand.accept_clock
+            && !request.accept_clock
         {
             let step_ns = self.time_step.step_ns;
             return Err(PromotionRefused::TimeStep { step_ns, limit_ns });
@@ -303,22 +307,22 @@ impl ClusterState {
         if !log.may_force_promote() {
             return Err(PromotionRefused::Busy);
         }
-        Ok(outlook)
+        Ok(preview)
     }
 }
 
 impl Promotion {
-    pub fn new(lineage: u64, demand: Demand) -> Self {
+    pub fn new(lineage: u64, request: PromotionRequest) -> Self {
         Self {
             lineage,
-            cut_off: demand.cut_off,
-            identity: demand.identity,
+            fenced_by: request.fenced_by,
+            identity: request.identity,
         }
     }
 
     /// The record of the new membership. It says who has forced it, and how the others were cut off.
     pub fn record(&self, membership: &Membership) -> Vec<u8> {
-        let parts = [(PartTag::CUT_OFF, self.cut_off.as_bytes().to_vec())];
+        let parts = [(PartTag::CUT_OFF, self.fenced_by.as_bytes().to_vec())];
         members::signed_record(membership, &parts, &self.identity)
     }
 }
@@ -331,13 +335,13 @@ mod tests {
     #[test]
     fn a_refusal_names_other_nodes_only_if_there_are_some() {
         let exceeded = LossExceeded::Unknown {
-            lacks: 0,
-            lacks_ms: 0,
+            lag_records: 0,
+            lag_ms: 0,
         };
         let alone = PromotionRefused::Loss(MayTrade(NodeSet::default()), exceeded);
         assert!(alone.to_string().starts_with("The loss is unknown"));
-        let away = NodeSet::new(&[NodeId(2), NodeId(3)]).unwrap();
-        let refused = PromotionRefused::Loss(MayTrade(away), exceeded).to_string();
+        let absent = NodeSet::new(&[NodeId(2), NodeId(3)]).unwrap();
+        let refused = PromotionRefused::Loss(MayTrade(absent), exceeded).to_string();
         assert!(
             refused.contains("on the nodes 2, 3: they may be trading"),
             "{refused}"

@@ -3,7 +3,7 @@
 //! The layout is normative in `docs/cluster-protocol.md`.
 
 use super::capabilities::CapabilitiesBody;
-use crate::fencing::fenced_nodes::{CutOffNode, Knows};
+use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline::TimelineRank;
 use lockstep_journal::filling::{Copied, PieceAt};
 use lockstep_journal::folder::{Acknowledged, NodeNumbers};
@@ -29,7 +29,7 @@ const WORDS: usize = 7;
     reason = "only the report of a member is large, and it is rare; a box could not be copied"
 )]
 pub enum ControlMessage {
-    Place(Place),
+    LogReport(LogReport),
     Clock(ClockReport),
     State(StateDigest),
     Proof(Proof),
@@ -54,12 +54,12 @@ pub enum ControlMessage {
     /// How far the sender, a new node, has copied the files of another one.
     Copied(Copied),
     /// A node that a promotion has cut off.
-    Fenced(CutOffNode),
+    Fenced(FencedNode),
     /// Who gave the command that `AcceptLoss` announces. It precedes that notice.
     Audit(Fragment),
     /// The sender has heard that the group has gone on without it, and so without the receiver.
     Superseded(TimelineRank),
-    /// Requests a [`Place`] and then a [`Self::Pong`] with the same number.
+    /// Requests a [`LogReport`] and then a [`Self::Pong`] with the same number.
     Ping(u64),
     Pong(u64),
     /// See [`lockstep_raft::RaftNode::acknowledged`].
@@ -78,8 +78,8 @@ pub struct GossipAddress {
 impl From<&NodeAddress> for GossipAddress {
     fn from(known: &NodeAddress) -> Self {
         let mut clients = [0; CLIENTS_LENGTH_MAX];
-        if let Some(place) = clients.get_mut(..known.clients.len()) {
-            place.copy_from_slice(known.clients.as_bytes());
+        if let Some(prefix) = clients.get_mut(..known.clients.len()) {
+            prefix.copy_from_slice(known.clients.as_bytes());
         }
         Self {
             node: known.node,
@@ -124,7 +124,7 @@ pub struct ClockReport {
 
 /// Where the sender's log ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct Place {
+pub struct LogReport {
     pub term: u64,
     /// The last batch, its term and its time.
     pub last: u64,
@@ -140,7 +140,7 @@ pub struct Place {
     pub known_start: u64,
 }
 
-impl Place {
+impl LogReport {
     /// Of two logs the one with the higher value has more, as elections judge it.
     pub fn order(&self) -> (u64, u64) {
         (self.last_term, self.last)
@@ -294,7 +294,7 @@ impl Layout {
 impl ControlMessage {
     pub fn encode(&self) -> [u8; MESSAGE_LENGTH] {
         let layout = match *self {
-            Self::Place(p) => {
+            Self::LogReport(p) => {
                 let numbers = [
                     p.term,
                     p.last,
@@ -364,7 +364,7 @@ impl ControlMessage {
                     since: fenced.since.into(),
                     _reserved: U64::ZERO,
                 };
-                Layout::new(Kind::Fenced, transmute!(body)).with(fenced.knows as u8, 0)
+                Layout::new(Kind::Fenced, transmute!(body)).with(fenced.state as u8, 0)
             }
             Self::Audit(fragment) => {
                 Layout::new(Kind::Audit, fragment.bytes).with(fragment.index, fragment.last_term)
@@ -412,7 +412,7 @@ impl ControlMessage {
                 let [term, last, last_term, timestamp, sequence, known_start, _] = words;
                 let restrictions = [Restriction::TruncatedTail, Restriction::DataLoss];
                 let restriction = restrictions.into_iter().find(|known| *known as u8 == flags);
-                Self::Place(Place {
+                Self::LogReport(LogReport {
                     term,
                     last,
                     last_term,
@@ -478,12 +478,12 @@ impl ControlMessage {
             }
             Kind::Fenced => {
                 let body: FencedBody = transmute!(body);
-                Self::Fenced(CutOffNode {
+                Self::Fenced(FencedNode {
                     node: NodeId(body.node.get()),
                     address: body.address.into(),
                     lineage: body.timeline.get(),
                     since: body.since.get(),
-                    knows: Knows::of_number(flags)?,
+                    state: FenceState::of_number(flags)?,
                 })
             }
             Kind::Audit => Self::Audit(Fragment {
@@ -514,13 +514,13 @@ mod tests {
             assert_eq!(NodeAddress::from(gossip), known);
             ControlMessage::Address(gossip)
         };
-        let cut_off = |address: &str, knows| {
-            ControlMessage::Fenced(CutOffNode {
+        let fenced = |address: &str, state| {
+            ControlMessage::Fenced(FencedNode {
                 node: NodeId(1),
                 address: address.parse().unwrap(),
                 lineage: 2,
                 since: 3,
-                knows,
+                state,
             })
         };
         let at = PieceAt {
@@ -529,7 +529,7 @@ mod tests {
             offset: 3,
         };
         [
-            ControlMessage::Place(Place {
+            ControlMessage::LogReport(LogReport {
                 term: 1,
                 last: 2,
                 last_term: 3,
@@ -573,8 +573,8 @@ mod tests {
             ControlMessage::LossTerm(9),
             address("10.0.0.4:9100"),
             address("[2001:db8::4]:9100"),
-            cut_off("10.0.0.4:9100", Knows::Told),
-            cut_off("[2001:db8::4]:9100", Knows::Nothing),
+            fenced("10.0.0.4:9100", FenceState::Notified),
+            fenced("[2001:db8::4]:9100", FenceState::Pending),
             ControlMessage::Audit(Fragment {
                 index: 2,
                 last_term: 3,

@@ -102,13 +102,13 @@ pub fn to_stored(index: u64, membership: &Membership) -> GroupMembers {
 fn bits(membership: &Membership) -> u8 {
     let learners = membership.learners.iter().enumerate();
     let standbys = learners.filter(|(_, node)| membership.standbys.contains(*node));
-    standbys.fold(0, |bits, (place, _)| bits | 1 << place)
+    standbys.fold(0, |bits, (position, _)| bits | 1 << position)
 }
 
 /// `None`: the node has never been part of a group.
 pub fn of_stored(stored: &GroupMembers) -> Option<Membership> {
     let learners = stored.learners.iter().enumerate();
-    let standbys = learners.filter(|(place, _)| stored.standbys & 1 << place != 0);
+    let standbys = learners.filter(|(position, _)| stored.standbys & 1 << position != 0);
     let mut numbers = NodeNumbers::default();
     let slots = numbers.iter_mut().zip(standbys);
     slots.for_each(|(slot, (_, node))| *slot = *node);

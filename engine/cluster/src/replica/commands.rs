@@ -1,12 +1,12 @@
 //! Executes admin requests: status, membership changes, forced recovery and forced promotion.
 
 use super::Replica;
-use crate::admin::{Answer, GroupStatus, Question};
-use crate::fencing::fenced_nodes::{CutOffNode, Knows};
+use crate::admin::{AdminRequest, AdminResponse, ClusterStatus};
+use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline;
-use crate::membership::change::{self, Progress, is_healthy};
-use crate::membership::loss::{self, LossExceeded, LossRefused, Outlook};
-use crate::membership::promotion::{ClusterState, Demand, Promotion, PromotionRefused};
+use crate::membership::change::{self, ChangeProgress, is_healthy};
+use crate::membership::loss::{self, LossExceeded, LossRefused, PromotionPreview};
+use crate::membership::promotion::{ClusterState, Promotion, PromotionRefused, PromotionRequest};
 use crate::protocol::control::ControlMessage;
 use crate::protocol::members;
 use crate::replication::log::Lag;
@@ -24,12 +24,12 @@ impl<D: Driver> Replica<D> {
     fn accept_loss(&mut self, accepted: AcceptedLoss, now: Now) -> Result<(), LossRefused> {
         loss::check_recovery(&self.health, &self.log)?;
         let known = self.cluster_state(now);
-        LossExceeded::check(accepted, &known.outlook())?;
+        LossExceeded::check(accepted, &known.preview())?;
         tracing::warn!(
             "cluster: an operator accepts the loss of what this group may have forgotten"
         );
         // A quorum is connected, so one of these nodes has seen the term of the last leader.
-        let terms = known.connected.iter().map(|(_, place)| place.term);
+        let terms = known.connected.iter().map(|(_, position)| position.term);
         let term = terms.fold(self.log.raft.term().0, u64::max);
         self.peers.loss_term = self.peers.loss_term.max(term + 1);
         self.send_loss_term();
@@ -56,13 +56,17 @@ impl<D: Driver> Replica<D> {
     }
 
     /// Goes on without the others, if an operator may demand it.
-    fn promote(&mut self, demand: Demand, now: Now) -> Result<Outlook, PromotionRefused> {
-        let contacts = self.probe_members(demand.since_ns);
-        let outlook = self
+    fn promote(
+        &mut self,
+        request: PromotionRequest,
+        now: Now,
+    ) -> Result<PromotionPreview, PromotionRefused> {
+        let contacts = self.probe_members(request.since_ns);
+        let preview = self
             .cluster_state(now)
-            .check(&self.log, &demand, &contacts)?;
-        if demand.only_judge {
-            return Ok(outlook);
+            .check(&self.log, &request, &contacts)?;
+        if request.dry_run {
+            return Ok(preview);
         }
         let random = self.host.platform.random_id();
         let random = random.map_err(|_| PromotionRefused::Busy)?;
@@ -70,9 +74,9 @@ impl<D: Driver> Replica<D> {
         let group = *self.log.raft.membership();
         let lineage = timeline::next_timeline(group.lineage, self.host.platform.wall_ns(), random);
         tracing::warn!(
-            after_sequence = outlook.sequence,
-            cut_off = demand.cut_off,
-            identity = demand.identity,
+            after_sequence = preview.sequence,
+            fenced_by = request.fenced_by,
+            identity = request.identity,
             lineage,
             "cluster: an operator makes this node go on alone, in a new lineage"
         );
@@ -82,7 +86,7 @@ impl<D: Driver> Replica<D> {
             known.map(|known| known.link)
         };
         self.fencing.nodes.remove_invalid(group.lineage);
-        let begins = (lineage, outlook.sequence);
+        let begins = (lineage, preview.sequence);
         if !self.peers.is_drill {
             self.fencing
                 .nodes
@@ -100,8 +104,8 @@ impl<D: Driver> Replica<D> {
             "a promoted node has no peers"
         );
         self.lifecycle
-            .begin_promotion(Promotion::new(lineage, demand));
-        Ok(outlook)
+            .begin_promotion(Promotion::new(lineage, request));
+        Ok(preview)
     }
 
     /// Probes every other member. A standby or learner counts too: it may have become a voter after this node's log ends. So does a
@@ -120,16 +124,16 @@ impl<D: Driver> Replica<D> {
             }
         }
         // A node in state sync runs no consensus yet, and responds to no ping.
-        nodes.retain(|node| *node != self.node && self.health.others.copied(*node).is_none());
+        nodes.retain(|node| *node != self.node && self.health.peer_reports.copied(*node).is_none());
         let probe = |node| (node, self.peers.probe(node, since_ns, &mut self.driver));
         nodes.into_iter().map(probe).collect()
     }
 
     /// Nodes that were cut off and not brought back yet, for people.
-    fn fenced_nodes(&self) -> Vec<CutOffNode> {
+    fn fenced_nodes(&self) -> Vec<FencedNode> {
         let lineage = self.log.raft.membership().lineage;
         let waiting = self.fencing.nodes.valid(lineage);
-        let waiting = waiting.filter(|known| known.knows != Knows::Settled);
+        let waiting = waiting.filter(|known| known.state != FenceState::Settled);
         waiting.copied().collect()
     }
 
@@ -138,7 +142,7 @@ impl<D: Driver> Replica<D> {
         if !self.log.raft.is_leader() || self.log.raft.membership().is_member(node) {
             return false;
         }
-        let update = self.fencing.nodes.note(node, Knows::Settled);
+        let update = self.fencing.nodes.note(node, FenceState::Settled);
         if let Some(update) = &update {
             tracing::warn!(%node, "cluster: an operator has taken this node off the list of those that were cut off. If it ever comes back, it is still told");
             self.handle_fenced_node_changed(update);
@@ -167,36 +171,36 @@ impl<D: Driver> Replica<D> {
                 }
             }
         } else if members.standbys.contains(self.node) {
-            let outlook = self.cluster_state(now).outlook();
+            let preview = self.cluster_state(now).preview();
             ready = u64::from(self.log.raft.health().is_healthy());
-            least = Some((outlook.lacks, outlook.lacks_ns / 1_000_000));
+            least = Some((preview.lag_records, preview.lag_ns / 1_000_000));
         }
         let (records, ms) = least.unwrap_or_default();
         self.standbys.had_standbys = !members.standbys.is_empty();
         self.standbys.counters.ready.set(ready);
-        self.standbys.counters.lacks_records.set(records);
-        self.standbys.counters.lacks_ms.set(ms);
+        self.standbys.counters.lag_records.set(records);
+        self.standbys.counters.lag_ms.set(ms);
     }
 
     /// What each other member lacks of this leader's log.
     fn lags(&self) -> Vec<(NodeId, Lag)> {
-        let own = self.health.place(&self.log);
+        let own = self.health.position(&self.log);
         let peers = self.log.raft.status().peers;
         let lag = |peer: &PeerStatus| {
-            let place = self
+            let position = self
                 .health
-                .others
+                .peer_reports
                 .iter()
                 .find(|other| other.node == peer.node);
-            let by_place = || {
-                let place = place?.place?;
+            let by_position = || {
+                let position = position?.position?;
                 Some(Lag {
-                    records: own.sequence.saturating_sub(place.sequence),
-                    since: place.timestamp,
+                    records: own.sequence.saturating_sub(position.sequence),
+                    since: position.timestamp,
                 })
             };
-            peer.heard_ns?;
-            let lag = self.log.lag_after(peer.buffered).or_else(by_place)?;
+            peer.last_contact_ns?;
+            let lag = self.log.lag_after(peer.buffered).or_else(by_position)?;
             Some((peer.node, lag))
         };
         peers.iter().filter_map(lag).collect()
@@ -212,61 +216,70 @@ impl<D: Driver> Replica<D> {
 
     /// The highest id that any node has had. After a promotion, this node may have met nodes that its log does not name.
     fn highest_node_id(&self) -> NodeId {
-        let cut_off = self.fencing.nodes.iter().map(|known| known.node);
+        let fenced = self.fencing.nodes.iter().map(|known| known.node);
         let met = NodeId(self.peers.journals().highest());
         let logged = self.log.raft.membership().highest_node;
-        cut_off.fold(met.max(logged), NodeId::max)
+        fenced.fold(met.max(logged), NodeId::max)
     }
 
     #[cold]
-    pub(super) fn execute(&mut self, request: Question, now: Now) -> Answer {
+    pub(super) fn execute(&mut self, request: AdminRequest, now: Now) -> AdminResponse {
         match request {
-            Question::AcceptLoss(accepted) => Answer::AcceptLoss(self.accept_loss(accepted, now)),
-            Question::Status => Answer::Status(Box::new(GroupStatus {
+            AdminRequest::AcceptLoss(accepted) => {
+                AdminResponse::AcceptLoss(self.accept_loss(accepted, now))
+            }
+            AdminRequest::Status => AdminResponse::Status(Box::new(ClusterStatus {
                 consensus: self.log.raft.status(),
                 links: self.peers.links(),
                 report: self.host.capabilities,
-                place: self.health.place(&self.log),
-                others: self.health.others.iter().copied().collect(),
-                outlook: self.cluster_state(now).outlook(),
+                position: self.health.position(&self.log),
+                peer_reports: self.health.peer_reports.iter().copied().collect(),
+                preview: self.cluster_state(now).preview(),
                 lags: self.lags(),
-                cut_off: self.fenced_nodes(),
+                fenced: self.fenced_nodes(),
                 switch_refused: self.switch_refused(),
                 is_drill: self.peers.is_drill,
                 now_ns: now.monotonic_ns,
                 silence_ns: self.admin.silence_ns,
             })),
-            Question::Transfer(to) => {
+            AdminRequest::Transfer(to) => {
                 let begun = self.log.raft.transfer(to);
-                Answer::Transfer(begun.map(|()| self.send_audit_entry()))
+                AdminResponse::Transfer(begun.map(|()| self.send_audit_entry()))
             }
-            Question::Remove(node) if self.settle(node) => Answer::Remove(Ok(Progress::Done)),
-            Question::Remove(node) => {
+            AdminRequest::Remove(node) if self.settle(node) => {
+                AdminResponse::Remove(Ok(ChangeProgress::Done))
+            }
+            AdminRequest::Remove(node) => {
                 let highest = self.highest_node_id();
-                Answer::Remove(change::remove(&mut self.log, self.node, node, highest))
+                AdminResponse::Remove(change::remove(&mut self.log, self.node, node, highest))
             }
-            Question::Promote(demand) => Answer::Promote(self.promote(demand, now)),
-            Question::SwitchSite(request) => Answer::SwitchSite(self.switch_site(request)),
-            Question::SetPolicy(policy) => {
+            AdminRequest::Promote(request) => AdminResponse::Promote(self.promote(request, now)),
+            AdminRequest::SwitchSite(request) => {
+                AdminResponse::SwitchSite(self.switch_site(request))
+            }
+            AdminRequest::SetPolicy(policy) => {
                 let change = MembershipChange::SetPolicy(policy);
-                Answer::SetPolicy(self.log.change_members(change))
+                AdminResponse::SetPolicy(self.log.change_members(change))
             }
-            Question::CheckPolicy(policy) => {
+            AdminRequest::CheckPolicy(policy) => {
                 let change = MembershipChange::SetPolicy(policy);
-                Answer::SetPolicy(self.log.propose_change(change).map(drop))
+                AdminResponse::SetPolicy(self.log.propose_change(change).map(drop))
             }
-            Question::Join(_) if self.peers.is_drill => Answer::Join(Err(ChangeRefused::Drill)),
-            Question::Join(asked) => {
+            AdminRequest::Join(_) if self.peers.is_drill => {
+                AdminResponse::Join(Err(ChangeRefused::Drill))
+            }
+            AdminRequest::Join(asked) => {
                 let (now_ns, silence_ns) = (now.monotonic_ns, self.admin.silence_ns);
                 let highest = self.highest_node_id();
                 let log = &mut self.log;
-                let others = &self.health.others;
+                let peer_reports = &self.health.peer_reports;
                 let since = (now_ns, silence_ns);
                 let is_lost = asked.old.map_or(Ok(()), |old| {
                     change::check_lost(log, old, self.peers.is_up(old), since)
                 });
-                Answer::Join(
-                    is_lost.and_then(|()| change::advance(log, asked, highest, others, since)),
+                AdminResponse::Join(
+                    is_lost
+                        .and_then(|()| change::advance(log, asked, highest, peer_reports, since)),
                 )
             }
         }

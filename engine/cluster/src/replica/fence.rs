@@ -1,7 +1,7 @@
 //! Both sides of fencing: a replica of the new timeline keeps the list of fenced nodes, and a fenced replica informs its site and exits.
 
 use super::Replica;
-use crate::fencing::fenced_nodes::CutOffNode;
+use crate::fencing::fenced_nodes::FencedNode;
 use crate::fencing::timeline::TimelineRank;
 use crate::protocol::control::ControlMessage;
 use crate::protocol::members;
@@ -58,7 +58,7 @@ impl<D: Driver> Replica<D> {
             .filter(|(node, _)| members::is_member(&self.membership.current, *node))
             .collect();
         let has_moved_in =
-            |known: &CutOffNode| members.iter().any(|(_, address)| *address == known.address);
+            |known: &FencedNode| members.iter().any(|(_, address)| *address == known.address);
         // Also one that an operator has taken off the list: it may come back against all expectation.
         let mut waiting = self.fencing.nodes.valid(lineage).collect::<Vec<_>>();
         waiting.retain(|known| known.address.port() != 0 && !has_moved_in(known));
@@ -75,15 +75,21 @@ impl<D: Driver> Replica<D> {
             return;
         }
         let own = self.log.last_tail().next_sequence.saturating_sub(1);
-        let others = self.health.others.iter().filter_map(|other| other.place);
-        let last = others.map(|place| place.sequence).fold(own, u64::max);
+        let peer_reports = self
+            .health
+            .peer_reports
+            .iter()
+            .filter_map(|other| other.position);
+        let last = peer_reports
+            .map(|position| position.sequence)
+            .fold(own, u64::max);
         let records = last.saturating_sub(self.fencing.nodes.since(lineage));
         let timeline_rank = TimelineRank::new(lineage, records);
         self.peers.set_records_log2(timeline_rank.records_log2);
     }
 
     /// Has a change to the list of fenced nodes stored, and sends it to all peers.
-    pub(super) fn handle_fenced_node_changed(&mut self, update: &CutOffNode) {
+    pub(super) fn handle_fenced_node_changed(&mut self, update: &FencedNode) {
         self.persistence.clean_inputs = None;
         self.update_fenced_peers();
         let connections = self.driver.connections();

@@ -1,8 +1,8 @@
 //! Control messages between peers: addresses, capabilities, the login cache, the loss term and the list of fenced nodes.
 
 use super::Replica;
-use crate::fencing::fenced_nodes::Knows;
-use crate::protocol::control::{ControlMessage, GossipAddress, Place};
+use crate::fencing::fenced_nodes::FenceState;
+use crate::protocol::control::{ControlMessage, GossipAddress, LogReport};
 use crate::transport::{PEERS_MAX, PeerEvent};
 use lockstep_net::Driver;
 use lockstep_raft::{NodeId, Restriction};
@@ -26,12 +26,12 @@ impl<D: Driver> Replica<D> {
     }
 
     fn respond_to_ping(&mut self, node: NodeId, number: u64) {
-        let place = ControlMessage::Place(Place {
+        let position = ControlMessage::LogReport(LogReport {
             known_start: self.persistence.stored.journals.start(node.0).id,
-            ..self.health.place(&self.log)
+            ..self.health.position(&self.log)
         });
         let connections = self.driver.connections();
-        for control in [place, ControlMessage::Pong(number)] {
+        for control in [position, ControlMessage::Pong(number)] {
             self.peers
                 .send_control(connections, |to| (to == node).then_some(control));
         }
@@ -116,7 +116,8 @@ impl<D: Driver> Replica<D> {
                     }
                     // An operator has brought it back: it is this node now.
                     if self.fencing.previous_id == Some(received.node)
-                        && let Some(update) = self.fencing.nodes.note(received.node, Knows::Settled)
+                        && let Some(update) =
+                            self.fencing.nodes.note(received.node, FenceState::Settled)
                     {
                         self.handle_fenced_node_changed(&update);
                     }
@@ -126,13 +127,13 @@ impl<D: Driver> Replica<D> {
                     self.peers.handle_superseded(by);
                 }
                 PeerEvent::FenceAcknowledged(node) => {
-                    if let Some(update) = self.fencing.nodes.note(node, Knows::Told) {
+                    if let Some(update) = self.fencing.nodes.note(node, FenceState::Notified) {
                         self.handle_fenced_node_changed(&update);
                     }
                 }
                 event => {
-                    if let PeerEvent::Control(node, ControlMessage::Place(place)) = event
-                        && place.restriction != Some(Restriction::DataLoss)
+                    if let PeerEvent::Control(node, ControlMessage::LogReport(position)) = event
+                        && position.restriction != Some(Restriction::DataLoss)
                     {
                         self.peers.rely_on(node);
                     }

@@ -85,12 +85,12 @@ impl<D: Driver> Replica<D> {
         raft.set_volatile(parts.is_volatile);
         // The node must not vote before its first health check.
         raft.set_health(Health {
-            is_new: raft.membership().nodes() != [config.node],
+            is_bootstrapping: raft.membership().nodes() != [config.node],
             ..Health::default()
         });
         let monitor = MonitorParts {
             node: config.node,
-            others: parts.peers.iter().map(|peer| peer.node).collect(),
+            peer_reports: parts.peers.iter().map(|peer| peer.node).collect(),
             start: parts.identity.start.id,
             election_timeout_ns: config.election_timeout_ns,
             time: parts.time,
@@ -166,13 +166,13 @@ impl<D: Driver> Replica<D> {
     fn check_health(&mut self, now: Now) -> Result<(), Fatal> {
         self.update_timeline_rank();
         self.peers.checkpoint_acknowledged_if_due();
-        let is_new = self.is_new();
+        let is_bootstrapping = self.is_bootstrapping();
         // A peer knows a later membership, which this node has yet to replicate.
         let is_joining =
-            is_new && self.peers.peer_membership_index() > self.membership.current.index;
+            is_bootstrapping && self.peers.peer_membership_index() > self.membership.current.index;
         let is_refused = self.peers.is_refused();
         self.health
-            .check(now, &mut self.log, is_new, is_joining, is_refused)
+            .check(now, &mut self.log, is_bootstrapping, is_joining, is_refused)
     }
 
     /// Ends this node if the cluster has removed it. It learns this from the log, or from a peer that refuses it and knows a later
@@ -291,7 +291,7 @@ impl<D: Driver> Consensus for Replica<D> {
         self.publish_leader();
         if let Some(request) = self.admin.requests.take() {
             let response = self.execute(request, now);
-            self.admin.requests.answer(response);
+            self.admin.requests.respond(response);
         }
         Ok(work)
     }

@@ -1,6 +1,6 @@
 //! The state of a replica, grouped by concern, and the parts from which it is built.
 
-use crate::admin::{Answer, Question};
+use crate::admin::{AdminRequest, AdminResponse};
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::fencing::marker::Marker;
 use crate::fencing::timeline::TimelineRank;
@@ -112,7 +112,7 @@ pub(crate) struct Fencing {
 /// The way to the admin server's thread.
 #[derive(Debug)]
 pub(crate) struct AdminLink {
-    pub requests: Responder<Question, Answer>,
+    pub requests: Responder<AdminRequest, AdminResponse>,
     /// Wakes that thread, which admits clients when this node becomes the leader.
     pub waker: Waker,
     /// The term in which this node led when that thread was last woken.

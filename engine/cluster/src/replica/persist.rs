@@ -47,7 +47,7 @@ impl<D: Driver> Replica<D> {
             "the loss term went back"
         );
         if next.is_some() || state != *stored {
-            self.persistence.writer.ask(state);
+            self.persistence.writer.send(state);
         } else {
             self.persistence.clean_inputs = Some(inputs);
         }
@@ -128,14 +128,14 @@ impl<D: Driver> Replica<D> {
             has_unsynced_acks: inputs.has_unsynced_acks,
             loss_term: inputs.loss_term,
             journals,
-            cut_off: self.fencing.nodes,
+            fenced: self.fencing.nodes,
             group,
         }
     }
 
     /// Whether this node has yet to store who the voters are, or the journal of one of them. Only they can detect that it once had
     /// another journal. Nobody relies on a node without a vote.
-    pub(super) fn is_new(&self) -> bool {
+    pub(super) fn is_bootstrapping(&self) -> bool {
         let (membership, stored) = (self.log.raft.membership(), &self.persistence.stored);
         if membership.voters.as_slice() == [self.node] {
             return false;

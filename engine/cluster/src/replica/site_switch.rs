@@ -63,9 +63,13 @@ impl<D: Driver> Replica<D> {
         if self.peers.probe(node, request.since_ns, &mut self.driver) != Contact::Responded {
             return Err(ChangeRefused::Unresponsive(node));
         }
-        let other = self.health.others.iter().find(|other| other.node == node);
-        match other.and_then(|other| other.place) {
-            Some(place) if place.last >= request.committed.0 => Ok(()),
+        let other = self
+            .health
+            .peer_reports
+            .iter()
+            .find(|other| other.node == node);
+        match other.and_then(|other| other.position) {
+            Some(position) if position.last >= request.committed.0 => Ok(()),
             _ => Err(ChangeRefused::NotCaughtUp(node)),
         }
     }
@@ -80,7 +84,7 @@ impl<D: Driver> Replica<D> {
             return Err(ChangeRefused::Unresponsive(node));
         }
         for new in standbys.iter().filter(|_| standbys.len() > 1) {
-            let unreached = self.health.others.unreached(new);
+            let unreached = self.health.peer_reports.unreached(new);
             let unreached = unreached.ok_or(ChangeRefused::NotCaughtUp(new))?;
             if let Some(missing) = standbys.iter().find(|node| unreached.contains(&node.0)) {
                 return Err(ChangeRefused::NotReached { new, missing });

@@ -245,7 +245,7 @@ where
     fn do_work(&mut self, now: Now) -> Turn {
         if let Some(request) = self.requests.take() {
             let answer = self.answer(&request, now);
-            self.requests.answer(answer);
+            self.requests.respond(answer);
         }
         match self.offer.close_idle(now.monotonic_ns) {
             true => Turn::After(IDLE_PAUSE),

@@ -25,7 +25,7 @@ pub struct PersistentState {
     /// Who belongs to the group. Without voters: this node has not met all of them yet.
     pub group: GroupMembers,
     /// Nodes that must hear that the group has gone on without them.
-    pub cut_off: FencedNodes,
+    pub fenced: FencedNodes,
 }
 
 /// What was stored, or why it was not.
@@ -37,22 +37,22 @@ pub struct HardStateWriter<S: Storage> {
     file: HardStateFile<S>,
     journal: S,
     /// As the disk has it.
-    cut_off: FencedNodes,
+    fenced: FencedNodes,
     requests: Responder<PersistentState, WriteResult>,
 }
 
 impl<S: Storage> HardStateWriter<S> {
-    /// `cut_off`: as the journal's folder has it.
+    /// `fenced`: as the journal's folder has it.
     pub fn new(
         file: HardStateFile<S>,
         journal: S,
-        cut_off: FencedNodes,
+        fenced: FencedNodes,
     ) -> (Self, Requester<PersistentState, WriteResult>) {
         let (requester, requests) = mailbox::create();
         let helper = Self {
             file,
             journal,
-            cut_off,
+            fenced,
             requests,
         };
         (helper, requester)
@@ -60,9 +60,9 @@ impl<S: Storage> HardStateWriter<S> {
 
     fn store(&mut self, state: PersistentState) -> WriteResult {
         // First the list of nodes that were cut off, then the new lineage. After a crash in between, none of them is forgotten.
-        if state.cut_off != self.cut_off {
-            state.cut_off.write(&self.journal)?;
-            self.cut_off = state.cut_off;
+        if state.fenced != self.fenced {
+            state.fenced.write(&self.journal)?;
+            self.fenced = state.fenced;
         }
         let before = *self.file.state();
         let owed_index = match state.restriction {
@@ -103,7 +103,7 @@ where
     fn do_work(&mut self, _: Now) -> Turn {
         if let Some(state) = self.requests.take() {
             let stored = self.store(state);
-            self.requests.answer(stored);
+            self.requests.respond(stored);
         }
         Turn::WhenCalled
     }

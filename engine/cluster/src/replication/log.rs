@@ -405,7 +405,7 @@ impl ReplicatedLog {
     /// Asks the helper for old batches from the disk, unless it is busy.
     pub fn read_batches(&mut self, wanted: BatchRange) {
         if !self.catch_up.is_waiting() {
-            self.catch_up.ask(ReadRequest::Batches(wanted));
+            self.catch_up.send(ReadRequest::Batches(wanted));
         }
     }
 
@@ -413,7 +413,7 @@ impl ReplicatedLog {
     pub fn read_piece(&mut self, peer: usize, at: PieceAt) -> bool {
         let is_free = !self.catch_up.is_waiting();
         if is_free {
-            self.catch_up.ask(ReadRequest::Piece(peer, at));
+            self.catch_up.send(ReadRequest::Piece(peer, at));
         }
         is_free
     }
@@ -446,7 +446,7 @@ impl ReplicatedLog {
                 .tails
                 .front()
                 .map_or((0, 0), |tail| (tail.index, tail.term));
-            self.catch_up.ask(ReadRequest::Terms(known));
+            self.catch_up.send(ReadRequest::Terms(known));
             self.archived_terms = ArchivedTerms::Requested;
         }
     }

@@ -364,7 +364,7 @@ impl Peers {
         }
         let peer = &mut self.peers[at];
         (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
-        (peer.frames_in, peer.is_paused, peer.trouble) = (0, false, None);
+        (peer.frames_in, peer.is_paused, peer.last_error) = (0, false, None);
         (peer.group_index, peer.start) = (theirs.group_index, theirs.start);
         peer.ring_length = theirs.ring_length();
         peer.outbox.begin(self.now_ns);

@@ -143,7 +143,7 @@ struct Peer {
     version: Option<BuildVersion>,
     report: Option<ReportMember>,
     /// Why the last greeting failed, and when.
-    trouble: Option<(HandshakeError, u64)>,
+    last_error: Option<(HandshakeError, u64)>,
     probe: Probe,
 }
 
@@ -157,7 +157,7 @@ pub struct LinkStatus {
     /// What the member's program has, if there was ever a connection.
     pub report: Option<ReportMember>,
     /// Why the last greeting failed, unless one has succeeded since.
-    pub trouble: Option<HandshakeError>,
+    pub last_error: Option<HandshakeError>,
 }
 
 /// When each step of a probe last happened, on this node's monotonic clock.
@@ -186,8 +186,8 @@ pub struct LinkCounters {
 #[derive(Clone, Debug)]
 pub struct StandbyCounters {
     pub ready: Counter,
-    pub lacks_records: Counter,
-    pub lacks_ms: Counter,
+    pub lag_records: Counter,
+    pub lag_ms: Counter,
 }
 
 /// What consensus is told of a member beside messages of consensus.
@@ -251,8 +251,8 @@ impl LinkCounters {
             refused: counters.counter(CounterId::MembersRefused),
             standbys: StandbyCounters {
                 ready: counters.counter(CounterId::StandbysReady),
-                lacks_records: counters.counter(CounterId::StandbyLacksRecords),
-                lacks_ms: counters.counter(CounterId::StandbyLacksMs),
+                lag_records: counters.counter(CounterId::StandbyLacksRecords),
+                lag_ms: counters.counter(CounterId::StandbyLacksMs),
             },
         }
     }
@@ -290,7 +290,7 @@ impl Peer {
             outbox: Outbox::default(),
             version: None,
             report: None,
-            trouble: None,
+            last_error: None,
             probe: Probe::default(),
         }
     }
@@ -451,7 +451,7 @@ impl Peers {
     fn last_error_of(&self, peer: &Peer) -> Option<HandshakeError> {
         let is_present =
             |(_, at_ns): &(_, u64)| self.now_ns.saturating_sub(*at_ns) < ERROR_VISIBLE_NS;
-        peer.trouble.filter(is_present).map(|(why, _)| why)
+        peer.last_error.filter(is_present).map(|(why, _)| why)
     }
 
     /// Whether another node refuses this one. If none does, it may still reach nobody.
@@ -471,7 +471,7 @@ impl Peers {
     }
 
     fn record_error(&mut self, at: usize, why: HandshakeError) {
-        self.peers[at].trouble = Some((why, self.now_ns));
+        self.peers[at].last_error = Some((why, self.now_ns));
     }
 
     /// The connections, for people.
@@ -481,7 +481,7 @@ impl Peers {
             is_up: peer.is_up,
             version: peer.version,
             report: peer.report,
-            trouble: self.last_error_of(peer),
+            last_error: self.last_error_of(peer),
         };
         self.peers.iter().map(to_status).collect()
     }

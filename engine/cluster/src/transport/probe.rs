@@ -75,7 +75,7 @@ impl Peers {
             }
             return Contact::Pending;
         }
-        match peer.trouble {
+        match peer.last_error {
             Some((why, at_ns)) if at_ns >= since_ns && !is_foreign(why) => Contact::Refused(why),
             _ if peer.probe.authenticated_ns >= Some(since_ns) => Contact::Alive,
             _ if attempt.map(|attempt| attempt.since_ns) == peer.probe.dialed_ns => {

@@ -7,10 +7,10 @@ use lockstep_api::admin::protocol::{
     MembershipChange, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
     SwitchView, SyncProgress, TransferLeadership, TransferView,
 };
-use lockstep_cluster::fencing::fenced_nodes::{CutOffNode, Knows};
+use lockstep_cluster::fencing::fenced_nodes::{FenceState, FencedNode};
 use lockstep_cluster::{
-    Answer, BuildVersion, GroupStatus, Joining, Outlook, Place, Progress, PromotionDemand,
-    Question, SwitchProgress, SwitchRequest,
+    AdminRequest, AdminResponse, BuildVersion, ChangeProgress, ClusterStatus, JoinRequest,
+    LogReport, PromotionPreview, PromotionRequest, SwitchProgress, SwitchRequest,
 };
 use lockstep_journal::filling::Copied;
 use lockstep_pipeline::status::AppliedDigest;
@@ -28,12 +28,12 @@ const TRANSFER_TIMEOUTS: u64 = 10;
 const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
 
 impl CommandContext {
-    pub(super) async fn group_status(&mut self) -> Result<GroupStatus, Problem> {
+    pub(super) async fn group_status(&mut self) -> Result<ClusterStatus, Problem> {
         let alone = "this node runs alone: `cluster.nodes` of its configuration is empty";
         let group = self.group.as_mut();
         let group = group.ok_or_else(|| Problem::new(ProblemCode::NotFound, alone))?;
-        match group.ask(Question::Status).await {
-            Some(Answer::Status(status)) => Ok(*status),
+        match group.ask(AdminRequest::Status).await {
+            Some(AdminResponse::Status(status)) => Ok(*status),
             _ => Err(timed_out()),
         }
     }
@@ -61,7 +61,7 @@ impl CommandContext {
             applied: applied.index.0,
             serving: self.status.is_serving(),
             drill: status.is_drill,
-            promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.outlook)),
+            promotion: (consensus.role != Role::Leader).then(|| promotion_view(&status.preview)),
             switch_refused: status.switch_refused.map(|why| why.to_string()),
             members: members
                 .into_iter()
@@ -87,12 +87,12 @@ impl CommandContext {
     ) -> Result<(), Problem> {
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        match group.ask(Question::AcceptLoss(accepted)).await {
-            Some(Answer::AcceptLoss(Ok(()))) => {
+        match group.ask(AdminRequest::AcceptLoss(accepted)).await {
+            Some(AdminResponse::AcceptLoss(Ok(()))) => {
                 tracing::warn!(identity, "cluster: a loss was accepted");
                 Ok(())
             }
-            Some(Answer::AcceptLoss(Err(refused))) => {
+            Some(AdminResponse::AcceptLoss(Err(refused))) => {
                 let what = format!("{refused}; nothing was done");
                 Err(Problem::new(ProblemCode::Refused, what))
             }
@@ -109,14 +109,14 @@ impl CommandContext {
     ) -> Result<MembershipChange, Problem> {
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let question = Question::Join(Joining {
+        let question = AdminRequest::Join(JoinRequest {
             old: old.map(NodeId),
             new: new.map(NodeId),
             is_standby,
         });
         let (node, progress) = match group.ask(question).await {
-            Some(Answer::Join(Ok(told))) => told,
-            Some(Answer::Join(Err(refused))) => return Err(change_problem(refused)),
+            Some(AdminResponse::Join(Ok(told))) => told,
+            Some(AdminResponse::Join(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
         Ok(join_view(node.0, old, progress))
@@ -126,9 +126,9 @@ impl CommandContext {
     pub(super) async fn remove_node(&mut self, node: u64) -> Result<MembershipChange, Problem> {
         self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let progress = match group.ask(Question::Remove(NodeId(node))).await {
-            Some(Answer::Remove(Ok(progress))) => progress,
-            Some(Answer::Remove(Err(refused))) => return Err(change_problem(refused)),
+        let progress = match group.ask(AdminRequest::Remove(NodeId(node))).await {
+            Some(AdminResponse::Remove(Ok(progress))) => progress,
+            Some(AdminResponse::Remove(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
         Ok(join_view(node, None, progress))
@@ -148,22 +148,22 @@ impl CommandContext {
             ClusterPolicy::Replicated => AcknowledgePolicy::Replicated,
         };
         let question = match dry_run {
-            true => Question::CheckPolicy(wanted),
-            false => Question::SetPolicy(wanted),
+            true => AdminRequest::CheckPolicy(wanted),
+            false => AdminRequest::SetPolicy(wanted),
         };
         let (started, done) = match group.ask(question).await {
-            Some(Answer::SetPolicy(Ok(()))) if dry_run => {
+            Some(AdminResponse::SetPolicy(Ok(()))) if dry_run => {
                 let what = "the cluster has the other policy: another command has changed it, or the change was lost in an \
                             election. `lockstep cluster status` shows it";
                 return Err(Problem::new(ProblemCode::Refused, what));
             }
-            Some(Answer::SetPolicy(Ok(()))) => {
+            Some(AdminResponse::SetPolicy(Ok(()))) => {
                 tracing::info!(?policy, identity, "cluster: the policy changes");
                 (true, false)
             }
-            Some(Answer::SetPolicy(Err(ChangeRefused::UnderWay))) => (false, false),
-            Some(Answer::SetPolicy(Err(ChangeRefused::HasPolicy))) => (false, true),
-            Some(Answer::SetPolicy(Err(refused))) => return Err(change_problem(refused)),
+            Some(AdminResponse::SetPolicy(Err(ChangeRefused::UnderWay))) => (false, false),
+            Some(AdminResponse::SetPolicy(Err(ChangeRefused::HasPolicy))) => (false, true),
+            Some(AdminResponse::SetPolicy(Err(refused))) => return Err(change_problem(refused)),
             _ => return Err(timed_out()),
         };
         Ok(PolicyView {
@@ -181,19 +181,19 @@ impl CommandContext {
     ) -> Result<PromotionView, Problem> {
         let status = self.group_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
-        let demand = PromotionDemand {
-            cut_off: asked.fenced_by.clone(),
+        let request = PromotionRequest {
+            fenced_by: asked.fenced_by.clone(),
             identity: identity.to_owned(),
             accept_clock: asked.accept_clock,
             accepted_loss: asked.accept_loss,
             since_ns: status.now_ns,
-            only_judge: asked.dry_run,
+            dry_run: asked.dry_run,
         };
         let until_ns = group.steps().now_ns() + PROBE_TIMEOUT_NS;
         loop {
-            let refused = match group.ask(Question::Promote(demand.clone())).await {
-                Some(Answer::Promote(Ok(outlook))) => return Ok(promotion_view(&outlook)),
-                Some(Answer::Promote(Err(refused))) => refused,
+            let refused = match group.ask(AdminRequest::Promote(request.clone())).await {
+                Some(AdminResponse::Promote(Ok(preview))) => return Ok(promotion_view(&preview)),
+                Some(AdminResponse::Promote(Err(refused))) => refused,
                 _ => return Err(timed_out()),
             };
             if !refused.is_pending() || group.steps().now_ns() >= until_ns {
@@ -221,7 +221,8 @@ impl CommandContext {
         let asked_ns = group.steps().now_ns();
         let (mut changing_ns, mut moved) = (None, false);
         loop {
-            let Some(Answer::SwitchSite(progress)) = group.ask(Question::SwitchSite(request)).await
+            let Some(AdminResponse::SwitchSite(progress)) =
+                group.ask(AdminRequest::SwitchSite(request)).await
             else {
                 return Err(switch_unconfirmed(to));
             };
@@ -284,9 +285,12 @@ impl CommandContext {
         }
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let begun_ns = group.steps().now_ns();
-        match group.ask(Question::Transfer(asked.to.map(NodeId))).await {
-            Some(Answer::Transfer(Ok(()))) => {}
-            Some(Answer::Transfer(Err(refused))) => return Err(problem(refused)),
+        match group
+            .ask(AdminRequest::Transfer(asked.to.map(NodeId)))
+            .await
+        {
+            Some(AdminResponse::Transfer(Ok(()))) => {}
+            Some(AdminResponse::Transfer(Err(refused))) => return Err(problem(refused)),
             _ => return Err(timed_out()),
         }
         tracing::info!(
@@ -300,7 +304,7 @@ impl CommandContext {
     /// Waits until another node leads. `status`: from before.
     async fn successor(
         &mut self,
-        status: &GroupStatus,
+        status: &ClusterStatus,
         begun_ns: u64,
     ) -> Result<TransferView, Problem> {
         let from = status.consensus.node.0;
@@ -351,20 +355,20 @@ fn change_problem(refused: ChangeRefused) -> Problem {
     Problem::new(code, format!("{refused}; nothing was done"))
 }
 
-fn join_view(node: u64, replaces: Option<u64>, progress: Progress) -> MembershipChange {
+fn join_view(node: u64, replaces: Option<u64>, progress: ChangeProgress) -> MembershipChange {
     let mut copied = None;
     let (state, lag_batches) = match progress {
-        Progress::Proposed => (ChangeState::Proposed, None),
-        Progress::Awaited => (ChangeState::AwaitingNode, None),
-        Progress::Copying(Copied { done, all }) => {
+        ChangeProgress::Proposed => (ChangeState::Proposed, None),
+        ChangeProgress::AwaitingNode => (ChangeState::AwaitingNode, None),
+        ChangeProgress::Copying(Copied { done, all }) => {
             copied = Some(SyncProgress { done, total: all });
             (ChangeState::Copying, None)
         }
-        Progress::Filling { lacks } => (ChangeState::CatchingUp, Some(lacks)),
-        Progress::Apart => (ChangeState::Connecting, None),
-        Progress::Stuck => (ChangeState::Stuck, None),
-        Progress::Changing => (ChangeState::Reconfiguring, None),
-        Progress::Done => (ChangeState::Done, None),
+        ChangeProgress::CatchingUp { lag_batches } => (ChangeState::CatchingUp, Some(lag_batches)),
+        ChangeProgress::Connecting => (ChangeState::Connecting, None),
+        ChangeProgress::Stuck => (ChangeState::Stuck, None),
+        ChangeProgress::Changing => (ChangeState::Reconfiguring, None),
+        ChangeProgress::Done => (ChangeState::Done, None),
     };
     MembershipChange {
         node,
@@ -385,41 +389,41 @@ fn role(role: Role) -> &'static str {
     }
 }
 
-fn fenced_views(status: &GroupStatus) -> Vec<FencedView> {
-    let view = |known: &CutOffNode| {
+fn fenced_views(status: &ClusterStatus) -> Vec<FencedView> {
+    let view = |known: &FencedNode| {
         let link = status.links.iter().find(|link| link.node == known.node);
-        let trouble = link.and_then(|link| link.trouble);
+        let last_error = link.and_then(|link| link.last_error);
         FencedView {
             node: known.node.0,
             address: (known.address.port() != 0).then(|| known.address.to_string()),
-            notified: known.knows == Knows::Told,
-            error: trouble.map(|why| why.to_string()),
+            notified: known.state == FenceState::Notified,
+            error: last_error.map(|why| why.to_string()),
         }
     };
-    status.cut_off.iter().map(view).collect()
+    status.fenced.iter().map(view).collect()
 }
 
-fn promotion_view(outlook: &Outlook) -> PromotionView {
+fn promotion_view(preview: &PromotionPreview) -> PromotionView {
     PromotionView {
-        sequence: outlook.sequence,
-        timestamp: outlook.timestamp,
-        time_step_ns: outlook.time_step.step_ns,
-        clock_skew_ns: outlook.time_step.skew_ns,
-        lag_records: outlook.lacks,
-        lag_ms: outlook.lacks_ns / 1_000_000,
-        loss_known: outlook.is_loss_known,
-        unreachable: outlook.away.iter().map(|node| node.0).collect(),
-        last_contact_ms: outlook.silent_ns.map(|ns| ns / 1_000_000),
-        unapplied: outlook.unapplied,
-        synced: outlook.is_filled,
-        becomes_durable: outlook.becomes_durable,
+        sequence: preview.sequence,
+        timestamp: preview.timestamp,
+        time_step_ns: preview.time_step.step_ns,
+        clock_skew_ns: preview.time_step.skew_ns,
+        lag_records: preview.lag_records,
+        lag_ms: preview.lag_ns / 1_000_000,
+        loss_known: preview.is_loss_known,
+        unreachable: preview.absent.iter().map(|node| node.0).collect(),
+        last_contact_ms: preview.silent_ns.map(|ns| ns / 1_000_000),
+        unapplied: preview.unapplied,
+        synced: preview.is_synced,
+        becomes_durable: preview.becomes_durable,
     }
 }
 
 fn member_view(
     node: NodeId,
     clients: String,
-    status: &GroupStatus,
+    status: &ClusterStatus,
     applied: AppliedDigest,
     wall_ns: u64,
 ) -> MemberView {
@@ -448,7 +452,7 @@ fn member_view(
     if node == consensus.node {
         (view.last, view.stored) = (Some(consensus.last.0), Some(consensus.stored.0));
         view.problems = problems(consensus.health);
-        tell_place(&mut view, &status.place);
+        tell_place(&mut view, &status.position);
         view.digest = Some(DigestView {
             index: applied.index.0,
             digest: format!("{:016x}", applied.digest),
@@ -461,12 +465,12 @@ fn member_view(
     view.connected = false;
     if let Some(link) = link {
         view.connected = link.is_up;
-        view.error = link.trouble.map(|why| why.to_string());
+        view.error = link.last_error.map(|why| why.to_string());
         view.version = link.version.map(|version| version.to_string());
     }
-    if let Some(other) = status.others.iter().find(|other| other.node == node) {
-        if let Some(place) = &other.place {
-            tell_place(&mut view, place);
+    if let Some(other) = status.peer_reports.iter().find(|other| other.node == node) {
+        if let Some(position) = &other.position {
+            tell_place(&mut view, position);
         }
         let copied = other.copied;
         view.copied = copied.map(|Copied { done, all }| SyncProgress { done, total: all });
@@ -487,10 +491,10 @@ fn member_view(
 }
 
 /// What a member says of its log.
-fn tell_place(view: &mut MemberView, place: &Place) {
-    view.last = Some(place.last);
-    (view.sequence, view.timestamp) = (Some(place.sequence), Some(place.timestamp));
-    let forgot = match place.restriction {
+fn tell_place(view: &mut MemberView, position: &LogReport) {
+    view.last = Some(position.last);
+    (view.sequence, view.timestamp) = (Some(position.sequence), Some(position.timestamp));
+    let forgot = match position.restriction {
         None => return,
         Some(Restriction::TruncatedTail) => MemberView::TRUNCATED_TAIL,
         Some(Restriction::DataLoss) => MemberView::DATA_LOSS,
@@ -501,20 +505,20 @@ fn tell_place(view: &mut MemberView, place: &Place) {
 }
 
 /// What the leader knows of another member.
-fn tell_peer(view: &mut MemberView, peer: &PeerStatus, status: &GroupStatus) {
-    let Some(heard_ns) = peer.heard_ns else {
+fn tell_peer(view: &mut MemberView, peer: &PeerStatus, status: &ClusterStatus) {
+    let Some(last_contact_ns) = peer.last_contact_ns else {
         return;
     };
     view.last = Some(peer.buffered.0);
     view.stored = Some(peer.stored.0);
     view.lag_batches = Some(status.consensus.last.0.saturating_sub(peer.buffered.0));
-    view.last_contact_ms = Some(status.now_ns.saturating_sub(heard_ns) / 1_000_000);
+    view.last_contact_ms = Some(status.now_ns.saturating_sub(last_contact_ns) / 1_000_000);
     for problem in problems(peer.health) {
         if !view.problems.contains(&problem) {
             view.problems.push(problem);
         }
     }
-    if peer.must_be_filled {
+    if peer.needs_state_sync {
         let what = MemberView::BEHIND_RETENTION;
         view.problems.push(what.to_owned());
     }
@@ -526,8 +530,8 @@ fn problems(health: Health) -> Vec<String> {
         (health.disk_fails, MemberView::DISK_FAILING),
         (health.clock_is_wrong, MemberView::CLOCK_SKEW),
         (health.lacks_cluster_time, MemberView::NO_CLUSTER_TIME),
-        (health.is_being_filled, MemberView::CATCHING_UP),
-        (health.is_new, MemberView::BOOTSTRAPPING),
+        (health.is_catching_up, MemberView::CATCHING_UP),
+        (health.is_bootstrapping, MemberView::BOOTSTRAPPING),
     ];
     let present = all.iter().filter(|(is_so, _)| *is_so);
     present.map(|(_, name)| (*name).to_owned()).collect()

@@ -7,7 +7,7 @@ use crate::disk_space::SpaceWatch;
 use crate::schedule::Schedule;
 use lockstep_api::admin::protocol::{Command, Reply};
 use lockstep_api::config::Config;
-use lockstep_cluster::GroupQueries;
+use lockstep_cluster::ReplicaClient;
 use lockstep_order_entry::passwords::Passwords;
 use lockstep_pipeline::audit::AuditEntry;
 use lockstep_pipeline::queries::EngineQueries;
@@ -23,7 +23,7 @@ pub struct CommandContext {
     pub config: Config,
     pub queries: EngineQueries,
     /// Consensus of a group; `None`: this node runs alone.
-    pub group: Option<GroupQueries>,
+    pub group: Option<ReplicaClient>,
     pub submitter: Submitter,
     pub schedule: Schedule,
     pub passwords: Passwords,

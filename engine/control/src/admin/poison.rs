@@ -22,7 +22,7 @@ impl CommandContext {
             let held = self.status.held_index().map_or(u64::MAX, |index| index.0);
             let status = self.group_status().await?;
             let has = |state: Option<_>| state.is_some_and(|index| index >= held);
-            let mut others = status.others.iter();
+            let mut others = status.peer_reports.iter();
             let other = others.find(|other| has(other.state.map(|state| state.index)));
             if let Some(other) = other {
                 let node = other.node;

@@ -8,8 +8,8 @@ use super::venue::{Control, Sessions};
 use crate::path::LogShare;
 use crate::stage::{MakeAgent, made};
 use lockstep_api::config::{AgentName, Config, SPARE_CONNECTIONS};
-use lockstep_cluster::GroupQueries;
-use lockstep_cluster::OperatorRequests;
+use lockstep_cluster::AdminRequester;
+use lockstep_cluster::ReplicaClient;
 use lockstep_cluster::protocol::capabilities;
 use lockstep_control::admin::BypassControl;
 use lockstep_control::admin::command_log::{REFUSALS_BURST, REFUSALS_PERIOD_NS};
@@ -71,7 +71,7 @@ pub(super) struct ControlEnds {
     pub results: RecordResultReceiver,
     pub queries: Arc<QuerySlot>,
     pub engine_waker: Option<Waker>,
-    pub cluster: Option<OperatorRequests>,
+    pub cluster: Option<AdminRequester>,
     pub bypass: Option<BypassRequests>,
     pub server: Option<AdminServer>,
     pub skips: Skips,
@@ -251,7 +251,7 @@ impl<'a> Builder<'a> {
                 .then(|| ClusterMonitor::new(report())),
             group: ends
                 .cluster
-                .map(|requests| GroupQueries::new(requests, steps.clone())),
+                .map(|requests| ReplicaClient::new(requests, steps.clone())),
             submitter: Submitter::new(
                 ends.records,
                 ends.results,

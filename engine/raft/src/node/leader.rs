@@ -46,11 +46,11 @@ pub(super) struct Peer {
     node: NodeId,
     buffered: u64,
     stored: u64,
-    heard_ns: Option<u64>,
+    last_contact_ns: Option<u64>,
     state: NodeState,
     start: u64,
     commit_sent: u64,
-    must_be_filled: bool,
+    needs_state_sync: bool,
     rounds: Rounds,
     /// It has said, on the present connection, that it lacks a batch.
     has_refused: bool,
@@ -64,11 +64,11 @@ impl Peer {
             node,
             buffered: 0,
             stored: 0,
-            heard_ns: None,
+            last_contact_ns: None,
             state: NodeState::default(),
             start: 0,
             commit_sent: 0,
-            must_be_filled: false,
+            needs_state_sync: false,
             rounds: Rounds::default(),
             has_refused: false,
             is_ready: false,
@@ -165,7 +165,7 @@ impl RaftNode {
         let Some(at) = self.peers.iter().position(|peer| peer.node == from) else {
             return Ok(());
         };
-        self.peers[at].heard_ns = Some(now_ns);
+        self.peers[at].last_contact_ns = Some(now_ns);
         match body {
             Body::AppendReply(reply) => self.handle_append_reply(at, reply),
             Body::Mismatch(mismatch) => {
@@ -199,7 +199,7 @@ impl RaftNode {
         }
         peer.rounds.note(reply.buffered.0, last, now_ns);
         (peer.buffered, peer.stored) = (reply.buffered.0, reply.stored.0);
-        (peer.must_be_filled, peer.has_refused) = (false, false);
+        (peer.needs_state_sync, peer.has_refused) = (false, false);
         let (node, buffered, counted) = (peer.node, peer.buffered, peer.counted(policy));
         let Some(progress) = self.raft.mut_prs().get_mut(node.0) else {
             return Ok(());
@@ -321,7 +321,7 @@ impl RaftNode {
                 // whether it has enough.
                 progress.become_probe();
                 progress.pause();
-                self.peers[at].must_be_filled = true;
+                self.peers[at].needs_state_sync = true;
                 return self.send_probe(at, first_to_send - 1);
             }
             if progress.state == ProgressState::Probe {
@@ -480,7 +480,7 @@ impl RaftNode {
     fn is_responsive(&self, peer: &Peer) -> bool {
         let silence_max = self.config.election_timeout_ns;
         let is_recent = |at| self.now_ns.saturating_sub(at) <= silence_max;
-        peer.counts() && peer.heard_ns.is_some_and(is_recent)
+        peer.counts() && peer.last_contact_ns.is_some_and(is_recent)
     }
 
     /// The voter with the longest log. Fit voters come first.
@@ -518,11 +518,11 @@ impl RaftNode {
             node: peer.node,
             buffered: LogIndex(peer.buffered),
             stored: LogIndex(peer.stored),
-            heard_ns: peer.heard_ns,
+            last_contact_ns: peer.last_contact_ns,
             health: peer.state.health,
             is_recovering: peer.state.is_recovering,
             // Before it answers, nobody knows what it has: it may have copied the files of another node.
-            must_be_filled: peer.must_be_filled && peer.has_refused,
+            needs_state_sync: peer.needs_state_sync && peer.has_refused,
         };
         let peers = match role {
             Role::Leader => self.peers.iter().map(to_status).collect(),
@@ -549,14 +549,14 @@ impl RaftNode {
         self.log_mut().learn(terms);
         // What was impossible may work now.
         for peer in &mut self.peers {
-            peer.must_be_filled = false;
+            peer.needs_state_sync = false;
         }
         self.send_due = true;
     }
 
     /// Whether a follower needs batches that this leader cannot send.
     pub fn needs_archived_terms(&self) -> bool {
-        self.is_leader() && self.peers.iter().any(|peer| peer.must_be_filled)
+        self.is_leader() && self.peers.iter().any(|peer| peer.needs_state_sync)
     }
 
     /// A voter on whose disk nothing is durable.
@@ -599,7 +599,7 @@ impl RaftNode {
             peer.counts()
                 && !peer.state.health.engine_lags
                 && (is_at_end || peer.rounds.are_short(self.now_ns, round_ns))
-                && peer.heard_ns.is_some()
+                && peer.last_contact_ns.is_some()
         })
     }
 

@@ -47,9 +47,9 @@ impl RaftNode {
     pub(super) fn takes_part_in_elections(&self) -> bool {
         match self.restriction() {
             None | Some(Restriction::TruncatedTail) => self.health.counts(),
-            // Peers do not store the start of such a node, so `is_new` stays set until it has caught up.
+            // Peers do not store the start of such a node, so `is_bootstrapping` stays set until it has caught up.
             Some(Restriction::DataLoss) => {
-                !self.health.is_being_filled && self.tolerates_loss(|node| node == self.config.node)
+                !self.health.is_catching_up && self.tolerates_loss(|node| node == self.config.node)
             }
         }
     }

@@ -459,7 +459,7 @@ fn s16_a_node_in_state_sync_does_not_count() {
         disk.has_data_loss = false;
         world.add_node(new, disk);
         let filling = Health {
-            is_being_filled: true,
+            is_catching_up: true,
             ..Health::default()
         };
         world.with_member(new, |member| member.set_health(filling));

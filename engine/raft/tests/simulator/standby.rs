@@ -112,7 +112,7 @@ fn a_follower_that_needs_removed_batches_gets_a_state_sync() {
     world.run_for(100 * MS);
     let status = world.member(leader).status();
     let peer = status.peers.iter().find(|peer| peer.node == away).unwrap();
-    assert!(peer.must_be_filled && world.committed(away) < trimmed.0);
+    assert!(peer.needs_state_sync && world.committed(away) < trimmed.0);
     // Its node takes the segments of another node.
     world.kill(away);
     let mut log = world.node(leader).disk.log.clone();

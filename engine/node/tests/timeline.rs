@@ -581,7 +581,7 @@ fn a_login_to_an_earlier_day_waits_for_a_reader() {
     group.tell(0, "\"close_day\"");
     group.tell(0, "\"reopen_day\"");
     // The first login keeps the only reader for as long as its files are not read.
-    group.nodes[0].hanging_helper = Some("earlier days");
+    group.nodes[0].hanging_helper = Some("stream-history");
     let mut both = ["ALICE", "BOB"].map(|user| connect(&group, 0, user, (old, 1)));
     for _ in 0..300 {
         group.step();

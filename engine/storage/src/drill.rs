@@ -1,7 +1,8 @@
 //! Marks a restored journal as a disaster recovery drill (decision 0059).
 //!
-//! **Invariant:** a drill never fences or joins production and never writes to its archive, whatever its configuration and key file
-//! say. The marker is written before any part of the log, travels with each copy of the directory, and no command removes it.
+//! **Invariant:** a drill never fences or joins production and never writes to its archive,
+//! regardless of its configuration and key file. The marker is written before any part of the log,
+//! is part of every copy of the directory, and no command removes it.
 
 use lockstep_journal::ClusterId;
 use lockstep_journal::seal::SealKey;
@@ -31,7 +32,7 @@ impl Drill {
         replace_file(journal, NAME, text.as_bytes())
     }
 
-    /// The drill's cluster key. Its cluster id follows from it, and production accepts neither.
+    /// The drill's cluster key. Its cluster id is derived from it, and production accepts neither.
     pub fn key(&self, production: &SealKey) -> SealKey {
         let derived = production.mac(&[b"key of a drill", &self.0[..]].concat());
         SealKey::new(&derived).expect("a MAC is long enough for a key")

@@ -1,8 +1,8 @@
-//! The keeper: a helper that seals finished files, archives them, and removes what is no longer needed.
+//! The archiver: a worker that seals finished files, archives them, and enforces retention.
 //!
-//! Without an archive the whole log stays, and only old snapshots are removed. The keeper works in small pieces with
-//! pauses, because it reads the disk that the journal writes to. An error never ends the node: it is reported, and that
-//! part of the work is retried with a backoff.
+//! Without an archive the whole log is retained, and only old snapshots are removed. The archiver
+//! works in small chunks with pauses, because it shares the disk with the journal. An error never
+//! stops the node: it is logged, and that part of the work is retried with backoff.
 
 use super::drill::Drill;
 use crate::snapshot::Retry;
@@ -23,19 +23,19 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Pause between two pieces of hashing, so that it uses at most a tenth of a core.
+/// Pause between two chunks of hashing, which limits it to a tenth of a core.
 const PAUSE: Duration = Duration::from_millis(2);
-/// Time between two searches for a segment or snapshot to seal. Each search lists the folder.
+/// Interval between scans for a segment or snapshot to seal. Each scan lists the directory.
 const SEAL_PERIOD: Duration = Duration::from_secs(1);
 /// Pause between two files that are archived or removed.
 const TRIM_PAUSE: Duration = Duration::from_millis(100);
 /// Time between two checks for files that may be removed.
 const TRIM_PERIOD: Duration = Duration::from_secs(10);
-/// The longest wait for the seal of a day's stream files. It may fail because the disk is full, and then only trimming helps. The kernel
-/// writes the files back well within this time.
+/// Longest wait for the seal of a day's stream files. Sealing may fail because the disk is full,
+/// and then only trimming helps. The kernel writes the files back well within this time.
 const STREAMS_WAIT_NS_MAX: u64 = 120_000_000_000;
 
-/// What the keeper needs from outside the data folder.
+/// What the archiver needs from outside the data directory.
 #[derive(Debug)]
 pub struct KeeperParts<S: Storage> {
     pub key: Option<SealKey>,
@@ -43,10 +43,10 @@ pub struct KeeperParts<S: Storage> {
 }
 
 impl KeeperParts<DirectStorage> {
-    /// Opens the files and folders that the configuration names.
+    /// Opens the configured key file and archive directory.
     #[expect(
         clippy::disallowed_methods,
-        reason = "the simulator supplies its own `KeeperParts`"
+        reason = "the simulator supplies its own `ArchiverParts`"
     )]
     pub fn open(config: &Config) -> Result<Self, Fatal> {
         let key_file = config.seal.key_file.as_ref();
@@ -67,14 +67,14 @@ impl KeeperParts<DirectStorage> {
     }
 }
 
-/// The work that the configuration asks for. Both parts are optional.
+/// The archiver. Sealing and archiving are both optional.
 #[derive(Debug)]
 pub struct KeeperWork<S: Storage = DirectStorage> {
     sealer: Option<Sealer<S>>,
     keeper: Keeper<S, S>,
     seal_retry: Retry,
     trim_retry: Retry,
-    /// The directory of streams.
+    /// The streams directory.
     streams: S,
     boot_id: BootId,
     /// The day for whose seal trimming waits, and since when.
@@ -112,7 +112,7 @@ impl<S: Storage> KeeperWork<S> {
         })
     }
 
-    /// Seals one piece. Returns false if there was nothing to do.
+    /// Seals one chunk. Returns false if there was nothing to do.
     fn seal(&mut self, now_ns: u64) -> bool {
         let retry = &mut self.seal_retry;
         let may_try = !retry.is_pending() || retry.is_due(now_ns);
@@ -122,7 +122,8 @@ impl<S: Storage> KeeperWork<S> {
         let committed = self.buffer.commit_position();
         let committed = committed.min(self.buffer.durable_position());
         match sealer.do_work(LogPosition(committed.0)) {
-            // The backoff ends only when all is sealed, because the error may come at the end of a long file.
+            // Reset the backoff only when everything is sealed, because an error may recur at the
+            // end of a long file.
             Ok(0) => retry.note_success(),
             Ok(_) => return true,
             Err(error) => {
@@ -173,7 +174,8 @@ impl<S: Storage> KeeperWork<S> {
         Ok(TRIM_PAUSE)
     }
 
-    /// Whether the stream files of a day that is over are still unsynced. A power loss would then need that day's log and snapshots.
+    /// Whether the stream files of a past day are still unsynced. After a power loss, rebuilding
+    /// them would need that day's log and snapshots.
     fn waits_for_streams(&mut self, now_ns: u64) -> Result<bool, StorageError> {
         let Some(day) = awaits_seal(&self.streams, self.boot_id)? else {
             return Ok(false);
@@ -229,7 +231,7 @@ fn keeper<S: Storage>(
 
 impl<S: Storage> Helper for KeeperWork<S> {
     fn name(&self) -> &'static str {
-        "keeper"
+        "archiver"
     }
 
     fn do_work(&mut self, now: Now) -> Turn {

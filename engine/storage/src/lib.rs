@@ -1,4 +1,4 @@
-//! The node's data on disk: recovery, snapshots, stream files, removal of old files.
+//! The node's data on disk: recovery, snapshots, stream files, archiving and retention.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod drill;

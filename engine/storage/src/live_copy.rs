@@ -1,6 +1,8 @@
-//! Keeps a copy of the whole venue in the archive, a second behind at most (`archive.continuous`).
+//! Continuous backup: keeps a full copy of the venue in the archive, with at most a second of lag
+//! (`archive.continuous`).
 //!
-//! The archive's disk may be remote, slow or away for a while. So this helper has a thread of its own, and an error only delays it.
+//! The archive's disk may be remote, slow or temporarily unavailable. This worker therefore has its
+//! own thread, and an error only delays it.
 
 use lockstep_journal::LogBuffer;
 use lockstep_journal::archive::{Archive, ArchiveError, LiveCopy};
@@ -12,20 +14,20 @@ use lockstep_runtime::helper::{Helper, Turn};
 use std::sync::Arc;
 use std::time::Duration;
 
-/// Between two looks for new batches.
+/// Interval between polls for new batches.
 const PERIOD: Duration = Duration::from_millis(500);
-/// Between two pieces of a longer work.
+/// Pause between two chunks of a long copy.
 const PAUSE: Duration = Duration::from_millis(2);
-/// After an error.
+/// Retry interval after an error.
 const RETRY: Duration = Duration::from_secs(5);
-/// If the archive has another log, because a whole segment is read to find this out.
+/// Retry interval if the archive holds a different log. Detecting this reads a whole segment.
 const OTHER_LOG_RETRY: Duration = Duration::from_secs(60);
-/// After so many steps in which the copy had more than this node, people are told.
+/// An error is logged once the backup has been ahead of this node for this many steps.
 const AHEAD_MAX: u32 = 20;
-/// So many steps complete the copy when the node stops. The next start goes on with the rest.
+/// Most steps spent on completing the backup at shutdown. The next start copies the rest.
 const LAST_STEPS_MAX: usize = 1_000;
 
-/// See the module.
+/// The continuous backup worker.
 #[derive(Debug)]
 pub struct LiveCopyHelper<S: Storage> {
     journal: S,
@@ -35,7 +37,7 @@ pub struct LiveCopyHelper<S: Storage> {
     /// `None` before the first step and after an error.
     copy: Option<LiveCopy<S, S>>,
     has_failed: bool,
-    /// How often in succession the copy had more than this node.
+    /// Consecutive steps in which the backup was ahead of this node.
     was_ahead: u32,
     copied: Counter,
 }
@@ -60,7 +62,7 @@ impl<S: Storage> LiveCopyHelper<S> {
         }
     }
 
-    /// Returns whether there is more to do at once.
+    /// Returns whether more work is pending.
     fn step(&mut self) -> Result<bool, ArchiveError> {
         let copy = match &mut self.copy {
             Some(copy) => copy,
@@ -74,7 +76,7 @@ impl<S: Storage> LiveCopyHelper<S> {
         self.was_ahead = 0;
         self.copied.set(copied.tail.next_sequence.saturating_sub(1));
         if std::mem::take(&mut self.has_failed) {
-            tracing::info!("archive: the live copy goes on");
+            tracing::info!("archive: continuous backup resumed");
         }
         Ok(copied.has_more)
     }
@@ -83,7 +85,7 @@ impl<S: Storage> LiveCopyHelper<S> {
         self.copy = None;
         if !std::mem::replace(&mut self.has_failed, true) {
             tracing::error!(
-                "archive: the live copy waits, and grows old: {error}; the venue trades on, and this is tried again"
+                "archive: continuous backup is stalled and its lag is growing: {error}; trading continues, retrying"
             );
         }
     }
@@ -91,14 +93,14 @@ impl<S: Storage> LiveCopyHelper<S> {
 
 impl<S: Storage> Helper for LiveCopyHelper<S> {
     fn name(&self) -> &'static str {
-        "live-copy"
+        "backup"
     }
 
     fn do_work(&mut self, _: Now) -> Turn {
         match self.step() {
             Ok(true) => Turn::After(PAUSE),
             Ok(false) => Turn::After(PERIOD),
-            // After its start, a node needs a moment to know what is committed.
+            // After a start, the node takes a moment to learn the commit index.
             Err(ArchiveError::Ahead { .. }) if self.was_ahead < AHEAD_MAX => {
                 self.was_ahead += 1;
                 Turn::After(PERIOD)

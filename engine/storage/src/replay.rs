@@ -1,8 +1,9 @@
 //! Replays a journal through the state machine, for recovery, `journal replay` and tests.
 //!
-//! It compares every digest in the log with the calculated one. A state machine that disagrees with its own log must
-//! not trade. In a group the digests are those of the leaders, of which one may have been wrong: there the nodes compare
-//! their states with each other, and a difference is only noted here.
+//! It compares every digest in the log with the calculated one. A state machine that disagrees with
+//! its own log must not trade. In a cluster the logged digests are those of the leaders, any of
+//! which may have been wrong, so a mismatch is only recorded here and the nodes compare their
+//! states with each other.
 
 use lockstep_core::{ApplyError, StateMachine};
 use lockstep_journal::{BatchHeader, BatchView};
@@ -13,14 +14,14 @@ use lockstep_record::{BatchInfo, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use thiserror::Error;
 
-/// Number of digests that are kept, by batch index. If a header names the digest of an older batch, this digest is not
-/// compared, but counted.
+/// Number of digests retained, by batch index. A logged digest of an older batch is counted but not
+/// compared.
 const DIGESTS_MAX: usize = 1 << 14;
 
-/// A digest in the log that is not the calculated one.
+/// A digest in the log that differs from the calculated one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
-    "batch {said_by} says the digest after batch {index} was {said:016x} with feature set {said_set:x}, replay gives \
+    "batch {said_by} records the digest after batch {index} as {said:016x} with feature set {said_set:x}, replay gives \
      {calculated:016x} with {calculated_set:x}"
 )]
 pub struct Difference {
@@ -42,12 +43,12 @@ pub struct Replayer {
     pub records: u64,
     pub digests_compared: u64,
     pub digests_too_old: u64,
-    /// The digests in the log are of several nodes.
+    /// Whether the digests in the log come from several nodes.
     is_of_group: bool,
-    /// The last digest that was compared was another one.
+    /// Set if the last compared digest did not match.
     difference: Option<Difference>,
     left_out: Exclusions,
-    /// The first record from here on that is left out; `u64::MAX` = none.
+    /// The next excluded record; `u64::MAX` = none.
     next_left_out: u64,
 }
 
@@ -67,26 +68,26 @@ impl Replayer {
         }
     }
 
-    /// Leaves out what an operator has taken out of the log, and ends before a record that would abort this process.
+    /// Excludes skipped records, and stops before an unresolved poison record.
     pub fn without(mut self, left_out: Exclusions) -> Self {
         self.leave_out(left_out);
         self
     }
 
-    /// The same for the records that follow.
+    /// Sets the exclusions for the records that follow.
     pub fn leave_out(&mut self, left_out: Exclusions) {
         self.next_left_out = left_out.next_from(self.machine.last_sequence().0 + 1);
         self.left_out = left_out;
     }
 
-    /// For the log of a group: a digest that differs is noted, and is no error.
+    /// For a cluster's log: a digest mismatch is recorded instead of being an error.
     pub fn in_group(mut self, is_of_group: bool) -> Self {
         self.is_of_group = is_of_group;
         self
     }
 
-    /// In a group: why the present state may be wrong. Once two states have parted they stay different, so a later digest that
-    /// is the same shows that an earlier leader was wrong.
+    /// Cluster only: the mismatch that makes the current state suspect. Diverged states never
+    /// converge, so a later matching digest shows that an earlier leader was wrong.
     pub fn difference(&self) -> Option<&Difference> {
         self.difference.as_ref()
     }
@@ -141,7 +142,7 @@ impl Replayer {
         Ok(())
     }
 
-    /// The records of a batch from which some are left out.
+    /// The body of a batch that contains excluded records.
     #[cold]
     fn rest_of(&mut self, batch: &BatchView<'_>) -> Result<Body, Fatal> {
         let header = &batch.header;

@@ -1,5 +1,5 @@
-//! The stream agent: stores all numbered messages of the day for each session, as they were sent. Commits never wait
-//! for it.
+//! The stream agent: stores each session's sequenced messages of the day, as they were sent.
+//! Commits never wait for it.
 
 use lockstep_pipeline::egress::{self, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_pipeline::poison::mark;
@@ -14,13 +14,14 @@ use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-/// Highest number of frames taken in one duty cycle.
+/// Most frames taken in one duty cycle.
 const FRAMES_MAX: usize = 1024;
 /// Messages wait in memory at most this long before they are written to the files.
 const FLUSH_PERIOD_NS: u64 = 100_000_000;
 
-/// If the disk is full, a message waits this long for space before the node stops. In the meantime clients get their
-/// messages from the egress ring, new orders are refused, and somebody may free space.
+/// If the disk is full, a message waits this long for space before the node stops. Meanwhile
+/// clients are served from the egress ring, new orders are rejected, and an operator can free
+/// space.
 const FULL_PATIENCE_NS: u64 = 10_000_000_000;
 const FULL_RETRY_NS: u64 = 50_000_000;
 
@@ -30,7 +31,7 @@ pub trait StreamStore {
     fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal>;
     /// Returns whether the store already has this message, so that a replay need not write it again.
     fn holds(&mut self, session: SessionId, number: u64) -> Result<bool, Fatal>;
-    /// Writes the messages that wait in memory.
+    /// Writes the buffered messages.
     fn flush(&mut self) -> Result<(), Fatal>;
     fn holds_unwritten(&self) -> bool;
 }
@@ -103,7 +104,7 @@ impl<T: StreamStore> StreamAgent<T> {
                     if let Control::DayOpened { session_name, .. } = control {
                         self.store.begin_day(&session_name)?;
                     }
-                    // This comes last, because a frame that meets a full disk is taken again.
+                    // Log last, because a frame is retried if the disk is full.
                     tell_people(&control);
                 }
             }
@@ -114,8 +115,8 @@ impl<T: StreamStore> StreamAgent<T> {
     }
 }
 
-/// Reports days, trading states, auctions and changed features to the event log. This agent gets each of them once, and is
-/// not on an order's path.
+/// Writes days, trading states, auctions and feature changes to the event log. This agent receives
+/// each once, and is not on the order path.
 fn tell_people(control: &Control) {
     if let Control::DayOpened { .. }
     | Control::DayClosed { .. }
@@ -165,7 +166,7 @@ impl<T: StreamStore> Agent for StreamAgent<T> {
     }
 
     fn awaits(&self) -> String {
-        "messages on their way to the stream files".to_owned()
+        "messages to be written to the stream files".to_owned()
     }
 }
 
@@ -185,7 +186,7 @@ impl<'a, T: StreamStore> StreamSink<'a, T> {
         }
     }
 
-    /// Writes the messages that wait in memory.
+    /// Writes the buffered messages.
     pub fn flush(&mut self) -> Result<(), Fatal> {
         self.store.flush()
     }
@@ -232,7 +233,7 @@ mod tests {
     use lockstep_pipeline::egress::{MESSAGE_HEADER, write_message_header};
     use lockstep_record::StreamNumber;
 
-    /// Accepts messages while there is room.
+    /// Accepts messages unless it is full.
     #[derive(Default)]
     struct Store {
         is_full: Arc<AtomicBool>,
@@ -268,10 +269,11 @@ mod tests {
         }
     }
 
-    /// Story: another program filled the disk for a second. The log had segments in advance and could continue, but the
-    /// venue ended at the first message that did not fit into the stream files.
+    /// Regression: another process filled the disk for a second. The log had preallocated segments
+    /// and could continue, but the venue stopped at the first message that did not fit in the
+    /// stream files.
     #[test]
-    fn a_disk_that_is_full_for_a_moment_ends_nothing_and_loses_nothing() {
+    fn survives_briefly_full_disk_without_loss() {
         let folder = tempfile::tempdir().unwrap();
         let counters = Counters::create(&folder.path().join("counters")).unwrap();
         let (mut engine, mut egress) = lockstep_runtime::ring::create(64 << 10, 1).unwrap();

@@ -1,4 +1,5 @@
-//! The journal's stream files for the stream agent and the gateway: one folder for each trading day, sessions by id.
+//! Stream files, written by the stream agent and read by order entry: one directory per trading
+//! day, with files by session id.
 
 mod earlier;
 mod ended;
@@ -23,9 +24,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU32, Ordering};
 
-/// Reads stored messages of a session, for a connection that lacks some.
+/// Reads a session's stored messages for retransmission.
 pub trait StreamSource {
-    /// Called when the gateway learns that a day has begun. From now on, numbers mean messages of that day.
+    /// Called when order entry reads the start of a day. From then on, numbers refer to that day's
+    /// messages.
     fn begin_day(&mut self, session_name: &[u8; 10]);
     /// Copies whole packets from number `from` on into `out`. Returns (bytes, packets), or (0, 0) if they are not
     /// written yet.
@@ -40,16 +42,17 @@ pub trait StreamSource {
 /// Number of sessions whose files a reader keeps open. Other files are opened when they are needed.
 pub const OPEN_READERS_MAX: usize = 128;
 
-/// Name of a trading day's folder.
+/// Name of a trading day's directory.
 pub fn day_folder(session_name: &[u8; 10]) -> String {
     let name = session_name.iter().map(|&b| char::from(b));
     name.filter(char::is_ascii_alphanumeric).collect()
 }
 
-/// In the folder of streams: a file of the open day is damaged, so the next start makes all of them from the log.
+/// Marker in the streams directory: a file of the open day is damaged, so the next start rebuilds
+/// all of them from the log.
 const DAMAGED: &str = "damaged";
 
-/// As [`stream_fatal`]. After damage the next start must not continue the files.
+/// Like [`stream_fatal`], but marks damage so that the next start does not continue the files.
 fn stream_fatal_in<S: Storage>(root: &S, error: &StreamError) -> Fatal {
     let fatal = stream_fatal(error);
     match error {
@@ -70,15 +73,15 @@ fn stream_fatal(error: &StreamError) -> Fatal {
     Fatal::new(code, format!("stream files: {error}"))
 }
 
-/// Place of each session's stream in the writer's table: slot plus 1, 0 = none.
+/// Each session's slot in the writer's table, plus 1; 0 = none.
 type Slots = Arc<[AtomicU32]>;
 
 /// Writes the streams.
 #[derive(Debug)]
 pub struct DayStreams<S: Storage = DirectStorage> {
-    /// The folder of streams.
+    /// The streams directory.
     root: S,
-    /// The present boot. Files are reliable only in this boot, until they are sealed.
+    /// The current boot. Until they are sealed, files are reliable only within this boot.
     boot_id: BootId,
     writer: StreamWriter<S>,
     /// By session id.
@@ -87,20 +90,22 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     folder: Option<S>,
     /// The trading session that is being written.
     session_name: [u8; 10],
-    /// Until [`DayStreams::settle`]: limits for earlier days, which a replay writes again and removes as it continues.
+    /// Until [`DayStreams::settle`]: the retention of earlier days, which a replay rewrites and
+    /// prunes as it proceeds.
     keep: Option<StreamsConfig>,
     unwritten: bool,
     /// Until [`DayStreams::settle`]: true if the files were written by an earlier process in this boot and can be
     /// continued.
     continuing: bool,
-    /// True if the files of the present day are incomplete. Nothing is written until the next day begins.
+    /// True if the current day's files are incomplete. Nothing is written until the next day
+    /// begins.
     is_given_up: bool,
     /// Days that have begun since the replay started.
     begun: Vec<[u8; 10]>,
 }
 
 impl<S: Storage> DayStreams<S> {
-    /// Uses the folder `root`, for as many sessions as stream files can hold.
+    /// Uses the directory `root`, for as many sessions as stream files can hold.
     pub fn new(root: S, boot_id: BootId) -> Result<Self, Fatal> {
         let options = StreamOptions {
             sessions_max: STREAM_SESSIONS_MAX,
@@ -124,28 +129,29 @@ impl<S: Storage> DayStreams<S> {
         })
     }
 
-    /// The folder of streams, with a folder for each day.
+    /// The streams directory, with a subdirectory for each day.
     pub fn root(&self) -> &S {
         &self.root
     }
 
-    /// Call it before a replay, which may begin weeks ago: only these days are kept while it runs.
+    /// Sets the retention that applies during a replay, which may span weeks. Call it before the
+    /// replay.
     pub fn keep(&mut self, config: &StreamsConfig) {
         self.keep = Some(config.clone());
     }
 
-    /// Keeps the files of this number of sessions open for writing. Others are opened for each write.
+    /// Keeps the files of this many sessions open for writing. The rest are opened for each write.
     pub fn keep_open(&mut self, sessions_max: usize) {
         self.writer.keep_open(sessions_max);
     }
 
-    /// Call it before a replay if the files are correct: then only missing messages are added. Does nothing if an earlier
-    /// process has found one of them damaged.
+    /// Call this before a replay if the files are correct, so that only missing messages are
+    /// appended. Does nothing if an earlier process marked them as damaged.
     pub fn continue_files(&mut self) {
         self.continuing = exists(&self.root, DAMAGED) == Ok(false);
     }
 
-    /// Undoes [`Self::continue_files`]: the replay keeps only what a snapshot's checksums prove.
+    /// Undoes [`Self::continue_files`]: the replay keeps only what a snapshot's checksums cover.
     pub fn rewrite_files(&mut self) {
         self.continuing = false;
     }
@@ -154,10 +160,11 @@ impl<S: Storage> DayStreams<S> {
         self.continuing
     }
 
-    /// Returns a session whose file does not contain what the marks say was sent, if there is one. For files that are
-    /// continued, only the length is checked.
+    /// Returns a session whose file does not match its mark, if there is one. For continued files,
+    /// only the length is checked.
     pub fn lacking(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
-        // An empty directory would look like a day that a power loss has emptied, so none is created here.
+        // Do not create the directory: an empty one is indistinguishable from a day lost in a power
+        // failure.
         let folder = match self.root.open_folder(&day_folder(marks.session_name())) {
             Err(StorageError::NotFound { .. }) => {
                 return Ok(marks.iter().next().map(|(session, _)| session));
@@ -178,8 +185,9 @@ impl<S: Storage> DayStreams<S> {
         folder.map_err(|e| storage_fatal(&e))
     }
 
-    /// Continues a day after a snapshot. The files must not lack anything. Unless they are continued, they are cut to
-    /// the length in the marks. Returns a session whose file cannot be continued, if there is one.
+    /// Continues a day after a snapshot. The files must be complete up to the marks. Unless they
+    /// are continued, they are truncated to the marks. Returns a session whose file cannot be
+    /// continued, if there is one.
     pub fn resume(&mut self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
         let folder = self.day(marks.session_name())?;
         if !self.continuing {
@@ -218,13 +226,15 @@ impl<S: Storage> DayStreams<S> {
         self.continuing = false;
     }
 
-    /// Call it after [`Self::settle`]: the next start may continue the files.
+    /// Clears the damage marker, so that the next start may continue the files. Call it after
+    /// [`Self::settle`].
     pub fn forget_damage(&self) {
-        // Failing that, the next start makes them from the log again.
+        // If this fails, the next start rebuilds them again.
         let _ = self.root.delete(DAMAGED);
     }
 
-    /// Ends a replay. Cuts each session's file to the number of messages that the state says were sent.
+    /// Ends a replay. Truncates each session's file to the number of messages sent according to the
+    /// state.
     pub fn settle(&mut self, sent: impl Iterator<Item = (u32, u64)>) -> Result<(), Fatal> {
         self.continuing = false;
         self.keep = None;
@@ -264,8 +274,8 @@ impl<S: Storage> DayStreams<S> {
             return Ok(());
         }
         let what = format!(
-            "stream files: session {session} was sent {count} packets, its file has {has}; remove the folder of \
-             the day and start again: it is made from the log"
+            "stream files: session {session} was sent {count} packets, its file has {has}; remove the day's \
+             directory and restart to rebuild it from the log"
         );
         Err(Fatal::new(ExitCode::Io, what))
     }
@@ -274,7 +284,7 @@ impl<S: Storage> DayStreams<S> {
         self.own_slots.get(session as usize).copied().flatten()
     }
 
-    /// Removes the files of sessions which had no messages at the time of the snapshot.
+    /// Removes the files of sessions that had no messages at the time of the snapshot.
     fn remove_unmarked(&self, folder: &S, marks: &StreamMarks) -> Result<(), Fatal> {
         for name in folder.list().map_err(|e| storage_fatal(&e))? {
             let Some((session, "stream" | "index")) = name.split_once('.') else {
@@ -295,7 +305,7 @@ impl<S: Storage> DayStreams<S> {
         self.own_slots.fill(None);
     }
 
-    /// Creates the gateway's reading side. Call it while no day is being begun.
+    /// Creates the readers for order entry. Do not call it while a day is being begun.
     pub fn readers(&self) -> DayReaders<S> {
         let progress = Arc::clone(self.writer.progress());
         DayReaders {
@@ -395,11 +405,11 @@ impl<S: Storage> StreamStore for DayStreams<S> {
 #[derive(Debug)]
 pub struct DayReaders<S: Storage = DirectStorage> {
     root: S,
-    /// Name of the day's folder. It is opened when the writer has begun the day.
+    /// Name of the day's directory. It is opened once the writer has begun the day.
     day: Option<String>,
     folder: Option<S>,
-    /// The writer's day that this side knows. Nothing is read while only one side has begun a day, so that a number of
-    /// one day never gets a message of another.
+    /// The writer's day counter that this reader expects. Nothing is read while only one side has
+    /// begun a day, so that a number of one day never returns a message of another.
     expected_day: u64,
     readers: Vec<Option<Box<StreamReader<S>>>>,
     /// Sessions with an open file, oldest first.
@@ -408,7 +418,7 @@ pub struct DayReaders<S: Storage = DirectStorage> {
     progress: Arc<StreamProgress>,
 }
 
-/// The writer's count of days rises when it starts to begin a day, and again when it has begun it.
+/// The writer increments its day counter twice per day: before and after it begins the day.
 const DAY_STEP: u64 = 2;
 
 impl<S: Storage> DayReaders<S> {
@@ -475,7 +485,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
             match self.open_reader(session) {
                 Ok(true) => {}
                 Ok(false) => return Ok((0, 0)),
-                // One client waits until others have finished; the venue continues.
+                // This client waits for a free descriptor; the venue continues.
                 Err(StreamError::Storage(error)) if error.is_out_of_descriptors() => {
                     self.close_oldest();
                     return Ok((0, 0));
@@ -488,7 +498,7 @@ impl<S: Storage> StreamSource for DayReaders<S> {
         };
         match reader.read(from, out) {
             Ok(read) => Ok((read.length, read.count)),
-            // The writer has begun the next day in the meantime. This side will learn of it.
+            // The writer has begun the next day, and this reader will follow.
             Err(StreamError::DayOver) => Ok((0, 0)),
             Err(error) => Err(stream_fatal_in(&self.root, &error)),
         }
@@ -506,8 +516,8 @@ mod tests {
         packet
     }
 
-    /// If the gateway learns of a new day before the stream store does, it must not get the old day's messages under
-    /// the new day's numbers, nor the reverse.
+    /// If order entry begins a new day before the stream store does, it must not read the old day's
+    /// messages under the new day's numbers, nor the reverse.
     #[test]
     fn days_are_never_mixed() {
         let mut streams = DayStreams::new(MemoryStorage::new(), BootId::ZERO).unwrap();
@@ -522,7 +532,7 @@ mod tests {
         assert_eq!(
             readers.read(session, 1, &mut out).unwrap(),
             (0, 0),
-            "it has not heard of the day"
+            "the reader has not begun the day"
         );
         readers.begin_day(b"  20261121");
         assert_eq!(readers.read(session, 2, &mut out).unwrap(), (126, 2));
@@ -530,7 +540,7 @@ mod tests {
         assert_eq!(
             readers.read(SessionId(8), 1, &mut out).unwrap(),
             (0, 0),
-            "said nothing"
+            "the session has no messages"
         );
         readers.begin_day(b"  20261122");
         assert_eq!(
@@ -542,7 +552,7 @@ mod tests {
         assert_eq!(
             readers.read(session, 1, &mut out).unwrap(),
             (0, 0),
-            "nothing said yet"
+            "no messages yet"
         );
         streams.append(session, 1, &packet(77)).unwrap();
         streams.flush().unwrap();

@@ -1,4 +1,5 @@
-//! Replays the log after the snapshot: one thread verifies the batches, this one applies them.
+//! Replays the log after the snapshot: one thread verifies the batches while the calling thread
+//! applies them.
 
 use crate::replay::Replayer;
 use crate::stream_agent::{StreamSink, StreamStore};
@@ -26,7 +27,8 @@ pub(super) struct Replayed<S: Storage> {
     pub members: Option<MembersRecord>,
 }
 
-/// Index and records of the last batch that changed the members of the group. Only consensus reads it.
+/// Index and records of the last batch that changed the cluster's membership. Only consensus reads
+/// it.
 pub type MembersRecord = (u64, Vec<u8>);
 
 pub(super) struct Replay<'a, T> {
@@ -64,7 +66,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     }
 
     /// Starts the journal, and applies its batches while they are being verified.
-    #[expect(clippy::disallowed_methods, reason = "the simulator calls `run_alone`")]
+    #[expect(clippy::disallowed_methods, reason = "the simulator calls `run_sequential`")]
     pub fn run<S: Storage>(
         mut self,
         folder: JournalFolder<S>,
@@ -82,7 +84,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         let mut reader = JournalReader::new(folder.storage().clone(), &meta, read);
         let opened = std::thread::scope(|scope| {
             let verify = scope.spawn(|| Journal::start(folder, options, Some(&verified)));
-            // If applying fails, the other thread may still find the real reason.
+            // If applying fails, the verifier may still find the root cause.
             let applied = self.apply_verified(&mut reader, &verified, &verify);
             if applied.as_ref().is_err_and(Fatal::is_stop) {
                 verified.interrupt();
@@ -112,7 +114,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
             .extend((from.index > 0).then_some((from.index, from.term)));
     }
 
-    /// Reports what recovery has found, and applies the batches after `from`.
+    /// Reports the findings of journal recovery, and applies the batches after `from`.
     fn apply_rest<S: Storage>(&mut self, journal: &Journal<S>, from: LogTail) -> Result<(), Fatal> {
         for finding in &journal.recovery.findings {
             (self.report)(&format!("recovery: {finding}"));
@@ -131,7 +133,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         verify: &ScopedJoinHandle<'_, Opened<S>>,
     ) -> Result<(), Fatal> {
         loop {
-            // This must be asked first, so that everything that was verified before the end is applied below.
+            // Read this first, so that everything verified before the end is applied below.
             let ended = verified.is_whole() || verify.is_finished();
             let until = verified.get();
             self.apply_until(reader, until)?;
@@ -153,7 +155,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         while reader.tail().position < until {
             match reader.next_batch().map_err(|e| read_fatal(&e))? {
                 Some(batch) => self.apply(&batch)?,
-                // The journal's own reader will report what is wrong.
+                // The journal's own reader reports the error.
                 None => break,
             }
         }
@@ -185,7 +187,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
         let replayer = self.replayer;
         if let Some(difference) = replayer.difference() {
             (self.report)(&format!(
-                "recovery: {difference}; the other nodes of the group will say who is right"
+                "recovery: {difference}; comparing digests with the peers will show which state is correct"
             ));
         }
         (self.report)(&format!(
@@ -205,7 +207,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     }
 }
 
-/// Reports the progress of a long recovery from time to time.
+/// Periodically reports the progress of a long recovery.
 struct Progress {
     begun: Stopwatch,
     report: fn(&str),
@@ -223,9 +225,9 @@ impl Progress {
         }
     }
 
-    /// An error: the process was asked to stop.
+    /// Fails if a shutdown was requested.
     fn advance(&mut self, batches: u64, records: u64) -> Result<(), Fatal> {
-        // Reading the clock takes less time than a batch, but not none.
+        // Reading the clock is cheaper than a batch, but not free.
         if !batches.is_multiple_of(64) {
             return Ok(());
         }
@@ -238,11 +240,11 @@ impl Progress {
         Ok(())
     }
 
-    /// A start may take minutes, and a supervisor kills a process that does not stop soon.
+    /// Recovery may take minutes, and a supervisor kills a process that does not stop promptly.
     fn look_for_stop(&self) -> Result<(), Fatal> {
         match self.begun.must_stop() {
             true => Err(Fatal::stop(
-                "stopped during the start, before the log was applied; nothing was changed",
+                "stopped during startup, before the log was applied; nothing was changed",
             )),
             false => Ok(()),
         }

@@ -20,12 +20,12 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 pub(super) struct Begin {
     pub replayer: Replayer,
     pub from: LogTail,
-    /// The highest batch index that a valid snapshot header proves; 0 = none.
+    /// The highest batch index recorded in a valid snapshot header; 0 = none.
     pub witness_index: u64,
 }
 
-/// Chooses and loads a snapshot, and cuts the day's stream files to their length at that time. The caller holds the
-/// lock.
+/// Chooses and loads a snapshot, and truncates the day's stream files to their length at that
+/// snapshot. The caller holds the journal lock.
 pub(super) fn begin<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
@@ -44,8 +44,9 @@ pub(super) fn begin<S: Storage>(
     }
 }
 
-/// Row R32: the newest snapshot whose replay rebuilds the earlier days that a crash has left incomplete. 0: the beginning of the log.
-/// `u64::MAX`: there is no such day, or the log for it is gone. `first`: the oldest segment.
+/// Row R32: the newest snapshot from which a replay rebuilds the earlier days that a crash left
+/// incomplete. 0: the beginning of the log. `u64::MAX`: there is no such day, or its log is gone.
+/// `first` is the oldest segment.
 fn rebuild_from<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
@@ -55,7 +56,7 @@ fn rebuild_from<S: Storage>(
 ) -> Result<u64, Fatal> {
     let first = first.unwrap_or(0);
     let indices = snapshot::list(storage).map_err(|e| storage_fatal(&e))?;
-    // Newest first. They are opened only as far as needed: usually only the first one.
+    // Newest first, opened lazily: usually only the first is needed.
     let snapshots = || {
         indices.iter().rev().filter_map(|index| {
             let file = SnapshotFile::open(storage, *index, meta.cluster_id).ok()?;
@@ -90,7 +91,7 @@ fn rebuild_from<S: Storage>(
     Ok(u64::MAX)
 }
 
-/// Like [`begin`], with no snapshot after batch `index_max`.
+/// Like [`begin`], but ignores snapshots after batch `index_max`.
 fn begin_at_most<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
@@ -173,7 +174,7 @@ fn at_the_begin(
             return Err(cause);
         }
         let what = format!(
-            "no snapshot can be used, and the log begins only with segment {first} (position {}): restore \
+            "no snapshot can be used, and the log starts at segment {first} (position {}): restore \
              snapshots, or the segments from 0, from the archive",
             first * meta.segment_data_length
         );
@@ -198,7 +199,8 @@ fn lacks_no_feature(unusable: &Unusable) -> Result<(), Fatal> {
     }
 }
 
-/// The error to report if no snapshot can be used, although this one may be intact: it has a newer format, or could not be read.
+/// The error to report if no snapshot is usable and this one is not known to be damaged: it has a
+/// newer format, or could not be read.
 fn other_than_damage(unusable: &Unusable) -> Option<Fatal> {
     let code = match unusable {
         Unusable::File(SnapshotError::Header {
@@ -212,7 +214,8 @@ fn other_than_damage(unusable: &Unusable) -> Option<Fatal> {
     Some(Fatal::new(code, what))
 }
 
-/// Row R27, if the snapshot's list of streams can be read. Damage shows when the snapshot is loaded.
+/// Row R27, if the snapshot's list of streams is readable. Damage is detected when the snapshot is
+/// loaded.
 fn lacking_stream<S: Storage>(
     streams: &DayStreams<S>,
     file: &SnapshotFile,
@@ -236,7 +239,7 @@ fn resume_streams<S: Storage>(
     loaded: LoadedSnapshot,
 ) -> Result<Result<LoadedSnapshot, Unusable>, Fatal> {
     if loaded.header.facts.stream_index == 0 {
-        // No day was opened yet, so nobody was sent anything.
+        // No day has been opened yet, so no messages were sent.
         return Ok(Ok(loaded));
     }
     Ok(match streams.resume(&loaded.streams.marks)? {
@@ -248,8 +251,9 @@ fn resume_streams<S: Storage>(
     })
 }
 
-/// Uses a snapshot of a day that a later snapshot proves to be over. Its stream files may not have been synced when
-/// power failed, and there may be no earlier snapshot. So missing stream files must not prevent the start.
+/// Uses a snapshot of a day that, according to a later snapshot, has ended. Its stream files may
+/// have been unsynced at a power loss, and there may be no earlier snapshot, so missing stream
+/// files must not prevent the start.
 fn resume_streams_of_earlier_day<S: Storage>(
     streams: &mut DayStreams<S>,
     loaded: LoadedSnapshot,
@@ -263,7 +267,7 @@ fn resume_streams_of_earlier_day<S: Storage>(
         streams.give_up_day();
         let day = String::from_utf8_lossy(marks.session_name());
         report(&format!(
-            "recovery: the stream files of the earlier day {} are not complete: clients that ask for them are refused",
+            "recovery: the stream files of the earlier day {} are not complete: logins that request them are rejected",
             day.trim()
         ));
     }
@@ -281,10 +285,10 @@ mod tests {
     use lockstep_core::ShortText;
     use lockstep_record::Sequence;
 
-    /// Story: after a downgrade the old program met the new state, and died again and again with a message about damage
-    /// (strimzi#10735). Now it ends at once, and says which program is needed.
+    /// Regression: after a downgrade, the old binary loaded the new state and crash-looped with a
+    /// message about damage (strimzi#10735). It must exit at once and name the required release.
     #[test]
-    fn a_state_with_an_unknown_feature_names_the_release_that_it_needs() {
+    fn unknown_feature_error_names_required_release() {
         let unusable = |source| Unusable::Image {
             name: "7.snapshot".to_owned(),
             source,

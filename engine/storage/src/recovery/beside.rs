@@ -1,11 +1,12 @@
-//! Writes stream files again during the replay. The replay encodes the packets, and another thread writes them.
+//! Rewrites stream files during a replay: the replay encodes the packets, and another thread writes
+//! them.
 
 use crate::stream_agent::StreamStore;
 use lockstep_record::SessionId;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::sync::mpsc::{Receiver, Sender, SyncSender, channel, sync_channel};
 
-/// Bytes that are collected before they are passed on, and the most pieces that may wait.
+/// Size of a chunk handed to the writer, and the most chunks that may be queued.
 const PIECE_LENGTH: usize = 1 << 20;
 const PIECES_MAX: usize = 8;
 /// The header before each packet: session u32, number u64, length u32.
@@ -16,14 +17,15 @@ enum Work {
     BeginDay([u8; 10]),
 }
 
-/// The replay's side. The order is kept. If the other side fails, this one notices at the next piece or at the end.
+/// The replay's end of the pipe. Order is preserved. A failure of the writer surfaces at the next
+/// chunk or flush.
 pub(super) struct StreamsBeside {
     to_writer: SyncSender<Work>,
     emptied: Receiver<Vec<u8>>,
     piece: Vec<u8>,
 }
 
-/// The writing side.
+/// The writer's end of the pipe.
 pub(super) struct StreamsWriter {
     work: Receiver<Work>,
     emptied: Sender<Vec<u8>>,
@@ -42,9 +44,9 @@ pub(super) fn pair() -> (StreamsBeside, StreamsWriter) {
 }
 
 impl StreamsBeside {
-    /// The error of the writer itself says more than this one.
+    /// If this fails, the writer's own error has the cause.
     fn send(&self, work: Work) -> Result<(), Fatal> {
-        let gone = |_| Fatal::new(ExitCode::Io, "stream files: their writer has ended");
+        let gone = |_| Fatal::new(ExitCode::Io, "stream files: the writer thread has exited");
         self.to_writer.send(work).map_err(gone)
     }
 
@@ -91,7 +93,7 @@ impl StreamStore for StreamsBeside {
 }
 
 impl StreamsWriter {
-    /// Writes until the other side is dropped.
+    /// Writes until the sender is dropped.
     pub fn run<T: StreamStore>(self, store: &mut T) -> Result<(), Fatal> {
         for work in self.work {
             match work {
@@ -99,7 +101,7 @@ impl StreamsWriter {
                 Work::Packets(mut piece) => {
                     write(&piece, store)?;
                     piece.clear();
-                    // At the end, nobody is there to take the empty buffer.
+                    // The sender may already be gone.
                     let _ = self.emptied.send(piece);
                 }
             }
@@ -123,7 +125,7 @@ fn write<T: StreamStore>(mut piece: &[u8], store: &mut T) -> Result<(), Fatal> {
 mod tests {
     use super::*;
 
-    /// Stores everything in order. It fails when the test wants it.
+    /// Records all calls in order, and fails at a chosen packet.
     #[derive(Default)]
     struct Heard {
         said: Vec<(u32, u64, Vec<u8>)>,
@@ -194,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn a_failure_ends_both_ends() {
+    fn write_failure_stops_both_ends() {
         let (beside, writer) = pair();
         let mut heard = Heard {
             fails_at: Some(20_000),

@@ -1,9 +1,10 @@
-//! Recovery of a node: turns the journal folder and the log buffer into a state machine and an open log.
+//! Node recovery: turns the journal directory and the log buffer into a state machine and an open
+//! log.
 //!
-//! The journal decides where the log ends (docs/journal-format.md, "Torn or corrupt"). Then a snapshot is loaded, the
-//! rest of the log is replayed, and the day's stream files are written again. A node alone begins a new term. A member
-//! of a group applies only batches that are known to be committed, and begins no term, because its group decides about
-//! the rest.
+//! The journal decides where the log ends (docs/journal-format.md, "Torn or corrupt"). Then a
+//! snapshot is loaded, the rest of the log is replayed, and the day's stream files are rewritten. A
+//! standalone node begins a new term. A cluster node applies only batches that are known to be
+//! committed and begins no term, because consensus decides the rest.
 
 mod apply;
 mod begin;
@@ -47,21 +48,22 @@ pub struct Recovered<S: Storage = DirectStorage> {
     pub streams: DayStreams<S>,
     pub reader: DayReaders<S>,
     pub finish: Finish<S>,
-    /// Of a node alone.
+    /// Used only by a standalone node.
     pub unlogged: Unlogged<S>,
 }
 
 /// The log, ready for the agents.
 #[derive(Debug)]
 pub struct OpenLog<S: Storage = DirectStorage> {
-    /// In a node alone, a new term that no earlier run has had. In a group, the last term that this member knows.
+    /// Standalone: a new term that no earlier run has used. Cluster: this node's current term.
     pub term: u64,
     /// See [`lockstep_journal::folder::HardState::loss_term`].
     pub loss_term: u64,
     /// The end of the log.
     pub tail: LogTail,
-    /// The end of the committed batches, which are all applied. In a group, the batches from here up to `tail` are in
-    /// the log buffer, where `consensus_reader` begins with them. They are on stable storage, but may still be dropped.
+    /// The end of the committed batches, which are all applied. In a cluster, the batches from here
+    /// to `tail` are in the log buffer, where `consensus_reader` starts. They are on stable
+    /// storage, but may still be truncated.
     pub committed: LogTail,
     pub buffer: Arc<LogBuffer>,
     pub appender: Appender,
@@ -72,26 +74,28 @@ pub struct OpenLog<S: Storage = DirectStorage> {
     /// For readers that follow the log in its segments.
     pub storage: S,
     pub meta: JournalMeta,
-    /// `None` in a node alone.
+    /// `None` on a standalone node.
     pub member: Option<MemberLog<S>>,
-    /// The engine waits before a record that has aborted the last run.
+    /// Holds the engine before a record that aborted the last run.
     pub hold: Option<Hold>,
 }
 
-/// The additional parts of the log of a group's member.
+/// The additional parts of a cluster node's log.
 #[derive(Debug)]
 pub struct MemberLog<S: Storage = DirectStorage> {
-    /// Adds and drops batches as the leader demands. It is active, and the appender is not until `resume_at`.
+    /// Appends and truncates batches as the leader directs. It is the active writer until the
+    /// appender's `resume_at`.
     pub follower: Follower,
-    /// Stores term and vote. Until a clean stop nobody else writes to it.
+    /// Stores term and vote. It is the only writer of the hard state until shutdown.
     pub hard_state: HardStateFile<S>,
     /// Index and term of the first batch of each term, up to `committed`. The first entry is the oldest batch whose
     /// term is known, even if its term began earlier.
     pub terms: Vec<(u64, u64)>,
-    /// The last change of the members that was replayed. The hard state may have a later one, or lack this one.
+    /// The last membership change that was replayed. The hard state may have a later one, or lack
+    /// this one.
     pub members: Option<MembersRecord>,
-    /// If this is not 0, the member may have lost batches up to this index that it had confirmed. Until it has caught
-    /// up, it is restricted (decision 0056). Then consensus stores 0.
+    /// If not 0, this node may have lost acknowledged batches up to this index. It is restricted
+    /// until it has caught up (decision 0056), and consensus then stores 0.
     pub owed_index: u64,
     /// Whether recovery has truncated the log since this node last caught up.
     pub has_truncated_tail: bool,
@@ -107,7 +111,7 @@ impl<S: Storage> OpenLog<S> {
     }
 }
 
-/// The last steps after a clean stop. It holds the journal's lock until then.
+/// The final steps of a clean stop. Holds the journal lock until then.
 #[derive(Debug)]
 pub struct Finish<S: Storage = DirectStorage> {
     journal: Journal<S>,
@@ -115,7 +119,7 @@ pub struct Finish<S: Storage = DirectStorage> {
 }
 
 impl<S: Storage> Finish<S> {
-    /// After a clean stop the log buffer is no longer needed. This stores that fact and removes the log buffer.
+    /// Records the clean stop and removes the log buffer, which is no longer needed.
     pub fn after_clean_stop(mut self) -> Result<(), Fatal> {
         let commit_index = self.journal.buffer.commit_index();
         let stopped = self.journal.stopped(commit_index);
@@ -128,24 +132,24 @@ impl<S: Storage> Finish<S> {
     }
 }
 
-/// The input of recovery, in addition to configuration and storage.
+/// The inputs to recovery besides configuration and storage.
 pub struct Outside<'a> {
     pub host: Host,
     pub platform: SharedPlatform,
-    /// Gets the messages for the operator, line by line.
+    /// Receives messages for the operator, line by line.
     pub report: fn(&str),
-    /// Called when the journal is locked, before anything is written: a venue that cannot be reached must not open a
-    /// day or begin a term.
+    /// Called after the journal is locked and before anything is written: an unreachable venue must
+    /// not open a day or begin a term.
     pub reserve_address: &'a mut dyn FnMut() -> Result<(), Fatal>,
-    /// Do everything on the caller's thread, so that the storage gets the same calls in the same order each time.
-    /// Otherwise the log is verified, applied and written to stream files at the same time.
+    /// Do everything on the caller's thread, so that the order of storage calls is deterministic.
+    /// Otherwise the log is verified, applied and written to stream files concurrently.
     pub uses_one_thread: bool,
     pub decides: Decides,
 }
 
 impl std::fmt::Debug for Outside<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outside")
+        f.debug_struct("RecoveryContext")
             .field("host", &self.host)
             .field("platform", &self.platform)
             .finish_non_exhaustive()
@@ -174,7 +178,7 @@ pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
     )
 }
 
-/// The values of a platform that the journal needs at a start.
+/// The platform values that the journal needs at startup.
 pub fn host_of(platform: &SharedPlatform) -> Result<Host, Fatal> {
     let ids = || {
         Ok(Host {
@@ -186,15 +190,15 @@ pub fn host_of(platform: &SharedPlatform) -> Result<Host, Fatal> {
     ids().map_err(|e| open_fatal(&OpenError::Ids(e)))
 }
 
-/// Said once: from then on, the folder knows its place. With several voters, the others notice a copy. A node that votes alone, or runs alone, has nobody
-/// who could.
-const COPIED: &str = "this data folder was copied or restored here after its last run. MAKE SURE THAT NO NODE RUNS WITH THE ORIGINAL, now or later: both would take \
+/// Reported once, because the directory then records its new location. With several voters, the
+/// peers detect a copy. A sole voter or a standalone node has no peer that could.
+const COPIED: &str = "this data directory was copied or restored here after its last run. MAKE SURE THAT NO NODE RUNS WITH THE ORIGINAL, now or later: both would take \
                       orders, and those of one of them would be lost";
 
-const ROLLED_BACK: &str = "recovery: the stream files had messages that the log does not have: the journal has lost its end, or was replaced by an \
+const ROLLED_BACK: &str = "recovery: the stream files had messages that the log does not have: the journal has lost its tail, or was replaced by an \
                            older copy. A new timeline starts";
 
-/// Like [`recover`], in any storage. `data` is the folder with everything that this node keeps on a disk.
+/// Like [`recover`], on any storage. `data` is the node's data directory.
 #[expect(
     clippy::disallowed_methods,
     reason = "spawns no thread if `uses_one_thread`"
@@ -210,10 +214,10 @@ pub fn recover_in<S: Storage>(
         let fatal = storage_fatal(&e);
         let hint = match config.cluster.is_enabled() {
             true => {
-                "put the old journal back, or give `lockstep cluster replace NODE` on the leader: a node that has lost its journal \
-                 never comes back under its number. A new node needs `lockstep format --config FILE` once"
+                "restore the old journal, or run `lockstep cluster replace NODE` on the leader: a node that has lost its journal \
+                 cannot rejoin under its old id. A new node needs `lockstep format --config FILE` once"
             }
-            false => "`lockstep format --config FILE` makes a journal, once",
+            false => "`lockstep format --config FILE` creates a new journal",
         };
         Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
     })?;
@@ -229,7 +233,7 @@ pub fn recover_in<S: Storage>(
     let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
     streams.keep(&config.streams);
     let life = StreamLife::new(data.clone(), host.boot_id);
-    // In a copied folder, the stream files may be older or newer than the log.
+    // In a copied directory, the stream files may be older or newer than the log.
     let wrote_last = |load: HardStateLoad| {
         !load.is_copy && life.wrote_last(&load.state, &storage, folder.meta())
     };
@@ -243,7 +247,7 @@ pub fn recover_in<S: Storage>(
     if load.is_ok_and(wrote_last) {
         streams.continue_files();
     }
-    // A replica's streams may be ahead of what it knows to be committed, and its peers notice a rollback.
+    // A replica's streams may be ahead of its known commit index, and its peers detect a rollback.
     let extent = (outside.decides == Decides::Alone).then(|| life.keep_extent(streams.root()));
     let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
     let capacity = outside.platform.capacity();
@@ -338,9 +342,10 @@ pub fn recover_in<S: Storage>(
     })
 }
 
-/// What this node acknowledges by. A group keeps its policy in the log, and its members remember it.
+/// The acknowledgement policy in effect. A cluster keeps its policy in the log, and each node
+/// persists it in the hard state.
 fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
-    // Recovery reports what cannot be read.
+    // Read errors are reported later, by recovery.
     let group = || {
         let meta = read_meta(storage).ok()?;
         let load = HardStateLoad::read(storage, &meta).ok()?;
@@ -364,7 +369,7 @@ fn described(buffer: &LogBuffer, wanted_bytes: u64) -> String {
     if length < wanted_bytes {
         let wanted = wanted_bytes >> 20;
         text += &format!(
-            "; `journal.log_buffer_bytes` asks for {wanted} MiB, but the file system of {} has no room for that: \
+            "; `journal.log_buffer_bytes` is {wanted} MiB, but the file system of {} has too little space: \
              enlarge it (docker run --shm-size={}m; mount -o remount,size=…)",
             buffer.path().display(),
             2 * wanted
@@ -373,8 +378,8 @@ fn described(buffer: &LogBuffer, wanted_bytes: u64) -> String {
     text
 }
 
-/// Adds the terms of the batches before the snapshot that are still in the journal. Without them this node, as the leader,
-/// could not send these batches to a node that was down for long.
+/// Adds the terms of the batches before the snapshot that are still in the journal. Without them,
+/// this node could not, as leader, send those batches to a peer that was down for a long time.
 fn whole_history<S: Storage>(
     journal: &Journal<S>,
     mut terms: Vec<(u64, u64)>,
@@ -414,7 +419,7 @@ fn open_log<S: Storage>(
             (member.hard_state.state().term, Some(member))
         }
     };
-    // In a group the follower says it, which has the right to write first.
+    // In a cluster the follower, which is the first writer, sets the timeline.
     let lineage = lineage(journal.folder.storage(), journal.folder.meta())?;
     let appender = buffer.appender(lineage).map_err(|e| log_buffer_fatal(&e))?;
     Ok(OpenLog {
@@ -435,7 +440,7 @@ fn open_log<S: Storage>(
     })
 }
 
-/// The lineage in which this node's log goes on.
+/// The timeline in which this node's log continues.
 fn lineage<S: Storage>(storage: &S, meta: &JournalMeta) -> Result<Lineage, Fatal> {
     let load = HardStateLoad::read(storage, meta);
     let load = load.map_err(|e| open_fatal(&OpenError::HardState(e)))?;
@@ -451,7 +456,7 @@ fn member_log<S: Storage>(
     let mut follower = follower.map_err(|e| log_buffer_fatal(&e))?;
     // This must come before the appender is taken. Otherwise the appender would be active.
     let resumed = follower.resume();
-    assert!(resumed.is_ok(), "nobody else writes to a new log buffer");
+    assert!(resumed.is_ok(), "a new log buffer has no other writer");
     let hard_state = HardStateFile::open(journal.folder.storage(), journal.folder.meta());
     Ok(MemberLog {
         follower,

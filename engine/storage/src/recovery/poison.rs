@@ -1,4 +1,4 @@
-//! What a start does about a record whose application aborted the last run (`lockstep_pipeline::poison`).
+//! Startup handling of a record that aborted the last run (`lockstep_pipeline::poison`).
 
 use lockstep_journal::folder::{
     AcknowledgementPolicy, HardStateLoad, JournalFolder, JournalMeta, OpenOptions,
@@ -15,10 +15,10 @@ use lockstep_pipeline::poison::{
 use lockstep_record::{Record, Sequence};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 
-/// A record has room for this many characters of who decided, and why.
+/// Most characters of the operator's identity and reason that a record holds.
 const BY_LENGTH_MAX: usize = 500;
 
-/// What the start knows of itself.
+/// The properties of this start that decide how a poison record is handled.
 pub(super) struct Start<'a> {
     pub decides: Decides,
     pub boot: BootId,
@@ -26,7 +26,7 @@ pub(super) struct Start<'a> {
     pub report: fn(&str),
 }
 
-/// Decisions of operators that the log does not have yet, because they were made while the node was stopped.
+/// Skips that were made while the node was stopped, and are not yet in the log.
 #[derive(Debug)]
 pub struct Unlogged<S> {
     pub skips: Vec<Skip>,
@@ -34,16 +34,17 @@ pub struct Unlogged<S> {
 }
 
 impl<S: Storage> Unlogged<S> {
-    /// The log has them now: pairs of the record that was taken out, and of the one that says so.
+    /// Records that the skips are in the log. Each pair holds the sequences of the skipped record
+    /// and of its `SkipRecord`.
     pub fn note(&self, logged: &[(u64, u64)]) -> Result<(), Fatal> {
         mark_logged(&self.journal, logged)
     }
 }
 
-/// What the log has of a record.
+/// The result of searching the log for a record.
 #[derive(Default)]
 struct Found {
-    /// Kind and sender; `None`: the log on the disk does not have it.
+    /// Kind and sender; `None` if the record is not in the log on disk.
     what: Option<String>,
     skip: Option<Skip>,
 }
@@ -51,7 +52,7 @@ struct Found {
 fn find<S: Storage>(journal: &S, meta: &JournalMeta, sequence: u64) -> Result<Found, Fatal> {
     let committed = match HardStateLoad::read(journal, meta) {
         Ok(load) => load.state.commit_index,
-        // Recovery says what is wrong with it.
+        // Recovery reports this error.
         Err(_) => 0,
     };
     let reader = JournalReader::new(journal.clone(), meta, ReadOptions::ALL);
@@ -70,7 +71,7 @@ fn find<S: Storage>(journal: &S, meta: &JournalMeta, sequence: u64) -> Result<Fo
             return Ok(found);
         }
     }
-    // A group may still drop it.
+    // The skip is not known to be committed, so the cluster may still truncate it.
     found.skip = None;
     Ok(found)
 }
@@ -91,7 +92,8 @@ fn describe(records: &[u8], first: Sequence, wanted: u64) -> Option<String> {
     None
 }
 
-/// Says what a replay must leave out. A node alone cannot start without a decision about a poison record.
+/// Determines which records a replay must exclude. A standalone node cannot start with an
+/// unresolved poison record.
 pub(super) fn left_out<S: Storage>(
     journal: &S,
     meta: &JournalMeta,
@@ -116,7 +118,7 @@ pub(super) fn left_out<S: Storage>(
     let found = find(journal, meta, sequence)?;
     if let Some(skip) = found.skip {
         (start.report)(&format!(
-            "recovery: record {sequence} was taken out of the log by {}",
+            "recovery: record {sequence} was skipped by {}",
             skip.by
         ));
         add_skip(journal, &skip)?;
@@ -133,7 +135,7 @@ pub(super) fn left_out<S: Storage>(
     }
     if poison.program != (start.program)() {
         (start.report)(&format!(
-            "recovery: record {sequence} aborted the last run of another program; this one applies it again"
+            "recovery: record {sequence} aborted the last run of a different binary; applying it again"
         ));
         forget()?;
         return Ok(left_out);
@@ -153,20 +155,20 @@ fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, decides: Deci
     let (does, place) = match decides {
         Decides::Alone => ("The venue cannot start with it", "here"),
         Decides::InGroup => (
-            "This node waits before it, and clients are not served",
+            "This node holds before it, and clients are not served",
             "on the leader",
         ),
     };
     format!(
-        "record {sequence} ({what}) aborted the last run: {}\n{does}. To go on without it, give `lockstep cluster skip {sequence}` \
-         {place}. A corrected release applies it again by itself. If the machine was at fault, for example its memory, remove \
-         {folder}/{} and start again (docs/disaster.md, \"A record stops every node\")",
+        "record {sequence} ({what}) aborted the last run: {}\n{does}. To continue without it, run `lockstep cluster skip {sequence}` \
+         {place}. A fixed release retries it automatically. If the machine was at fault, for example its memory, remove \
+         {folder}/{} and restart (docs/disaster.md, \"A record stops every node\")",
         poison.why,
         lockstep_pipeline::poison::POISON_NAME,
     )
 }
 
-/// The engine's part, in a group.
+/// The engine's hold before an unresolved poison record. Cluster only.
 pub(super) fn hold<S: Storage>(journal: &S, left_out: &Exclusions) -> Option<Hold> {
     let sequence = Sequence(left_out.poison.as_ref()?.sequence);
     let journal = journal.clone();
@@ -179,7 +181,7 @@ pub(super) fn hold<S: Storage>(journal: &S, left_out: &Exclusions) -> Option<Hol
     Some(Hold::new(sequence, Box::new(keep)))
 }
 
-/// Decisions that were made while this node was stopped. It runs alone.
+/// The skips that were made while this standalone node was stopped.
 pub(super) fn unlogged<S: Storage>(
     journal: &S,
     meta: &JournalMeta,
@@ -187,7 +189,7 @@ pub(super) fn unlogged<S: Storage>(
 ) -> Result<Unlogged<S>, Fatal> {
     let (mut skips, mut logged) = (Vec::new(), Vec::new());
     for skip in left_out.skips.iter().filter(|skip| skip.logged == 0) {
-        // The last start may have been interrupted after it had written it.
+        // The previous start may have been interrupted after logging the skip.
         match find(journal, meta, skip.sequence)?.skip {
             Some(found) => logged.push((skip.sequence, found.logged)),
             None => skips.push(skip.clone()),
@@ -200,8 +202,8 @@ pub(super) fn unlogged<S: Storage>(
     Ok(Unlogged { skips, journal })
 }
 
-/// Takes the poison record of a stopped node out of its log. The node runs alone. `by`: who says so, and why. The next start
-/// writes it into the log.
+/// Skips the poison record of a stopped standalone node. `by` is the operator's identity and
+/// reason. The next start writes the decision to the log.
 pub fn skip_while_stopped<S: Storage>(journal: &S, sequence: u64, by: &str) -> Result<(), Fatal> {
     let open = OpenOptions {
         policy: AcknowledgementPolicy::Local,

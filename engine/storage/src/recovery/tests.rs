@@ -1,7 +1,7 @@
-//! Rows R21 to R27 of the decision table, on a real folder.
+//! Rows R21 to R27 of the decision table, on a real directory.
 //!
-//! Whatever happens to snapshots and stream files, recovery reaches the same state and the same stream files, or
-//! refuses and says why.
+//! Whatever happens to snapshots and stream files, recovery either reaches the same state and
+//! stream files or fails with the reason.
 
 mod equality;
 mod faults;
@@ -124,7 +124,7 @@ impl Venue {
         })
     }
 
-    /// Takes a snapshot of everything in the folder, as the snapshot helper does.
+    /// Takes a snapshot of the whole log, as the snapshot agent does.
     fn snapshot(&self) -> u64 {
         let storage = self.storage();
         let meta = read_meta(&storage).unwrap();
@@ -152,7 +152,8 @@ impl Venue {
         std::fs::write(&path, bytes).unwrap();
     }
 
-    /// Stores the id of another boot in both slots of the hard state. So files that were not synced must be checked.
+    /// Simulates a reboot by changing the boot id in both slots of the hard state, so that unsynced
+    /// files must be verified.
     fn reboot(&self) {
         let path = journal_directory(&self.config).join("hard.state");
         let mut bytes = std::fs::read(&path).unwrap();
@@ -213,7 +214,7 @@ impl<S: Storage> Life<S> {
         log.appender.seal(&seal)
     }
 
-    /// Commits and applies the batch. An error concerns the stream files.
+    /// Commits and applies the batch. Only the stream files can cause an error.
     fn commit(&mut self, published: &Published) -> Result<(), Fatal> {
         let log = &mut self.recovered.log;
         log.buffer.publish_commit(published.index, published.end());
@@ -269,7 +270,8 @@ impl<S: Storage> Life<S> {
         client(&order, session.epoch.0)
     }
 
-    /// A clean stop: everything is written, and the hard state says so. Returns the state hash and its sequence.
+    /// A clean stop: everything is written, and the hard state records it. Returns the state hash
+    /// and its sequence.
     fn stop(mut self) -> ([u8; 32], u64) {
         StreamStore::flush(&mut self.recovered.streams).unwrap();
         let machine = &self.recovered.machine;
@@ -339,7 +341,8 @@ fn client<B: Body>(body: &B, epoch: u32) -> Vec<u8> {
     bytes
 }
 
-/// A killed day with orders, a snapshot in its middle and one before it; and the state that must come back.
+/// A venue killed during a trading day, with one snapshot before the day and one in it, and the
+/// expected recovered state.
 struct Scene {
     venue: Venue,
     before_day: u64,
@@ -405,7 +408,7 @@ fn assert_said(said: &[String], what: &str) {
 }
 
 #[test]
-fn r21_recovery_begins_behind_the_newest_snapshot() {
+fn r21_recovery_starts_from_newest_snapshot() {
     let scene = Scene::new();
     let said = scene.assert_recovers();
     scene.assert_from(&said, scene.in_day);
@@ -419,7 +422,7 @@ fn r21_recovery_begins_behind_the_newest_snapshot() {
 }
 
 #[test]
-fn r22_a_damaged_snapshot_gives_way_to_an_older_one_and_stays_a_witness() {
+fn r22_damaged_snapshot_falls_back_and_stays_a_witness() {
     let scene = Scene::new();
     let name = snapshot_name(scene.in_day);
     let length = std::fs::metadata(journal_directory(&scene.venue.config).join(&name));
@@ -462,7 +465,7 @@ fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
 }
 
 #[test]
-fn r23_a_newer_snapshot_is_passed_over_or_refused() {
+fn r23_newer_snapshot_format_is_skipped_or_refused() {
     let scene = Scene::new();
     let folder = journal_directory(&scene.venue.config);
     let path = folder.join(snapshot_name(scene.in_day));
@@ -484,7 +487,7 @@ fn r23_a_newer_snapshot_is_passed_over_or_refused() {
 }
 
 #[test]
-fn r24_without_snapshot_and_begin_the_start_is_refused() {
+fn r24_trimmed_log_without_snapshot_is_refused() {
     let scene = Scene::new();
     let folder = journal_directory(&scene.venue.config);
     let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
@@ -498,7 +501,7 @@ fn r24_without_snapshot_and_begin_the_start_is_refused() {
 }
 
 #[test]
-fn r25_a_half_written_snapshot_means_nothing() {
+fn r25_partial_snapshot_is_ignored() {
     let scene = Scene::new();
     let folder = journal_directory(&scene.venue.config);
     let whole = std::fs::read(folder.join(snapshot_name(scene.in_day))).unwrap();
@@ -511,7 +514,7 @@ fn r25_a_half_written_snapshot_means_nothing() {
 }
 
 #[test]
-fn r26_damage_before_the_snapshot_is_not_in_the_way() {
+fn r26_damage_before_snapshot_is_ignored() {
     let scene = Scene::new();
     scene.venue.damage(&segment_name(0), 4096 + 900);
     std::fs::remove_file(scene.venue.folder.path().join("buffer")).unwrap();
@@ -519,9 +522,9 @@ fn r26_damage_before_the_snapshot_is_not_in_the_way() {
     scene.assert_from(&said, scene.in_day);
 }
 
-/// Stream files follow from the log. Whatever happens to them, they are the same after the next start.
+/// Stream files are derived from the log. Whatever happens to them, the next start restores them.
 #[test]
-fn r27_stream_files_that_lack_what_was_sent_are_made_again() {
+fn r27_incomplete_stream_files_are_rebuilt() {
     let scene = Scene::new();
     let stream = scene.venue.stream_path("1.stream");
     let good = std::fs::read(&stream).unwrap();
@@ -534,7 +537,8 @@ fn r27_stream_files_that_lack_what_was_sent_are_made_again() {
     older(&scene.assert_recovers());
     std::fs::write(&stream, &good[..100]).unwrap();
     older(&scene.assert_recovers());
-    // An index follows from its stream, so it costs no snapshot: neither a short one, nor a wrong one after a reboot.
+    // An index is derived from its stream, so neither a short one nor a wrong one after a reboot
+    // forces an older snapshot.
     let index = scene.venue.stream_path("1.index");
     std::fs::write(&index, b"").unwrap();
     scene.assert_from(&scene.assert_recovers(), scene.in_day);
@@ -546,8 +550,8 @@ fn r27_stream_files_that_lack_what_was_sent_are_made_again() {
     std::fs::write(&stream, &flipped).unwrap();
     reboot();
     older(&scene.assert_recovers());
-    // A file is longer than the snapshot says, and another is of a session that was sent nothing: the first is cut, the
-    // second removed.
+    // One file is longer than the snapshot records, and another belongs to a session without
+    // messages: the first is truncated, the second removed.
     let mut longer = good.clone();
     longer.extend([0; 500]);
     std::fs::write(&stream, &longer).unwrap();
@@ -557,10 +561,11 @@ fn r27_stream_files_that_lack_what_was_sent_are_made_again() {
     scene.assert_from(&said, scene.in_day);
 }
 
-/// Story: power failed soon after a day had opened. The stream files of the previous day were not synced yet, and the
-/// snapshot from before that day had been removed. So no snapshot could be used, and the node refused to start.
+/// Regression: power failed soon after a day had opened. The previous day's stream files were not
+/// synced yet, and the snapshot from before that day had been removed. No snapshot was usable, and
+/// the node refused to start.
 #[test]
-fn r27_nobody_waits_for_the_stream_files_of_a_day_that_is_over() {
+fn r27_missing_streams_of_past_day_do_not_block_startup() {
     let scene = Scene::new();
     let mut life = scene.venue.start();
     life.close_day();
@@ -582,10 +587,10 @@ fn r27_nobody_waits_for_the_stream_files_of_a_day_that_is_over() {
     assert_eq!(std::fs::read(&stream).unwrap(), good);
 }
 
-/// After a kill, a start in the same boot continues the stream files. After a restart of the machine, it writes
-/// everything again that no snapshot's checksum proves.
+/// After a kill, a start in the same boot continues the stream files. After a reboot, it rewrites
+/// everything that no snapshot checksum covers.
 #[test]
-fn stream_files_of_the_life_before_are_continued_in_the_same_boot_only() {
+fn stream_files_are_continued_only_in_same_boot() {
     let scene = Scene::new();
     let stream = scene.venue.stream_path("1.stream");
     let good = std::fs::read(&stream).unwrap();
@@ -614,8 +619,9 @@ fn stream_files_of_the_life_before_are_continued_in_the_same_boot_only() {
     }
 }
 
-/// Story: after a clean stop, the next start was slower, because it wrote all stream files after the snapshot again,
-/// though they were complete. Now it continues them, but only if the log still ends where that stop was.
+/// Regression: the start after a clean stop was slower, because it rewrote complete stream files
+/// from the snapshot on. It must continue them, but only if the log still ends where it did at that
+/// stop.
 #[test]
 fn stream_files_are_continued_after_a_clean_stop() {
     let scene = Scene::new();
@@ -627,7 +633,8 @@ fn stream_files_are_continued_after_a_clean_stop() {
     marked[10] ^= 1;
     let stopped = scene.venue.folder.path().join("stopped");
     let journal = journal_directory(&scene.venue.config);
-    // Existing files keep their inodes and only get other bytes, because a folder recognises itself by them.
+    // Overwrite existing files in place, because a journal directory detects a copy by their
+    // inodes.
     let copy = |from: &std::path::Path, to: &std::path::Path| {
         std::fs::create_dir_all(to).unwrap();
         for entry in std::fs::read_dir(to).unwrap() {
@@ -652,13 +659,13 @@ fn stream_files_are_continued_after_a_clean_stop() {
     std::fs::write(&stream, &good[..good.len() - 100]).unwrap();
     assert_eq!(scene.venue.start().stop().1, end.1);
     assert_eq!(std::fs::read(&stream).unwrap(), good);
-    // After a restart of the machine they are not continued.
+    // After a reboot they are not continued.
     std::fs::write(&stream, &marked).unwrap();
     scene.venue.reboot();
     assert_eq!(scene.venue.start().stop().1, end.1);
     assert_eq!(std::fs::read(&stream).unwrap(), good);
-    // Nor are they with the journal of another time, even if it ended after the same number of batches: only its last
-    // batch differs.
+    // Nor are they with a different journal, even one that has the same number of batches and
+    // differs only in the last.
     for other in [false, true] {
         copy(&stopped, &journal);
         std::fs::write(&life, &said).unwrap();
@@ -678,16 +685,16 @@ fn stream_files_are_continued_after_a_clean_stop() {
         let expected = if other { &good } else { &marked };
         assert_eq!(&std::fs::read(&stream).unwrap(), expected, "{other}");
     }
-    // Nor are they if the previous start was killed in its replay, because by then the hard state belongs to that
-    // start.
+    // Nor are they if the previous start was killed during its replay, because the hard state then
+    // belongs to that start.
     std::fs::write(&life, &said).unwrap();
     std::fs::write(&stream, &marked).unwrap();
     assert_eq!(scene.venue.start().kill(), end);
     assert_eq!(std::fs::read(&stream).unwrap(), good);
 }
 
-/// The disk lost the end of the log, but the stream files have its messages. They must be removed, whichever way the
-/// files are written.
+/// The disk lost the tail of the log, but the stream files have its messages. They must be removed,
+/// whether the files are continued or rewritten.
 #[test]
 fn stream_files_end_with_the_log() {
     let scene = Scene::new();
@@ -709,16 +716,20 @@ fn stream_files_end_with_the_log() {
     assert_eq!(scene.venue.stream_files(), continued);
 }
 
-/// Story: a client may still ask for a day that is over. But a snapshot between two days had none of its streams. So
-/// after a start from this snapshot, such a client could log in and then never got any message.
+/// Regression: a client may still request a closed day, but a snapshot between two days had none of
+/// its streams. After a start from that snapshot, the client could log in but never received a
+/// message.
 #[test]
-fn a_closed_day_s_streams_are_there_behind_a_snapshot_between_days() {
+fn snapshot_between_days_keeps_closed_day_streams() {
     let scene = Scene::new();
     let mut life = scene.venue.start();
     life.close_day();
     life.kill();
     let streams = scene.venue.stream_files();
-    assert_ne!(streams, scene.streams, "the end was said too");
+    assert_ne!(
+        streams, scene.streams,
+        "the end of the day is in the streams"
+    );
     let between = scene.venue.snapshot();
     let first = |life: &mut Life| {
         let mut packets = vec![0; 1 << 16];
@@ -733,7 +744,7 @@ fn a_closed_day_s_streams_are_there_behind_a_snapshot_between_days() {
     scene.assert_from(&reported(), between);
     let heard = first(&mut life);
     life.kill();
-    // The result is the same if the files must be written again, for which an older snapshot is needed.
+    // The result is the same if the files must be rebuilt, which needs an older snapshot.
     std::fs::remove_dir_all(stream_directory(&scene.venue.config)).unwrap();
     let mut life = scene.venue.start();
     scene.assert_from(&reported(), scene.before_day);
@@ -749,8 +760,8 @@ fn a_closed_day_s_streams_are_there_behind_a_snapshot_between_days() {
     assert_eq!(scene.venue.stream_files(), streams);
 }
 
-/// Two snapshots of the same batch have the same bytes, whether the snapshot helper replayed the whole log or began at
-/// an older snapshot.
+/// Two snapshots of the same batch are byte-identical, whether the shadow replayed the whole log or
+/// started from an older snapshot.
 #[test]
 fn the_same_batch_gives_the_same_bytes() {
     let scene = Scene::new();
@@ -811,11 +822,11 @@ impl AgentBed {
 }
 
 #[test]
-fn the_agent_takes_snapshots_by_records_by_time_and_when_asked() {
+fn agent_snapshots_by_records_by_time_and_on_request() {
     let scene = Scene::new();
     let mut life = scene.venue.start();
     let mut bed = AgentBed::new(&scene, &life);
-    assert_eq!(bed.run(1), scene.in_day, "what was there");
+    assert_eq!(bed.run(1), scene.in_day, "the existing snapshot");
     let by_records = bed.run(10);
     assert_eq!(by_records, life.recovered.machine.last_index().0);
     life.trade(5);
@@ -839,10 +850,10 @@ fn the_agent_takes_snapshots_by_records_by_time_and_when_asked() {
     assert_eq!(again.kill(), end);
 }
 
-/// A tool takes a snapshot of a folder that no node uses. It contains all batches that are known to be committed. A
-/// second call takes none.
+/// A tool takes a snapshot of a directory that no node uses. It covers all batches that are known
+/// to be committed. A second call takes none.
 #[test]
-fn one_is_taken_on_demand_from_outside() {
+fn external_process_takes_snapshot_on_demand() {
     let scene = Scene::new();
     let buffer = Some(scene.venue.folder.path().join("buffer"));
     let storage = scene.venue.storage();

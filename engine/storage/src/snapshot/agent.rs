@@ -1,7 +1,7 @@
 //! The snapshot agent: runs a shadow on a thread of its own, inside the node's process.
 //!
-//! It may wait for the disk, so it shares its thread with no other agent. A failed snapshot is reported and tried again
-//! soon: trading does not need it, but without it the next start takes longer.
+//! It may block on the disk, so it shares its thread with no other agent. A failed snapshot is
+//! logged and retried: trading does not need it, but without it the next start takes longer.
 
 use super::retry::Retry;
 use super::scrub::Scrub;
@@ -20,14 +20,14 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-/// Highest number of batches applied in one duty cycle.
+/// Most batches applied in one duty cycle.
 const BATCHES_MAX: usize = 256;
-/// Time between two checks for new batches at the end of the segments. Each check maps pages which the journal's next
-/// direct write must drop again.
+/// Interval between polls for new batches in the segments. Each poll maps pages that the journal's
+/// next direct write must invalidate.
 const POLL_NS: u64 = 50_000_000;
 const PARK: Duration = Duration::from_nanos(POLL_NS);
 
-/// Asks the agent for a snapshot, which it takes as soon as it has reached the end of the log.
+/// Requests a snapshot, which the agent takes as soon as it has reached the end of the log.
 #[derive(Debug, Default)]
 pub struct SnapshotRequest {
     wanted: AtomicU64,
@@ -37,7 +37,7 @@ pub struct SnapshotRequest {
     failed: AtomicU64,
     /// Index of the last batch in the newest snapshot. It is stored before `done`.
     index: AtomicU64,
-    /// Asks the agent to try a feature on all live orders.
+    /// Requests a dry run of a feature on all live orders.
     pub trials: TrialRequest,
 }
 
@@ -47,8 +47,8 @@ impl SnapshotRequest {
         self.wanted.fetch_add(1, Ordering::AcqRel) + 1
     }
 
-    /// The result for a ticket. `None`: not finished. `Some(None)`: it failed. Otherwise the index of the last batch in
-    /// the snapshot, which was begun after the ticket was given, or in a newer one.
+    /// The result for a ticket. `None`: pending. `Some(None)`: failed. Otherwise the index of the
+    /// last batch in a snapshot that was started after the ticket was issued.
     pub fn result(&self, ticket: u64) -> Option<Option<u64>> {
         if self.done.load(Ordering::Acquire) < ticket {
             return None;
@@ -83,7 +83,7 @@ pub struct SnapshotAgent<S: Storage> {
     capacity: Capacity,
     /// `None` before the first duty cycle, and after an error in following the log, until the next attempt.
     shadow: Option<Shadow<S>>,
-    /// While it is in progress, the shadow stands still.
+    /// While a dry run is in progress, the shadow applies no batches.
     trial: Option<Trial>,
     retry: Retry,
     next_poll_ns: u64,
@@ -128,7 +128,7 @@ impl<S: Storage> SnapshotAgent<S> {
         }
     }
 
-    /// Compares the engine's state with that of the log.
+    /// Enables the scrub, which compares the engine's state with the shadow's.
     pub fn scrubbing(mut self, pages: Arc<StatePages>) -> Self {
         self.scrub.begin(pages);
         self
@@ -140,7 +140,7 @@ impl<S: Storage> SnapshotAgent<S> {
         self
     }
 
-    /// Of a program with this capacity.
+    /// Sets the capacity of the shadow's state machine.
     pub fn with_capacity(mut self, capacity: Capacity) -> Self {
         self.capacity = capacity;
         self
@@ -171,15 +171,15 @@ impl<S: Storage> SnapshotAgent<S> {
         if now.monotonic_ns < self.next_poll_ns {
             return Ok(0);
         }
-        // A request that was made before this check gets a snapshot of everything that the check found, once this is
-        // applied.
+        // Read requests before the commit index, so that the snapshot covers everything committed
+        // before the request.
         let wanted = self.request.waiting();
         let tried = self.request.trials.asked();
         let committed = self.buffer.commit_index();
         let stop = self.scrub.stop().unwrap_or(u64::MAX);
         let applied = shadow.follow(committed.min(stop), BATCHES_MAX)?;
         self.scrub.compare(shadow)?;
-        // It goes on at once, and not at the next poll.
+        // After pausing for the scrub, continue at once instead of at the next poll.
         let has_stopped = stop < committed && shadow.tail().index == stop;
         let caught_up = applied < BATCHES_MAX && !has_stopped;
         if caught_up {
@@ -243,7 +243,8 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
         "snapshot"
     }
 
-    /// This agent is alone on its thread and checks the log only from time to time. A stop unparks the thread.
+    /// This agent is alone on its thread and polls the log only periodically. A stop unparks the
+    /// thread.
     fn park(&mut self, timeout: Duration) -> bool {
         std::thread::park_timeout(timeout.max(PARK));
         true

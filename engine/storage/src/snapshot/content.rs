@@ -21,7 +21,7 @@ pub const STREAMS_TAG: u32 = 16;
 #[derive(Clone, Default, Debug)]
 pub struct StreamMarkSink {
     pub marks: StreamMarks,
-    /// Index of the batch that opened the present or the last day; 0 = none yet.
+    /// Index of the batch that opened the current or most recent day; 0 = none yet.
     pub stream_index: u64,
     /// Index of the batch that is being applied.
     pub index: u64,
@@ -37,7 +37,7 @@ impl EventSink for StreamMarkSink {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
-        // If there are more sessions than stream files can hold, another check ends the node.
+        // If there are more sessions than stream files can hold, another check stops the node.
         if let Some(mark) = self.marks.of(to.session.0) {
             mark.append(&packet[..length]);
         }
@@ -52,8 +52,8 @@ impl EventSink for StreamMarkSink {
     }
 }
 
-/// Writes the image to the file and to the hash. It remembers the first error, because writing an image cannot return
-/// one.
+/// Writes the image to the file and the hash. It stores the first error, because `ImageSink` is
+/// infallible.
 struct FileSink<S: Storage> {
     writer: SnapshotWriter<S>,
     hash: ImageHash,
@@ -94,7 +94,7 @@ pub fn save<S: Storage>(
     tail: &LogTail,
     (cluster_id, lineage): (ClusterId, Lineage),
 ) -> Result<SnapshotHeader, StorageError> {
-    assert_eq!(tail.index, machine.last_index().0, "one place in the log");
+    assert_eq!(tail.index, machine.last_index().0, "the state is not at the log tail");
     let mut sink = FileSink {
         writer: SnapshotWriter::create(storage, tail.index)?,
         hash: ImageHash::default(),
@@ -131,14 +131,14 @@ pub enum Unusable {
     File(#[from] SnapshotError),
     #[error("{name}: {source}")]
     Image { name: String, source: LoadError },
-    #[error("{name}: the state's hash is not the one in its header")]
+    #[error("{name}: the state hash does not match its header")]
     Hash { name: String },
     #[error("{name}: {what} in its state differs from its header")]
     Facts { name: String, what: &'static str },
-    #[error("{name}: its section of streams is malformed")]
+    #[error("{name}: its streams section is malformed")]
     Streams { name: String },
     #[error(
-        "{name}: the stream file of session {session} differs from the messages which the session was sent"
+        "{name}: the stream file of session {session} differs from the messages sent to it"
     )]
     StreamFile { name: String, session: u32 },
 }
@@ -151,7 +151,7 @@ pub struct LoadedSnapshot {
     pub header: SnapshotHeader,
 }
 
-/// Verifies a snapshot and loads its state. Another thread calculates the hash at the same time.
+/// Verifies a snapshot and loads its state. Another thread calculates the hash concurrently.
 #[expect(
     clippy::disallowed_methods,
     reason = "joins a pure computation, so scheduling cannot change the result"
@@ -265,8 +265,8 @@ fn agree(marks: &StreamMarks, machine: &StateMachine) -> bool {
     all_known && ((none_kept && !day.open) || (name_is_same && machine.sessions().all(same)))
 }
 
-/// Loads the newest usable snapshot, for callers who do not need stream files. `report` gets the problems of the
-/// others.
+/// Loads the newest usable snapshot, for callers that do not need stream files. `report` is called
+/// for each unusable one.
 pub fn open_newest<S: Storage>(
     storage: &S,
     cluster_id: ClusterId,

@@ -1,6 +1,7 @@
 //! Snapshots from a separate process: `lockstep snapshotter DIR`, and one snapshot on demand.
 //!
-//! It locks only the snapshot that it writes. It works beside a live node, and on a folder that no node uses.
+//! It locks only the snapshot that it writes. It works alongside a running node, or on a directory
+//! that no node uses.
 #![expect(
     clippy::disallowed_methods,
     reason = "runs as a separate process beside the node"
@@ -31,11 +32,11 @@ pub struct FollowOptions {
     pub every_records: u64,
     /// Zero = no limit by time.
     pub every: Duration,
-    /// Path of the log buffer, if it is not where the journal says.
+    /// Overrides the log buffer path that the journal records.
     pub log_buffer: Option<PathBuf>,
 }
 
-/// Finds out which batches are committed, from the log buffer, the hard state and later batches.
+/// Determines the commit index from the log buffer, the hard state and later batches.
 #[derive(Debug)]
 struct CommitWatch<S: Storage> {
     storage: S,
@@ -65,7 +66,7 @@ impl<S: Storage> CommitWatch<S> {
     fn look(&mut self) -> Result<u64, Fatal> {
         if let Ok(load) = HardStateLoad::read(&self.storage, &self.meta) {
             self.commit_index = self.commit_index.max(load.state.commit_index);
-            // This is read each time, because a node that starts again has another log buffer.
+            // Read the path each time, because a restarted node has a new log buffer.
             if let Ok(Some(path)) = own_log_buffer(&load, self.log_buffer.as_deref()) {
                 self.look_into(&path);
             }
@@ -79,7 +80,7 @@ impl<S: Storage> CommitWatch<S> {
 
 impl<S: Storage> CommitWatch<S> {
     fn look_into(&mut self, log_buffer: &Path) {
-        // A log buffer from an earlier boot may name batches that a power failure has destroyed.
+        // A log buffer from an earlier boot may refer to batches lost in a power failure.
         if let Ok(Some(observed)) = ObservedLogBuffer::open_positions(log_buffer)
             && BootId::current().is_ok_and(|boot| boot == observed.identity.boot_id)
         {
@@ -105,7 +106,8 @@ pub fn take<S: Storage>(
     shadow.save().map(Some)
 }
 
-/// Follows the log and takes snapshots until `stop` returns true. A failed snapshot is reported and tried again soon.
+/// Follows the log and takes snapshots until `stop` returns true. A failed snapshot is reported and
+/// retried.
 pub fn follow<S: Storage>(
     storage: &S,
     options: &FollowOptions,

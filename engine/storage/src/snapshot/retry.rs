@@ -1,4 +1,4 @@
-//! Decides when failed background work is tried again: soon at first, then after longer and longer pauses.
+//! Exponential backoff for failed background work.
 
 const FIRST_NS: u64 = 1_000_000_000;
 const LAST_NS: u64 = 300_000_000_000;
@@ -31,7 +31,7 @@ impl Retry {
         *self = Self::default();
     }
 
-    /// Returns whether something failed and has not succeeded since.
+    /// Whether the last attempt failed.
     pub fn is_pending(&self) -> bool {
         self.due_ns.is_some()
     }
@@ -46,7 +46,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_first_try_comes_soon_and_later_ones_later() {
+    fn delay_doubles_up_to_limit_and_resets() {
         let mut retry = Retry::default();
         assert!(!retry.is_due(u64::MAX));
         let waits: Vec<u64> = (0..11).map(|_| retry.note_failure(7)).collect();

@@ -1,8 +1,9 @@
-//! The scrub: compares the engine's memory with the state that the log gives, slowly and all the time.
+//! The scrub: continuously compares the engine's memory with the state derived from the log, at a
+//! low rate.
 //!
-//! The shadow has a second copy of the state. Some of the engine's pages are summed up, then the shadow follows the log to the
-//! same batches, and sums up the same pages. A difference means that the memory of this machine is at fault: a bit has flipped
-//! in one of the copies.
+//! The shadow holds a second copy of the state. The engine checksums some pages; the shadow then
+//! follows the log to the same batches and checksums the same pages. A mismatch indicates faulty
+//! memory on this machine: a bit has flipped in one of the copies.
 
 use super::shadow::Shadow;
 use lockstep_core::image::PagePlace;
@@ -16,13 +17,13 @@ use std::sync::Arc;
 /// Pages that are compared in one poll of the shadow.
 const PAGES: usize = 16;
 
-/// See the module.
+/// The progress of the scrub.
 #[derive(Debug)]
 pub struct Scrub {
     /// `None`: there is no engine.
     pages: Option<Arc<StatePages>>,
     is_asked: bool,
-    /// Pages of the engine that the shadow has not come to yet.
+    /// Engine checksums for batches that the shadow has not reached yet.
     waiting: VecDeque<PageChecksum>,
     next: PagePlace,
     passes: Counter,
@@ -43,8 +44,8 @@ impl Scrub {
         self.pages = Some(pages);
     }
 
-    /// The batch after which the shadow must stop to compare a page. Call this before the shadow follows the log, or it is too
-    /// far already.
+    /// The batch after which the shadow must pause to compare a page. Call this before the shadow
+    /// follows the log, or it may overshoot.
     pub fn stop(&mut self) -> Option<u64> {
         if self.is_asked
             && let Some(pages) = self.pages.as_ref().and_then(|pages| pages.take())
@@ -56,7 +57,7 @@ impl Scrub {
         self.waiting.front().map(|page| page.index)
     }
 
-    /// Compares what the shadow has come to, and asks the engine for further pages.
+    /// Compares the pages whose batch the shadow has reached, and requests more from the engine.
     pub fn compare<S: Storage>(&mut self, shadow: &Shadow<S>) -> Result<(), Fatal> {
         let at = shadow.tail().index;
         while let Some(summed) = self
@@ -66,7 +67,7 @@ impl Scrub {
             .filter(|page| page.index <= at)
         {
             self.waiting.pop_front();
-            // If the shadow was ahead, the next pass comes to this page again.
+            // If the shadow was ahead, the next pass covers this page.
             if summed.index == at && shadow.machine().page(summed.place) != summed.page {
                 return Err(differs(&summed));
             }
@@ -87,8 +88,8 @@ impl Scrub {
 
 fn differs(summed: &PageChecksum) -> Fatal {
     let what = format!(
-        "the engine's memory is not what the log gives: {} differs after batch {}. A bit has flipped: test this machine's memory \
-         (`dmesg`, `edac-util`, memtest). This node has stopped before more of it could be used; a start applies the log again \
+        "the engine's memory does not match the log: {} differs after batch {}. A bit has flipped: test this machine's memory \
+         (`dmesg`, `edac-util`, memtest). This node has stopped to contain the corruption; a restart replays the log \
          (docs/disaster.md, \"A bit flips in memory\")",
         summed.place, summed.index
     );

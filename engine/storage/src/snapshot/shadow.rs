@@ -3,7 +3,7 @@
 //! It never applies an uncommitted batch, and its snapshots never cover more than what is durable. It compares its
 //! digests with those in the log, and writes no snapshot if they differ.
 
-use super::content::{StreamMarkSink, open_newest, save};
+use super::content::{StreamMarkSink, Unusable, open_newest, save};
 use crate::replay::Replayer;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::JournalMeta;
@@ -23,7 +23,7 @@ pub struct Shadow<S: Storage> {
     replayer: Replayer,
     streams: StreamMarkSink,
     reader: JournalReader<S>,
-    /// Position and checksum of the last applied batch.
+    /// The timeline of the last applied batch.
     lineage: Lineage,
     /// Segments before this one are known to be synced.
     synced: u64,
@@ -32,15 +32,15 @@ pub struct Shadow<S: Storage> {
 }
 
 impl<S: Storage> Shadow<S> {
-    /// Starts from the newest usable snapshot, or from the beginning of the log. `report` gets the problems of unusable
-    /// ones.
+    /// Starts from the newest usable snapshot, or from the beginning of the log. `report` is called
+    /// for each unusable one.
     pub fn start(
         storage: &S,
         meta: &JournalMeta,
         capacity: Capacity,
         report: &mut dyn FnMut(&str),
     ) -> Result<Self, Fatal> {
-        let mut tell = |unusable: &super::Unusable| report(&format!("snapshot: {unusable}"));
+        let mut tell = |unusable: &Unusable| report(&format!("snapshot: {unusable}"));
         let newest = open_newest(storage, meta.cluster_id, capacity, &mut tell)
             .map_err(|e| storage_fatal(&e))?;
         let (replayer, streams, from, lineage) = match newest {
@@ -72,7 +72,7 @@ impl<S: Storage> Shadow<S> {
         })
     }
 
-    /// Follows the log of a group, whose digests are of several nodes.
+    /// Follows a cluster's log, whose digests come from several nodes.
     pub fn in_group(mut self, is_of_group: bool) -> Self {
         self.replayer = self.replayer.in_group(is_of_group);
         self
@@ -94,7 +94,7 @@ impl<S: Storage> Shadow<S> {
         Ok(applied)
     }
 
-    /// The state's place in the log.
+    /// The end of the last applied batch.
     pub fn tail(&self) -> &LogTail {
         self.reader.tail()
     }
@@ -108,10 +108,10 @@ impl<S: Storage> Shadow<S> {
         self.last_saved
     }
 
-    /// Writes a snapshot of the present state, and reads it back.
+    /// Writes a snapshot of the current state, and reads it back.
     pub fn save(&mut self) -> Result<SnapshotHeader, Fatal> {
         if let Some(difference) = self.replayer.difference() {
-            let what = format!("the state is not what the log says: {difference}");
+            let what = format!("the state does not match the log: {difference}");
             return Err(Fatal::new(ExitCode::CheckFailed, what));
         }
         self.sync_log().map_err(|e| storage_fatal(&e))?;
@@ -127,8 +127,8 @@ impl<S: Storage> Shadow<S> {
         Ok(header)
     }
 
-    /// Syncs the log up to the present state. With the policy `local` it may not be on the disk yet, and no snapshot on
-    /// disk may be newer than the log.
+    /// Syncs the log up to the current state. With the policy `local` it may not be on disk yet,
+    /// and a snapshot on disk must never be ahead of the log.
     fn sync_log(&mut self) -> Result<(), lockstep_journal::storage::StorageError> {
         let last = self.tail().position.segment(self.meta.segment_data_length);
         for number in self.synced..=last {

@@ -1,6 +1,8 @@
-//! Tries a feature on every live order of a shadow, so that an operator knows before the change what it does to them.
+//! Dry run of a feature on every live order of a shadow, which shows an operator the effect of a
+//! change in advance.
 //!
-//! The shadow stands still meanwhile, so all orders are of one moment. The engine and its thread are not involved.
+//! The shadow is paused meanwhile, so all orders are from the same state. The engine and its thread
+//! are not involved.
 
 use lockstep_core::inspect::OrderTrial;
 use lockstep_core::{Feature, StateMachine};
@@ -8,9 +10,9 @@ use lockstep_record::{FirmId, InstrumentId};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
-/// Places of orders that are visited in one duty cycle.
+/// Order slots visited in one duty cycle.
 const PLACES_MAX: u32 = 1 << 16;
-/// Highest number of rows that name orders, and of orders named in each.
+/// Most rows in a result, and most order references in each row.
 const ROWS_MAX: usize = 32;
 const NAMED_MAX: usize = 3;
 
@@ -26,17 +28,17 @@ pub struct FoundOrders {
     pub first: Vec<u64>,
 }
 
-/// What a feature means for the live orders.
+/// The effect of a feature on the live orders.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
 pub struct TriedOrders {
-    /// The last record that the state has.
+    /// Sequence of the last applied record.
     pub sequence: u64,
     pub tried: u64,
     /// Orders that cannot get the feature's new field.
     pub unmigratable: u64,
-    /// Orders that would be cancelled if the feature were taken back.
+    /// Orders that would be cancelled if the feature were reverted.
     pub cancelled_by_revert: u64,
-    /// The orders of both kinds. There may be more than these rows name.
+    /// The orders of both kinds. The list may be incomplete.
     pub rows: Vec<FoundOrders>,
 }
 
@@ -113,7 +115,7 @@ impl Trial {
     }
 }
 
-/// Tries a feature on all live orders of a state that nobody else uses.
+/// Runs a complete trial on a state that the caller owns.
 pub fn try_feature(machine: &StateMachine, feature: &'static Feature) -> TriedOrders {
     let mut trial = Trial::new(feature);
     while !trial.step(machine) {}
@@ -129,7 +131,7 @@ enum Exchange {
     Answered(Option<TriedOrders>),
 }
 
-/// Passes one question at a time to the agent, and its answer back.
+/// Passes one trial request at a time to the agent, and its result back.
 #[derive(Debug, Default)]
 pub struct TrialRequest {
     is_asked: AtomicBool,
@@ -141,13 +143,13 @@ impl TrialRequest {
         self.exchange.lock().unwrap_or_else(|e| e.into_inner())
     }
 
-    /// Asks the agent to try a feature. An older question is void.
+    /// Requests a trial. Replaces any earlier request.
     pub fn ask(&self, feature: &'static Feature) {
         *self.exchange() = Exchange::Asked(feature);
         self.is_asked.store(true, Ordering::Release);
     }
 
-    /// Takes the answer, once. `None`: there is none yet. `Some(None)`: the agent cannot answer now.
+    /// Takes the result. `None`: pending. `Some(None)`: the agent has no state at the moment.
     pub fn take(&self) -> Option<Option<TriedOrders>> {
         let mut exchange = self.exchange();
         match std::mem::take(&mut *exchange) {
@@ -159,7 +161,7 @@ impl TrialRequest {
         }
     }
 
-    /// The question that waits. Only the agent calls this.
+    /// The pending request. Only the agent calls this.
     pub(super) fn asked(&self) -> Option<&'static Feature> {
         if !self.is_asked.load(Ordering::Acquire) {
             return None;
@@ -170,7 +172,7 @@ impl TrialRequest {
         }
     }
 
-    /// Only the agent calls this. If another question has come meanwhile, that one waits.
+    /// Only the agent calls this. A newer request for another feature stays pending.
     pub(super) fn answer(&self, feature: &Feature, tried: Option<TriedOrders>) {
         let mut exchange = self.exchange();
         if matches!(*exchange, Exchange::Asked(asked) if asked.number == feature.number) {

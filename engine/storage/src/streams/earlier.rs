@@ -1,8 +1,10 @@
-//! The streams of earlier trading days: a helper reads them for the gateway, seals them, and removes old ones.
+//! Streams of earlier trading days: a worker reads them for order entry, seals them, and removes
+//! expired ones.
 //!
-//! Old files are on disk and not in memory, so no agent's thread may wait for them. The gateway asks through one
-//! limited queue and is answered through another. A file is open only while it is read, so any number of readers needs
-//! only three file descriptors. Nothing is sent before the whole file was verified.
+//! Old files are not in memory, so no agent's thread may block on them. Order entry sends queries
+//! through one bounded queue and receives responses through another. A file is open only while it
+//! is read, so any number of readers needs only three file descriptors. Nothing is sent before the
+//! whole file is verified.
 
 use super::day_folder;
 use super::ended::{days, prune};
@@ -15,13 +17,14 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
-/// Number of bytes read at a time while a file is checked.
+/// Bytes read at a time while a file is verified.
 const PIECE_LENGTH: usize = 256 << 10;
-/// Pause after each piece, so that the disk and the core are free for others most of the time.
+/// Pause after each chunk, which leaves the disk and the core free most of the time.
 const PAUSE: Duration = Duration::from_micros(200);
-/// Time between two checks for files to seal or remove.
+/// Interval between scans for files to seal or remove.
 const LOOK_PERIOD: Duration = Duration::from_secs(5);
-/// Highest wait for the end of a day. The store writes it a moment after the gateway has learnt of the next day.
+/// Longest wait for a day's end marker. The store writes it shortly after order entry has begun the
+/// next day.
 const END_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The position of a reader in a session's file of a past day.
@@ -38,14 +41,14 @@ pub struct StreamPlace {
 
 #[derive(Debug)]
 enum Question {
-    /// Asks whether the stream exists and where this number begins; 0 = after the last message.
+    /// Checks that the stream exists and finds the offset of `number`; 0 = after the last message.
     Find {
         reader: u64,
         place: StreamPlace,
         number: u64,
         is_forked: bool,
     },
-    /// Asks for packets, up to `room` bytes.
+    /// Reads up to `room` bytes of packets.
     Read {
         reader: u64,
         place: StreamPlace,
@@ -54,18 +57,19 @@ enum Question {
     },
 }
 
-/// The answer to one question of `reader`.
+/// The response to one query of `reader`.
 #[derive(Debug)]
 pub enum Answer {
     Found {
         reader: u64,
         place: StreamPlace,
     },
-    /// There is no such day or number, or the files are not what was sent.
+    /// There is no such day or number, or the files do not match what was sent.
     NotThere {
         reader: u64,
     },
-    /// Whole packets in the first `length` bytes, and the place after them; 0 if they cannot be read any more.
+    /// Whole packets in the first `length` bytes, and the cursor after them. `length` is 0 if the
+    /// file is no longer readable.
     Packets {
         reader: u64,
         length: usize,
@@ -74,7 +78,7 @@ pub enum Answer {
     },
 }
 
-/// The gateway's side. Dropping it ends the helper.
+/// Order entry's handle. Dropping it stops the worker.
 #[derive(Debug)]
 pub struct EarlierStreams {
     questions: SyncSender<Question>,
@@ -84,9 +88,10 @@ pub struct EarlierStreams {
 }
 
 impl EarlierStreams {
-    /// Creates the gateway's side, and the helper that reads and keeps the files. `root` is the folder of streams.
+    /// Creates the handle, and the worker that reads and maintains the files. `root` is the streams
+    /// directory.
     pub fn new<S: Storage>(root: S, config: &StreamsConfig) -> (Self, Library<S>) {
-        // Each reader has at most one question at a time, and so has the reader that it replaced.
+        // Each reader has at most one pending query, and so has the reader that it replaced.
         let pending_max = 2 * config.readers_max as usize + 1;
         let (questions, to_library) = sync_channel(pending_max);
         let (from_library, answers) = sync_channel(pending_max);
@@ -115,15 +120,16 @@ impl EarlierStreams {
         self.pending < self.pending_max
     }
 
-    /// There must be room. The queue is as long, so it accepts the question unless the helper has ended.
+    /// The caller has checked the capacity, so the queue accepts the query unless the worker has
+    /// stopped.
     fn ask(&mut self, question: Question) -> bool {
         let asked = self.questions.try_send(question).is_ok();
         self.pending += usize::from(asked);
         asked
     }
 
-    /// Returns false if there are too many questions. `is_forked`: the end of the stream may have been lost, so a number beyond
-    /// it stands for its end.
+    /// Returns false if too many queries are pending. `is_forked`: the tail of the stream may have
+    /// been lost, so a number beyond it means its end.
     pub fn find(
         &mut self,
         reader: u64,
@@ -148,8 +154,8 @@ impl EarlierStreams {
             })
     }
 
-    /// Takes the buffer, which returns with the answer. If there are too many questions, the buffer stays. Returns
-    /// false if the helper has ended.
+    /// Takes the buffer, which is returned with the response. Leaves it in place if too many
+    /// queries are pending. Returns false if the worker has stopped.
     pub fn read(
         &mut self,
         reader: u64,
@@ -170,7 +176,7 @@ impl EarlierStreams {
         })
     }
 
-    /// The next answer, if there is one. Costs nothing while no question is open.
+    /// The next response, if any. Costs nothing while no query is pending.
     #[inline]
     pub fn poll(&mut self) -> Option<Answer> {
         if self.pending == 0 {
@@ -189,24 +195,24 @@ struct Search {
     place: StreamPlace,
     number: u64,
     is_forked: bool,
-    /// How long to wait for a missing end of the day.
+    /// Deadline for the day's end marker to appear.
     until_ns: u64,
     scan: Option<StreamScan>,
 }
 
-/// The helper's side.
+/// The worker that serves the queries.
 #[derive(Debug)]
 pub struct Library<S: Storage> {
     root: S,
     config: StreamsConfig,
     searches: VecDeque<Search>,
     sealing: Option<Sealing<S>>,
-    /// Days whose files are not what was sent. This is reported once.
+    /// Days whose files do not match what was sent. Each is logged once.
     unsealable: BTreeSet<String>,
     next_look_ns: u64,
     buffer: Vec<u8>,
     questions: Receiver<Question>,
-    /// A question that arrived while the helper slept.
+    /// A query that arrived while the worker slept.
     next: Option<Question>,
     answers: SyncSender<Answer>,
 }
@@ -221,10 +227,10 @@ struct Sealing<S> {
 
 impl<S: Storage> Helper for Library<S> {
     fn name(&self) -> &'static str {
-        "earlier days"
+        "stream-history"
     }
 
-    /// Handles questions first, then one piece of each search, then the work for which nobody waits.
+    /// Handles queries first, then one chunk of each search, then background work.
     fn do_work(&mut self, now: Now) -> Turn {
         let question = match self
             .next
@@ -255,14 +261,14 @@ impl<S: Storage> Helper for Library<S> {
         Turn::After(Duration::from_nanos(self.next_look_ns - now.monotonic_ns))
     }
 
-    /// A question ends the sleep.
+    /// A query ends the sleep.
     fn sleep(&mut self, timeout: Duration) {
         self.next = self.questions.recv_timeout(timeout).ok();
     }
 }
 
 impl<S: Storage> Library<S> {
-    /// Sends an answer. If the other side is gone, the helper ends at the next question.
+    /// Sends a response. If order entry is gone, the worker stops at its next poll.
     fn answer(&self, answer: Answer) {
         let _ = self.answers.send(answer);
     }
@@ -305,7 +311,7 @@ impl<S: Storage> Library<S> {
                         read.length
                     }
                     Err(error) => {
-                        tracing::warn!(day = day_name(&place), %error, "a stream of an earlier day breaks off");
+                        tracing::warn!(day = day_name(&place), %error, "cannot read the rest of an earlier day's stream");
                         0
                     }
                 };
@@ -326,17 +332,17 @@ impl<S: Storage> Library<S> {
             Ok(None) => self.searches.push_back(search),
             Err(error) => {
                 let day = day_name(&search.place);
-                tracing::warn!(day, %error, "the stream of an earlier day is not what was sent: its client is refused");
+                tracing::warn!(day, %error, "the stream of an earlier day does not match what was sent: the login is rejected");
                 self.answer(Answer::NotThere { reader });
             }
         }
     }
 
-    /// Checks one piece. Returns the answer when it is known.
+    /// Verifies one chunk. Returns the response once it is known.
     fn search_on(&mut self, search: &mut Search, now: Now) -> Result<Option<Answer>, StreamError> {
         let reader = search.reader;
         let not_there = Ok(Some(Answer::NotThere { reader }));
-        // The day is not kept (any longer).
+        // The day is not retained.
         let Ok(folder) = self.folder(&search.place) else {
             return not_there;
         };
@@ -371,7 +377,7 @@ impl<S: Storage> Library<S> {
         }))
     }
 
-    /// Removes days that are not kept, and selects the latest past day without a seal for sealing.
+    /// Removes expired days, and selects the latest unsealed past day for sealing.
     fn look(&mut self) {
         let days = days(&self.root).unwrap_or_default();
         let Some((current, earlier)) = days.split_first() else {
@@ -433,7 +439,7 @@ impl<S: Storage> Library<S> {
         tracing::warn!(
             day,
             why,
-            "stream files of an earlier day: clients that ask for it are refused"
+            "stream files of an earlier day are unusable: logins that request it are rejected"
         );
         self.unsealable.insert(day.to_owned());
     }
@@ -448,10 +454,10 @@ mod tests {
     use super::*;
     use lockstep_journal::storage::MemoryStorage;
 
-    /// Story: a member asked for earlier days and left, again and again. Each time the question stayed, and other
-    /// readers lost their connections because there was no room for their questions.
+    /// Regression: a participant repeatedly requested earlier days and disconnected. Each query
+    /// stayed queued, and other readers lost their connections because the queue was full.
     #[test]
-    fn a_reader_waits_while_too_many_are_asking() {
+    fn reader_waits_while_query_queue_is_full() {
         let config = StreamsConfig {
             readers_max: 1,
             ..StreamsConfig::default()
@@ -468,7 +474,7 @@ mod tests {
         };
         let mut buffer = Some(vec![0; 8192].into_boxed_slice());
         assert!(streams.read(2, place, 8192, &mut buffer));
-        assert!(buffer.is_some(), "it is kept for later");
+        assert!(buffer.is_some(), "the buffer is left for a retry");
         while buffer.is_some() {
             library.do_work(Now { monotonic_ns: 0 });
             streams.poll();

@@ -1,4 +1,4 @@
-//! Completes the stream folder at the end of a trading day, and decides how long such folders are kept.
+//! Completes a trading day's stream directory, and finds the days that a crash left incomplete.
 
 use super::{DayStreams, day_folder, stream_fatal};
 use crate::stream_agent::StreamStore;
@@ -11,7 +11,7 @@ use lockstep_record::SessionName;
 use lockstep_runtime::fatal::Fatal;
 
 impl<S: Storage> DayStreams<S> {
-    /// Ends a day because another one begins: writes down what was sent, for logins that ask for this day.
+    /// Ends a day when the next begins: records what was sent, for logins that request this day.
     pub(super) fn end_day(&mut self, next: &[u8; 10]) -> Result<(), Fatal> {
         let (Some(folder), day) = (self.folder.clone(), self.session_name) else {
             return Ok(());
@@ -34,14 +34,15 @@ impl<S: Storage> DayStreams<S> {
         }
         if let Some(keep) = &self.keep {
             let next = String::from_utf8_lossy(next).trim().to_owned();
-            // If this fails, the disk is only fuller than necessary. A fault of the disk appears elsewhere soon.
+            // A failure only wastes space. A disk fault soon surfaces elsewhere.
             let _ = prune(&self.root, keep, &next);
         }
         Ok(())
     }
 
-    /// Ends a replay. Removes the folders of sessions after `current`, which the log does not have: they would be taken for the
-    /// current one. If the log was only behind, they are written again.
+    /// Ends a replay. Removes the directories of trading sessions after `current`, which are not in
+    /// the log and would be mistaken for the current one. If the log was only lagging, they are
+    /// rewritten later.
     pub fn remove_later_than(&self, current: &[u8; 10]) -> Result<(), Fatal> {
         let current = day_folder(current);
         let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
@@ -86,7 +87,8 @@ pub fn awaits_seal<S: Storage>(root: &S, boot_id: BootId) -> Result<Option<Strin
     Ok(None)
 }
 
-/// Names of the folders of trading sessions ([`SessionName`]), latest first. Other folders below `root` are ignored.
+/// Directory names of trading sessions ([`SessionName`]), latest first. Other entries of `root` are
+/// ignored.
 pub fn days<S: Storage>(root: &S) -> Result<Vec<String>, StorageError> {
     let mut names = root.list()?;
     names.retain(|name| date_of(name).is_some());
@@ -103,7 +105,8 @@ pub fn date_count(days: &[String]) -> usize {
     days.chunk_by(|a, b| date_of(a) == date_of(b)).count()
 }
 
-/// Removes the folders of days before `current` that the configuration does not keep. Returns their names.
+/// Removes the directories of days before `current` that exceed the retention limits. Returns their
+/// names.
 pub fn prune<S: Storage>(
     root: &S,
     keep: &StreamsConfig,
@@ -156,9 +159,9 @@ mod tests {
         days(&root).unwrap()
     }
 
-    /// Story: stream files stayed for ever, until the disk was full.
+    /// Regression: stream files were never removed, and filled the disk.
     #[test]
-    fn days_go_by_number_and_by_size_and_never_the_current_one() {
+    fn prunes_by_count_and_size_but_keeps_current_day() {
         let keep = |keep_days, keep_bytes| StreamsConfig {
             keep_days,
             keep_bytes,
@@ -170,17 +173,17 @@ mod tests {
         );
         assert_eq!(left(&keep(0, 1), "20261104"), ["20261104"]);
         assert_eq!(left(&keep(9, 250), "20261104"), ["20261104", "20261103"]);
-        // A replay writes an old day again, and must not touch later ones.
+        // A replay rewrites an old day, and must not touch later ones.
         assert_eq!(
             left(&keep(0, 0), "20261102"),
             ["20261104", "20261103", "20261102"]
         );
     }
 
-    /// Story: the session of a reopened date has a letter in its name, and its folder was not recognised. It stayed for
-    /// ever, and clients could not get the messages that they had missed.
+    /// Regression: the session of a reopened date has a letter in its name, and its directory was
+    /// not recognised. It was never removed, and clients could not retrieve missed messages.
     #[test]
-    fn the_sessions_of_one_date_are_kept_and_go_together() {
+    fn sessions_of_one_date_are_pruned_together() {
         let root = MemoryStorage::new();
         for day in ["20261101", "20261102", "20261102B", "20261102C", "20261103"] {
             root.create_folder(day).unwrap();

@@ -1,12 +1,14 @@
-//! Decides whether a start can continue the existing stream files, or must write them again from the log.
+//! Decides whether a start can continue the existing stream files, or must rewrite them from the
+//! log.
 //!
-//! They are never synced, so they are reliable only until the machine restarts. The file `streams.life` names the boot,
-//! and the process that wrote them last: by its log buffer while it runs, and by the last batch and its checksum after
-//! a clean stop. So the files are not used after a restart of the machine, after an operator has cut the log, or
-//! with another journal in the folder. `streams.life` is written only when the replay of a start or a clean stop is
-//! complete.
+//! They are never synced, so they are reliable only until a reboot. The file `streams.life`
+//! identifies the boot and the process that wrote them last: by its log buffer while it runs, and
+//! by the last batch and its checksum after a clean stop. The files are therefore not reused after
+//! a reboot, after an operator has truncated the log, or with a different journal. `streams.life`
+//! is written only when a startup replay or a clean stop is complete.
 //!
-//! The files also show that a single node's journal was replaced by an older copy: they are ahead of its log.
+//! The files also reveal that a standalone node's journal was replaced by an older copy: they are
+//! ahead of its log.
 
 use super::ended::days;
 use lockstep_journal::folder::{HardState, JournalMeta};
@@ -23,7 +25,7 @@ const EXTENT_NAME: &str = "streams.extent";
 pub struct StreamExtent(String, u64);
 
 impl StreamExtent {
-    /// Measures the trading session `day` in the directory of streams.
+    /// Measures the trading session `day` in the streams directory.
     pub fn of<S: Storage>(root: &S, day: String) -> Result<Self, StorageError> {
         let folder = match root.open_folder(&day) {
             Err(StorageError::NotFound { .. }) => return Ok(Self(day, 0)),
@@ -39,9 +41,10 @@ impl StreamExtent {
     }
 }
 
+/// The record of which process last wrote the stream files.
 #[derive(Debug)]
 pub struct StreamLife<S: Storage> {
-    /// The data folder.
+    /// The data directory.
     folder: S,
     boot_id: BootId,
 }
@@ -54,7 +57,7 @@ fn stopped(boot_id: BootId, index: u64, checksum: Checksum) -> String {
     format!("boot {boot_id} stopped behind batch {index} {checksum}\n")
 }
 
-/// Header checksum of a batch of the log on disk. Because of the chain it covers everything before that batch.
+/// Header checksum of a batch on disk. Checksums are chained, so it covers all earlier batches.
 fn checksum_of<S: Storage>(storage: &S, meta: &JournalMeta, index: u64) -> Option<Checksum> {
     let options = ReadOptions {
         verify: false,
@@ -67,7 +70,7 @@ fn checksum_of<S: Storage>(storage: &S, meta: &JournalMeta, index: u64) -> Optio
 }
 
 impl<S: Storage> StreamLife<S> {
-    /// For the data folder, in this boot.
+    /// `folder` is the data directory, and `boot_id` the current boot.
     pub fn new(folder: S, boot_id: BootId) -> Self {
         Self { folder, boot_id }
     }
@@ -90,13 +93,13 @@ impl<S: Storage> StreamLife<S> {
         })
     }
 
-    /// Records that this process writes the files from now on. If this record is missing, the next start writes the
-    /// files again.
+    /// Records that this process writes the files from now on. Without this record, the next start
+    /// rewrites them.
     pub fn begin(&self, log_buffer_id: LogBufferId) -> Result<(), StorageError> {
         self.write(NAME, &running(self.boot_id, log_buffer_id))
     }
 
-    /// Records that the files contain everything that follows from the log up to its end, batch `index`.
+    /// Records that the files are complete up to the end of the log, batch `index`.
     pub fn end(&self, storage: &S, meta: &JournalMeta, index: u64) -> Result<(), StorageError> {
         let not_there = || StorageError::NotFound {
             path: format!("{}: batch {index}", storage.describe()),
@@ -105,8 +108,8 @@ impl<S: Storage> StreamLife<S> {
         self.write(NAME, &stopped(self.boot_id, index, checksum))
     }
 
-    /// The extent of the files in `root` before a replay cuts them. It is stored until [`Self::clear_extent`], so that it outlives
-    /// an interrupted start.
+    /// The extent of the files in `root` before a replay truncates them. It is stored until
+    /// [`Self::clear_extent`], so that it survives an interrupted start.
     pub fn keep_extent(&self, root: &S) -> Result<StreamExtent, StorageError> {
         let stored = || {
             let text = self.folder.map(EXTENT_NAME).ok()?;
@@ -127,7 +130,8 @@ impl<S: Storage> StreamLife<S> {
         let _ = self.folder.delete(EXTENT_NAME);
     }
 
-    /// The file is not synced. After a power failure the stream files are not used, whatever it says.
+    /// The file is not synced: after a power failure the stream files are not reused, whatever it
+    /// contains.
     fn write(&self, name: &str, text: &str) -> Result<(), StorageError> {
         remove_file(&self.folder, PREPARING_NAME)?;
         let file = self.folder.create(PREPARING_NAME, WriteMode::Buffered)?;
@@ -144,7 +148,7 @@ mod tests {
 
     /// For the state after a clean stop see `recovery/tests.rs`.
     #[test]
-    fn only_the_life_that_began_last_wrote_last() {
+    fn only_the_latest_process_is_the_last_writer() {
         let (boot_id, mine) = (BootId([5; 16]), LogBufferId([7; 16]));
         let life = StreamLife::new(MemoryStorage::new(), boot_id);
         let of = |boot_id, log_buffer_id| HardState {

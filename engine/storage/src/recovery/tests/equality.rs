@@ -1,7 +1,8 @@
-//! The files of a leader and of a follower are the same, byte for byte, except for the fields that name the node.
+//! The files of a leader and of a follower are byte-identical, except for the fields that identify
+//! the node.
 //!
-//! The follower first follows a leader whose last batches were dropped later. It is killed at each of its calls to the
-//! storage, once as a process and once with its machine.
+//! The follower first follows a leader whose last batches are later truncated. It crashes at each
+//! storage call, once by a kill and once by a power loss.
 
 use super::memory::{Machine, Random, formatted_with};
 use super::*;
@@ -14,7 +15,7 @@ use lockstep_journal::storage::{Fault, FaultyStorage, MemoryStorage};
 use lockstep_journal::writer::JournalWriter;
 use lockstep_journal::{BLOCK_LENGTH, BootId, Follower, LogPosition, RING_LENGTH_MIN};
 
-/// Room for some ten batches of this test.
+/// Holds about ten batches of this test.
 const SEGMENT_LENGTH: u64 = 8192;
 
 /// A batch as it is sent, and the end of the log after it.
@@ -126,7 +127,7 @@ impl Process {
         Ok(())
     }
 
-    /// Drops batches that the leader does not have, and takes those that it has.
+    /// Truncates the batches that the leader does not have, and appends the missing ones.
     fn follow(&mut self, leader: &[Entry]) -> Result<(), String> {
         let both = self.log.iter().zip(leader);
         let same = both.take_while(|(ours, theirs)| ours == theirs).count();
@@ -154,7 +155,7 @@ impl Process {
         Ok(())
     }
 
-    /// Commits everything. Then come seals, two snapshots and a clean stop.
+    /// Commits everything, takes two snapshots, seals, and stops cleanly.
     fn finish(mut self) -> Result<(), String> {
         let tail = self.log.last().unwrap().1;
         self.journal
@@ -188,7 +189,8 @@ fn tidy<S: Storage>(storage: &S, tail: &LogTail) -> Result<(), String> {
     Ok(())
 }
 
-/// Runs a follower in several processes. The first one dies at storage call `fault`. Returns the number of calls.
+/// Runs a follower, which crashes at storage call `fault` and restarts. Returns its disk and the
+/// number of calls.
 fn live(
     disk: MemoryStorage,
     fault: u64,
@@ -208,7 +210,7 @@ fn live(
             process.follow(leader)?;
             followed += 1;
         }
-        // The process may have died when all of this was done.
+        // The crash may come after the last leader was followed.
         followed = leaders.len() - 1;
         process.finish()
     };
@@ -259,7 +261,7 @@ fn assert_same_files(
         };
         let (head, data) = ours.split_at(BLOCK_LENGTH as usize);
         assert!(renamed.encode() == head, "{run}: header of {name}");
-        // The bytes after the end of the log may be left of dropped batches.
+        // Bytes after the end of the log may be left over from truncated batches.
         let length = (end.0 - number * SEGMENT_LENGTH).min(SEGMENT_LENGTH) as usize;
         let theirs = &theirs[BLOCK_LENGTH as usize..][..length];
         assert!(theirs == &data[..length], "{run}: {name}");
@@ -267,7 +269,7 @@ fn assert_same_files(
 }
 
 #[test]
-fn a_follower_s_files_are_its_leader_s_wherever_it_was_killed() {
+fn follower_files_match_leader_after_crash_at_any_call() {
     let (leader, dropped) = leaders();
     let log = log_of(&leader);
     let end = log.last().unwrap().1;

@@ -6,10 +6,11 @@ use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{Archive, Keeper};
 use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, FaultyStorage};
 
-/// With 60 seeds the test takes a minute. They found that a day which was over could prevent a start (row R27).
+/// With 60 seeds the test takes a minute. That run found that a past day could prevent a start (row
+/// R27).
 const SEEDS: u64 = 8;
 
-/// Faults of a disk that reports them, with their chances in a million.
+/// Faults that the disk reports, with their probabilities in parts per million.
 const HONEST: &[(Fault, u32)] = &[
     (Fault::PowerCut, 1_000),
     (Fault::Torn, 1_000),
@@ -20,7 +21,7 @@ const HONEST: &[(Fault, u32)] = &[
     (Fault::Hang, 500),
 ];
 
-/// Faults of a disk that reports success for bytes which it has not written.
+/// Silent faults: the disk reports success for bytes that it has not written.
 const LYING: &[(Fault, u32)] = &[
     (Fault::PowerCut, 1_000),
     (Fault::Flip, 12_000),
@@ -41,7 +42,7 @@ fn plan(seed: u64, faults: &[(Fault, u32)]) -> FaultPlan {
     }
 }
 
-/// The log as the dead nodes knew it.
+/// The expected log, as recorded by the crashed runs.
 #[derive(Default)]
 struct Known {
     /// The digest of the state after each sealed batch.
@@ -73,13 +74,13 @@ impl Known {
         assert_eq!(
             machine.digest(),
             self.digests[&index],
-            "{run}: another state"
+            "{run}: the state differs"
         );
         machine.check_invariants().unwrap();
     }
 }
 
-/// The next records of a day. Sometimes a batch is so long that the log soon needs another segment.
+/// The next records of a day. Some batches are long enough that the log soon needs another segment.
 fn next_records(life: &mut Life<FaultyStorage>, random: &mut Random) -> Vec<Vec<u8>> {
     let day = life.recovered.machine.day();
     let session = life.recovered.machine.session(SessionId(1));
@@ -107,7 +108,8 @@ fn trade(
     for _ in 0..random.below(40) {
         let records = next_records(life, random);
         let published = life.publish(BatchKind::Commands, &records);
-        // The batch is applied at once, to know the state that must come back if the batch survives.
+        // Apply the batch at once, to record the state that recovery must reach if the batch
+        // survives.
         let streamed = life.commit(&published);
         known.note(life);
         let log = &mut life.recovered.log;
@@ -127,7 +129,8 @@ fn trade(
     }
 }
 
-/// Takes a snapshot of the acknowledged batches, and removes files that are no longer needed, as far as the disk works.
+/// Takes a snapshot of the acknowledged batches and removes obsolete files, as far as the faults
+/// allow.
 fn tidy(life: &Life<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
     let (storage, meta) = (&life.recovered.log.storage, &life.recovered.log.meta);
     let snapshot = || {
@@ -148,7 +151,7 @@ fn tidy(life: &Life<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
     while let Ok(Some(_)) = keeper.do_work(u64::MAX, u64::MAX, u64::MAX) {}
 }
 
-/// A venue with an open day after a clean stop, on a disk with planned faults; and what is known of it.
+/// A cleanly stopped venue with an open day, on a disk with planned faults, and its expected log.
 fn venue(plan: FaultPlan) -> (Machine<FaultyStorage>, Known) {
     let (healthy, mut known) = (formatted(), Known::default());
     let mut life = Machine::new(healthy.clone()).start();
@@ -167,10 +170,10 @@ fn boot(machine: &mut Machine<FaultyStorage>, anyway: bool) {
     }
 }
 
-/// Whatever fails on a disk that reports its faults: nothing acknowledged is lost, no start calls the log damaged, and
-/// the node starts once the faults end.
+/// With reported faults, nothing acknowledged is lost, no start reports a damaged log, and the node
+/// starts once the faults end.
 #[test]
-fn a_node_lives_through_every_fault_of_an_honest_disk() {
+fn node_survives_reported_disk_faults() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut hits, mut refused, mut archived) = (0, 0, 0);
     for seed in 0..5 * SEEDS {
@@ -213,10 +216,10 @@ fn a_node_lives_through_every_fault_of_an_honest_disk() {
     assert!(hits > 100 && refused > 5 && archived > 0);
 }
 
-/// If a disk lies, it can lose confirmed bytes, and a single node cannot get them back. Then the node may refuse to
-/// start, but must never serve a state that differs from its log.
+/// Silent faults can lose acknowledged bytes, which a standalone node cannot recover. It may then
+/// refuse to start, but must never serve a state that differs from its log.
 #[test]
-fn a_node_never_serves_what_a_lying_disk_made_up() {
+fn node_never_serves_silently_corrupted_state() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut hits, mut refused) = (0, 0);
     for seed in 0..SEEDS {

@@ -1,9 +1,9 @@
-//! A member of a group starts. It must apply only batches that are known to be committed.
+//! Recovery of a cluster node, which must apply only batches that are known to be committed.
 
 use super::memory::{Machine, formatted};
 use super::*;
 
-/// A killed member leaves a log that ends with two uncommitted batches, on disk or only in the log buffer.
+/// A killed replica whose log ends with two uncommitted batches, on disk or only in the log buffer.
 fn killed_with_an_uncommitted_end<S: Storage>(disk: S, is_on_disk: bool) -> (Machine<S>, End) {
     let mut machine = Machine::new(disk);
     let mut life = machine.start();
@@ -38,9 +38,9 @@ struct End {
     term: u64,
 }
 
-/// S2. A fast follower restarted, applied everything that it had, and was ahead of its group.
+/// Regression: a fast follower restarted, applied its whole log, and was ahead of its cluster.
 #[test]
-fn a_member_applies_only_what_is_known_to_be_committed() {
+fn replica_applies_only_committed_batches() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     for (is_on_disk, uses_one_thread) in [(true, true), (true, false), (false, true)] {
         let (mut machine, end) = killed_with_an_uncommitted_end(formatted(), is_on_disk);
@@ -50,9 +50,10 @@ fn a_member_applies_only_what_is_known_to_be_committed() {
         let log = &mut recovered.log;
         assert_eq!((log.committed, log.tail), (end.committed, end.tail));
         let member = log.member.as_mut().unwrap();
-        assert_eq!(log.term, end.term, "it began a term by itself");
+        assert_eq!(log.term, end.term, "recovery must not begin a term");
         assert_eq!(member.terms, [(1, end.term)]);
-        // Consensus gets the other batches at once; the engine gets them when the group has committed them.
+        // Consensus reads the remaining batches at once; the engine reads them once they are
+        // committed.
         assert!(log.engine_reader.next_committed().is_none());
         let mut rest = Vec::new();
         while let Some(batch) = log.consensus_reader.next_published() {
@@ -67,9 +68,10 @@ fn a_member_applies_only_what_is_known_to_be_committed() {
     }
 }
 
-/// The group drops the last batches, and then the member stops cleanly. It must keep the newest term and vote.
+/// The last batches are truncated, and the replica then stops cleanly. It must keep the newest term
+/// and vote.
 #[test]
-fn an_end_that_a_member_kept_can_be_dropped_and_does_not_come_back() {
+fn truncated_tail_stays_truncated_after_restart() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, end) = killed_with_an_uncommitted_end(formatted(), true);
     let mut life = machine.start();
@@ -104,10 +106,10 @@ fn an_end_that_a_member_kept_can_be_dropped_and_does_not_come_back() {
     );
 }
 
-/// A leader that had been frozen came back and had to drop its last batches. The journal's writer opened the segment a second
-/// time to overwrite them, found it locked by itself, and ended the process.
+/// Regression: a frozen leader resumed and had to truncate its last batches. The journal writer
+/// opened the segment a second time to overwrite them, hit its own lock, and exited the process.
 #[test]
-fn an_end_can_be_dropped_from_the_segment_that_is_being_written() {
+fn truncates_the_active_segment() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let folder = tempfile::tempdir().unwrap();
     let disk = DirectStorage::create(folder.path()).unwrap();
@@ -137,9 +139,9 @@ fn an_end_can_be_dropped_from_the_segment_that_is_being_written() {
     assert_eq!(follower.tail().index, end.tail.index);
 }
 
-/// A snapshot knows one term. The ones before it are found in the segments, in whichever the terms changed.
+/// A snapshot stores one term. Earlier terms are read from the segments in which they began.
 #[test]
-fn a_member_knows_the_terms_of_all_that_its_journal_has() {
+fn replica_recovers_terms_of_whole_journal() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let mut machine = Machine::new(formatted());
     machine.start().open_day(1);
@@ -147,7 +149,7 @@ fn a_member_knows_the_terms_of_all_that_its_journal_has() {
     for _ in 0..6 {
         let mut life = machine.start();
         let first = life.recovered.log.appender.tail().index + 1;
-        // So much that terms change in several segments, and more than once in one of them.
+        // Enough data that terms change in several segments, and more than once in one of them.
         life.reserved = if expected.len() % 2 == 0 { 40_000 } else { 0 };
         life.trade(60);
         expected.push((first, life.recovered.log.term));

@@ -74,7 +74,7 @@ impl<S: Storage> Machine<S> {
         })
     }
 
-    /// Starts again after a power cut. The content of the memory is lost.
+    /// Reboots after a power cut. The contents of memory are lost.
     pub fn boot(&mut self, disk: S) {
         self.disk = disk;
         self.shared_memory = tempfile::tempdir().unwrap();
@@ -102,10 +102,10 @@ impl Machine<MemoryStorage> {
     }
 }
 
-/// Everything that a node keeps goes through `Storage`, so it also works in memory. Whatever part of the unsynced bytes
-/// and names a power cut takes, the acknowledged state and streams come back.
+/// All of a node's files go through `Storage`, so it also runs in memory. Whichever unsynced bytes
+/// and directory entries a power cut loses, the acknowledged state and streams are recovered.
 #[test]
-fn a_node_in_memory_comes_back_from_kills_and_power_cuts() {
+fn in_memory_node_recovers_from_kills_and_power_cuts() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     for seed in 0..12 {
         let mut random = Random(seed);
@@ -131,10 +131,10 @@ fn a_node_in_memory_comes_back_from_kills_and_power_cuts() {
     assert!(!std::path::Path::new("not on a disk").exists());
 }
 
-/// Story: a supervisor asked a node to stop while it applied a long log. The node went on until everything was applied, and was
-/// killed before.
+/// Regression: a supervisor requested a stop while a node replayed a long log. The node kept
+/// replaying, and was killed before it finished.
 #[test]
-fn a_start_that_applies_the_log_stops_when_it_is_asked_to() {
+fn replay_stops_on_request() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let mut machine = Machine::new(formatted());
     let mut life = machine.start();
@@ -152,10 +152,10 @@ fn a_start_that_applies_the_log_stops_when_it_is_asked_to() {
     assert_eq!(machine.start().kill(), end);
 }
 
-/// One byte in a stream file of the open day was damaged. The client that asked for these messages ended the venue, and ended
-/// it again after each restart, until somebody removed the files by hand.
+/// Regression: one byte in a stream file of the open day was damaged. A client that requested those
+/// messages stopped the venue, again after each restart, until an operator removed the files.
 #[test]
-fn damaged_stream_files_are_made_again_by_the_next_start() {
+fn next_start_rebuilds_damaged_stream_files() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let mut machine = Machine::new(formatted());
     let mut life = machine.start();

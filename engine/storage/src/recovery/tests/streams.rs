@@ -12,7 +12,7 @@ use lockstep_runtime::helper::Helper;
 const DAYS: [u32; 2] = [20_261_121, 20_261_122];
 const FIRST_BOOT: BootId = BootId(1u128.to_le_bytes());
 
-/// What two days of trading have done until the stream store failed.
+/// The progress of two trading days until the stream store failed.
 #[derive(Default)]
 struct Run {
     /// The numbers of the stream store's disk operations.
@@ -61,7 +61,7 @@ impl Run {
     }
 }
 
-/// Trades until the fault ends the process. Operation 0: there is none.
+/// Trades until the fault stops the process. Operation 0 means no fault.
 fn crashed(fault: Fault, operation: u64) -> (Machine<FaultyStorage>, Run) {
     let disk = FaultyStorage::new(formatted_with(128 << 10), fault, operation);
     let (mut machine, mut run) = (Machine::new(disk), Run::default());
@@ -70,7 +70,7 @@ fn crashed(fault: Fault, operation: u64) -> (Machine<FaultyStorage>, Run) {
     (machine, run)
 }
 
-/// The files of both days, and how much the first day's end says was sent.
+/// The files of both days, and the packet count in the first day's end marker.
 fn files(disk: &MemoryStorage) -> impl PartialEq + use<> {
     let root = disk.open_folder(STREAM_DIRECTORY).unwrap();
     let days = DAYS.map(|date| root.open_folder(&date.to_string()).ok());
@@ -99,10 +99,10 @@ fn assert_complete(machine: &mut Machine<FaultyStorage>, what: &str) -> Vec<Stri
     said
 }
 
-/// Story: a kill came between the write of a stream and that of its index. The short index emptied the whole stream, so no snapshot
-/// of the day could be used.
+/// Regression: a kill came between the write of a stream and that of its index. The short index
+/// emptied the whole stream, so no snapshot of the day was usable.
 #[test]
-fn a_kill_at_any_operation_of_the_stream_store_costs_no_snapshot() {
+fn kill_at_any_stream_operation_keeps_newest_snapshot_usable() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let operations = crashed(Fault::Fail, 0).1.operations;
     assert!(operations.len() > 30);
@@ -123,7 +123,7 @@ fn a_kill_at_any_operation_of_the_stream_store_costs_no_snapshot() {
 }
 
 #[test]
-fn a_power_loss_at_any_operation_of_the_stream_store_leaves_complete_streams() {
+fn power_loss_at_any_stream_operation_is_recovered() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     for operation in crashed(Fault::PowerCut, 0).1.operations {
         let (mut machine, _) = crashed(Fault::PowerCut, operation);
@@ -133,10 +133,11 @@ fn a_power_loss_at_any_operation_of_the_stream_store_leaves_complete_streams() {
     }
 }
 
-/// Story: the machine rebooted soon after a day had opened, and there was a snapshot of the new day. The previous day's files were not
-/// sealed yet, and clients that asked for their last executions were refused, although the log had them.
+/// Regression: the machine rebooted soon after a day had opened and been snapshotted. The previous
+/// day's files were not sealed yet, and clients that requested their last executions were rejected,
+/// although the log had them.
 #[test]
-fn an_earlier_day_that_was_unsynced_at_a_reboot_is_verified_or_rebuilt() {
+fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, run) = crashed(Fault::Fail, 0);
     let whole = machine.disk.inner().copy();
@@ -207,7 +208,7 @@ fn work(helper: &mut impl Helper, seconds: std::ops::Range<u64>) {
 }
 
 #[test]
-fn the_snapshots_of_a_day_stay_until_its_streams_are_synced() {
+fn snapshots_are_retained_until_streams_are_synced() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, _) = crashed(Fault::Fail, 0);
     let life = machine.start();
@@ -216,14 +217,14 @@ fn the_snapshots_of_a_day_stay_until_its_streams_are_synced() {
     work(&mut archiver, 0..30);
     assert_eq!(snapshot::list(journal).unwrap().len(), 5);
     let root = life.recovered.streams.root().clone();
-    let (_gateway, mut library) = EarlierStreams::new(root, &life.config.streams);
+    let (_history, mut library) = EarlierStreams::new(root, &life.config.streams);
     work(&mut library, 0..1);
     work(&mut archiver, 30..40);
     assert_eq!(snapshot::list(journal).unwrap().len(), 2);
 }
 
-/// Story: the process was out of file descriptors for a moment. Nothing was archived or trimmed until the next start, and the disk
-/// filled up.
+/// Regression: the process briefly ran out of file descriptors. Nothing was archived or trimmed
+/// until the next start, and the disk filled up.
 #[test]
 fn sealing_and_trimming_resume_after_a_transient_error() {
     let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());

@@ -175,7 +175,7 @@ impl Skips {
     pub fn new<S: Storage>(unlogged: Unlogged<S>) -> Self {
         Self {
             skips: unlogged.skips.clone(),
-            note: Box::new(move |logged| unlogged.note(logged)),
+            note: Box::new(move |logged| unlogged.mark_logged(logged)),
         }
     }
 

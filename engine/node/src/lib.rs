@@ -34,7 +34,7 @@ use lockstep_runtime::notation::escaped;
 use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::{affinity, mlock, signals};
-use lockstep_storage::keeper::KeeperParts;
+use lockstep_storage::archiver::ArchiverParts;
 use lockstep_storage::recovery::Finish;
 use lockstep_storage::snapshot::SnapshotRequest;
 use lockstep_xdp::BypassRequests;
@@ -218,7 +218,7 @@ impl Node {
         let sleeper = Sleeper::new().map_err(setup_fatal("descriptor of a sleeping thread"))?;
         let helper_parts = HelperParts {
             admin: bind_admin(config, report)?,
-            keeper: KeeperParts::open(config)?,
+            keeper: ArchiverParts::open(config)?,
             segments_nice: segments_nice(config, are_helpers_apart),
         };
         let bypass = parts.network.bypass();

@@ -1,7 +1,7 @@
 //! Serves clients that read the stream of an earlier trading day.
 //!
 //! Such a connection only reads: its input is ignored, and it does not affect the session's other connection. A helper
-//! thread reads the files ([`EarlierStreams`]), with one buffer for each reader. The packet `Z` is sent only after the
+//! thread reads the files ([`StreamHistory`]), with one buffer for each reader. The packet `Z` is sent only after the
 //! last message of that day; without it the stream is incomplete.
 
 use super::{Gateway, Out, PendingLogin, StreamSource, reason};
@@ -9,7 +9,7 @@ use lockstep_net::ConnectionId;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{SessionId, StreamNumber};
 use lockstep_runtime::event_log::LoginRefusal;
-use lockstep_storage::streams::{Answer, EarlierStreams, StreamPlace};
+use lockstep_storage::streams::{Response, StreamCursor, StreamHistory};
 use lockstep_wire::soup;
 use std::collections::VecDeque;
 
@@ -26,7 +26,7 @@ struct Reader {
     session: SessionId,
     day: [u8; 10],
     /// `None` until the stream was found.
-    place: Option<StreamPlace>,
+    cursor: Option<StreamCursor>,
     /// `None` while the helper thread has it.
     buffer: Option<Box<[u8]>>,
     /// When the client last read something.
@@ -36,7 +36,7 @@ struct Reader {
 /// All connections that read earlier days.
 #[derive(Debug)]
 pub(super) struct Readers {
-    streams: EarlierStreams,
+    streams: StreamHistory,
     readers: Vec<Reader>,
     readers_max: usize,
     /// Logins that wait for a free reader, at most one for each connection, and whether their session is of an earlier timeline.
@@ -45,7 +45,7 @@ pub(super) struct Readers {
 }
 
 impl Readers {
-    pub fn new(streams: EarlierStreams, readers_max: usize) -> Self {
+    pub fn new(streams: StreamHistory, readers_max: usize) -> Self {
         Self {
             streams,
             readers: Vec::with_capacity(readers_max),
@@ -86,9 +86,9 @@ impl<S: StreamSource> Gateway<S> {
             self.drop_connection(older, reason::PEER_CLOSED, false, out);
         }
         let earlier = &mut self.earlier;
-        let has_room = earlier.readers.len() < earlier.readers_max;
+        let has_capacity = earlier.readers.len() < earlier.readers_max;
         let number = login.requested_number;
-        if !has_room
+        if !has_capacity
             || !earlier
                 .streams
                 .find(id.0, day, session.0, number, is_forked)
@@ -104,7 +104,7 @@ impl<S: StreamSource> Gateway<S> {
             id,
             session,
             day,
-            place: None,
+            cursor: None,
             buffer: Some(vec![0; CHUNK_LENGTH].into_boxed_slice()),
             moved_ns: self.now_ns,
         });
@@ -118,14 +118,14 @@ impl<S: StreamSource> Gateway<S> {
         let Some(PendingLogin { body: login, .. }) = connection.login else {
             return;
         };
-        let place = StreamPlace {
+        let cursor = StreamCursor {
             day: login.requested_session,
             session: connection.verified.0,
             number: 1,
             offset: 0,
             end: 0,
         };
-        self.begin_earlier_day(id, place, out);
+        self.begin_earlier_day(id, cursor, out);
         self.end_connection(id, true, out);
     }
 
@@ -135,15 +135,15 @@ impl<S: StreamSource> Gateway<S> {
         while let Some(answer) = self.earlier.streams.poll() {
             work += 1;
             match answer {
-                Answer::Found { reader, place } => {
-                    self.begin_earlier_day(ConnectionId(reader), place, out);
+                Response::Found { reader, cursor } => {
+                    self.begin_earlier_day(ConnectionId(reader), cursor, out);
                 }
-                Answer::NotThere { reader } => {
+                Response::NotFound { reader } => {
                     let id = ConnectionId(reader);
                     self.earlier.forget(id);
                     self.refuse_earlier_day(id, out);
                 }
-                Answer::Packets {
+                Response::Packets {
                     reader,
                     length,
                     next,
@@ -175,7 +175,7 @@ impl<S: StreamSource> Gateway<S> {
         self.reject_login(id, why, out);
     }
 
-    fn begin_earlier_day(&mut self, id: ConnectionId, place: StreamPlace, out: &mut impl Out) {
+    fn begin_earlier_day(&mut self, id: ConnectionId, cursor: StreamCursor, out: &mut impl Out) {
         if self.reject_if_revoked(id, out) {
             self.earlier.forget(id);
             return;
@@ -185,10 +185,10 @@ impl<S: StreamSource> Gateway<S> {
             return;
         };
         let mut answer = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
-        let first = StreamNumber(place.number);
+        let first = StreamNumber(cursor.number);
         let accepted = connection
             .soup
-            .login_accepted(&place.day, first, now_ns, &mut answer);
+            .login_accepted(&cursor.day, first, now_ns, &mut answer);
         let (peer, session) = (connection.peer, connection.verified);
         let login = connection.login.take();
         if accepted.is_none() {
@@ -196,7 +196,7 @@ impl<S: StreamSource> Gateway<S> {
         }
         if let Some(login) = login {
             let user = *login.user.padded();
-            self.tell_login(user, session, peer, first.0, Some(place.day));
+            self.tell_login(user, session, peer, first.0, Some(cursor.day));
         }
         self.counters.logins_accepted.add(1);
         out.welcome();
@@ -204,7 +204,7 @@ impl<S: StreamSource> Gateway<S> {
         // From now on read the client's heartbeats and its logout.
         self.resume(id, out);
         if let Some(reader) = self.earlier.of(id.0) {
-            reader.place = Some(place);
+            reader.cursor = Some(cursor);
             reader.moved_ns = now_ns;
         }
     }
@@ -213,7 +213,7 @@ impl<S: StreamSource> Gateway<S> {
         &mut self,
         id: u64,
         length: usize,
-        next: StreamPlace,
+        next: StreamCursor,
         buffer: Box<[u8]>,
         out: &mut impl Out,
     ) {
@@ -221,7 +221,7 @@ impl<S: StreamSource> Gateway<S> {
         let Some(reader) = self.earlier.of(id) else {
             return;
         };
-        let (id, Some(place)) = (reader.id, &mut reader.place) else {
+        let (id, Some(cursor)) = (reader.id, &mut reader.cursor) else {
             return;
         };
         if length == 0 {
@@ -231,7 +231,7 @@ impl<S: StreamSource> Gateway<S> {
         }
         // There was no room after all, so this part is read again later.
         if out.send_all(id, &buffer[..length]) {
-            *place = next;
+            *cursor = next;
             reader.moved_ns = now_ns;
             self.counters.replayed.add(length as u64);
             if let Some(connection) = self.connection(id) {
@@ -251,7 +251,7 @@ impl<S: StreamSource> Gateway<S> {
         }
         let (now_ns, patience_ns) = (self.now_ns, self.timing.idle_timeout_ns);
         let reader = &mut self.earlier.readers[at];
-        let Some(place) = reader.place else {
+        let Some(cursor) = reader.cursor else {
             return true;
         };
         let room = out.send_room(id);
@@ -266,7 +266,7 @@ impl<S: StreamSource> Gateway<S> {
             }
             return !stands_still;
         }
-        if place.offset == place.end {
+        if cursor.offset == cursor.end {
             self.end_connection(id, true, out);
             return false;
         }
@@ -274,7 +274,7 @@ impl<S: StreamSource> Gateway<S> {
         let Readers {
             streams, readers, ..
         } = &mut self.earlier;
-        if !streams.read(id.0, place, room, &mut readers[at].buffer) {
+        if !streams.read(id.0, cursor, room, &mut readers[at].buffer) {
             self.drop_connection(id, reason::IO_ERROR, false, out);
             return false;
         }

@@ -41,7 +41,7 @@ use lockstep_runtime::event_log::Parting;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::keyed_hash::KeyedHash;
 use lockstep_runtime::ring;
-use lockstep_storage::streams::EarlierStreams;
+use lockstep_storage::streams::StreamHistory;
 use lockstep_wire::soup::{Password, ServerSession, TimerAction, Timing, User};
 use pace::Pace;
 use proxy::Prelude;
@@ -290,7 +290,7 @@ pub struct GatewayParts<S> {
     pub verifier: Verifier,
     pub logins: LoginsConfig,
     pub streams: S,
-    pub earlier_streams: EarlierStreams,
+    pub history: StreamHistory,
     /// Number of connections that may read earlier days at the same time.
     pub earlier_readers_max: usize,
     pub flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
@@ -347,7 +347,7 @@ impl<S: StreamSource> Gateway<S> {
             behind: VecDeque::with_capacity(2 * slots),
             behind_without_room: 0,
             streams: parts.streams,
-            earlier: Readers::new(parts.earlier_streams, parts.earlier_readers_max),
+            earlier: Readers::new(parts.history, parts.earlier_readers_max),
             flush_wanted: parts.flush_wanted,
             scratch: vec![0; REPLAY_CHUNK].into_boxed_slice(),
             timer_slot: 0,

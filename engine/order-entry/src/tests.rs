@@ -167,11 +167,11 @@ impl Bed {
             hash_threads: 1,
             waker: None,
         };
-        let (earlier_streams, library) = EarlierStreams::new(
+        let (history, worker) = StreamHistory::new(
             lockstep_journal::storage::MemoryStorage::new(),
             &StreamsConfig::default(),
         );
-        start_helper(library, &ThisMachine::shared(), &Arc::default()).unwrap();
+        start_helper(worker, &ThisMachine::shared(), &Arc::default()).unwrap();
         let parts = GatewayParts {
             timing: Timing::default(),
             connections_max: 8,
@@ -184,7 +184,7 @@ impl Bed {
             verifier: make_verifier(verifier),
             logins: LoginsConfig::default(),
             streams,
-            earlier_streams,
+            history,
             earlier_readers_max: 2,
             flush_wanted: Arc::new(AtomicBool::new(false)),
             hash: KeyedHash([7; 16]),

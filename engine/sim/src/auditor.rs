@@ -236,7 +236,7 @@ impl Auditor {
             verify: true,
         };
         let skips = read_skips(&journal).map_err(|e| failed(&e))?;
-        self.replayer.leave_out(Exclusions {
+        self.replayer.set_exclusions(Exclusions {
             skips: skips.clone(),
             poison: None,
         });

@@ -1,9 +1,9 @@
 //! The node's data on disk: recovery, snapshots, stream files, archiving and retention.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+pub mod archiver;
+pub mod backup;
 pub mod drill;
-pub mod keeper;
-pub mod live_copy;
 pub mod recovery;
 pub mod replay;
 pub mod snapshot;

@@ -21,15 +21,15 @@ const DIGESTS_MAX: usize = 1 << 14;
 /// A digest in the log that differs from the calculated one.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error(
-    "batch {said_by} records the digest after batch {index} as {said:016x} with feature set {said_set:x}, replay gives \
+    "batch {logged_in} records the digest after batch {index} as {logged:016x} with feature set {logged_set:x}, replay gives \
      {calculated:016x} with {calculated_set:x}"
 )]
-pub struct Difference {
+pub struct DigestMismatch {
     pub index: u64,
-    pub said_by: u64,
-    pub said: u64,
+    pub logged_in: u64,
+    pub logged: u64,
     pub calculated: u64,
-    pub said_set: u64,
+    pub logged_set: u64,
     pub calculated_set: u64,
 }
 
@@ -44,12 +44,12 @@ pub struct Replayer {
     pub digests_compared: u64,
     pub digests_too_old: u64,
     /// Whether the digests in the log come from several nodes.
-    is_of_group: bool,
+    is_clustered: bool,
     /// Set if the last compared digest did not match.
-    difference: Option<Difference>,
-    left_out: Exclusions,
+    difference: Option<DigestMismatch>,
+    exclusions: Exclusions,
     /// The next excluded record; `u64::MAX` = none.
-    next_left_out: u64,
+    next_excluded: u64,
 }
 
 impl Replayer {
@@ -61,34 +61,34 @@ impl Replayer {
             records: 0,
             digests_compared: 0,
             digests_too_old: 0,
-            is_of_group: false,
+            is_clustered: false,
             difference: None,
-            left_out: Exclusions::default(),
-            next_left_out: u64::MAX,
+            exclusions: Exclusions::default(),
+            next_excluded: u64::MAX,
         }
     }
 
     /// Excludes skipped records, and stops before an unresolved poison record.
-    pub fn without(mut self, left_out: Exclusions) -> Self {
-        self.leave_out(left_out);
+    pub fn excluding(mut self, exclusions: Exclusions) -> Self {
+        self.set_exclusions(exclusions);
         self
     }
 
     /// Sets the exclusions for the records that follow.
-    pub fn leave_out(&mut self, left_out: Exclusions) {
-        self.next_left_out = left_out.next_from(self.machine.last_sequence().0 + 1);
-        self.left_out = left_out;
+    pub fn set_exclusions(&mut self, exclusions: Exclusions) {
+        self.next_excluded = exclusions.next_from(self.machine.last_sequence().0 + 1);
+        self.exclusions = exclusions;
     }
 
     /// For a cluster's log: a digest mismatch is recorded instead of being an error.
-    pub fn in_group(mut self, is_of_group: bool) -> Self {
-        self.is_of_group = is_of_group;
+    pub fn clustered(mut self, is_clustered: bool) -> Self {
+        self.is_clustered = is_clustered;
         self
     }
 
     /// Cluster only: the mismatch that makes the current state suspect. Diverged states never
     /// converge, so a later matching digest shows that an earlier leader was wrong.
-    pub fn difference(&self) -> Option<&Difference> {
+    pub fn difference(&self) -> Option<&DigestMismatch> {
         self.difference.as_ref()
     }
 
@@ -126,12 +126,12 @@ impl Replayer {
     ) -> Result<(), Fatal> {
         self.check_digest(&batch.header)?;
         let info = batch_info(&batch.header)?;
-        let rest;
-        let records = match batch.header.next_sequence() > self.next_left_out {
+        let body;
+        let records = match batch.header.next_sequence() > self.next_excluded {
             false => batch.body(),
             true => {
-                rest = self.rest_of(batch)?;
-                rest.bytes()
+                body = self.body_with_skips(batch)?;
+                body.bytes()
             }
         };
         apply(&mut self.machine, &info, records).map_err(|e| apply_fatal(&e))?;
@@ -144,9 +144,9 @@ impl Replayer {
 
     /// The body of a batch that contains excluded records.
     #[cold]
-    fn rest_of(&mut self, batch: &BatchView<'_>) -> Result<Body, Fatal> {
+    fn body_with_skips(&mut self, batch: &BatchView<'_>) -> Result<Body, Fatal> {
         let header = &batch.header;
-        let poison = self.left_out.poison.as_ref();
+        let poison = self.exclusions.poison.as_ref();
         if let Some(poison) = poison.filter(|p| p.sequence < header.next_sequence()) {
             let what = format!(
                 "record {} aborted the last run, so it is not applied: {}",
@@ -154,9 +154,9 @@ impl Replayer {
             );
             return Err(Fatal::new(ExitCode::PoisonRecord, what));
         }
-        self.next_left_out = self.left_out.next_from(header.next_sequence());
+        self.next_excluded = self.exclusions.next_from(header.next_sequence());
         let first = Sequence(header.first_sequence);
-        apply_skips(batch.body(), first, &self.left_out.skips).map_err(|e| {
+        apply_skips(batch.body(), first, &self.exclusions.skips).map_err(|e| {
             let what = format!("batch {}: {e}", header.index);
             Fatal::new(ExitCode::JournalDamaged, what)
         })
@@ -182,15 +182,15 @@ impl Replayer {
         }
         self.digests_compared += 1;
         let differs = digest != header.digest || set != header.feature_set_version;
-        self.difference = differs.then_some(Difference {
+        self.difference = differs.then_some(DigestMismatch {
             index,
-            said_by: header.index,
-            said: header.digest,
+            logged_in: header.index,
+            logged: header.digest,
             calculated: digest,
-            said_set: header.feature_set_version,
+            logged_set: header.feature_set_version,
             calculated_set: set,
         });
-        if let Some(difference) = self.difference.filter(|_| !self.is_of_group) {
+        if let Some(difference) = self.difference.filter(|_| !self.is_clustered) {
             let what = format!(
                 "replay diverged: {difference}; keep the journal, do not trade on it, and report it"
             );

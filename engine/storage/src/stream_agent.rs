@@ -22,8 +22,8 @@ const FLUSH_PERIOD_NS: u64 = 100_000_000;
 /// If the disk is full, a message waits this long for space before the node stops. Meanwhile
 /// clients are served from the egress ring, new orders are rejected, and an operator can free
 /// space.
-const FULL_PATIENCE_NS: u64 = 10_000_000_000;
-const FULL_RETRY_NS: u64 = 50_000_000;
+const DISK_FULL_TIMEOUT_NS: u64 = 10_000_000_000;
+const DISK_FULL_RETRY_NS: u64 = 50_000_000;
 
 /// The stream files. `lockstep-journal` implements them.
 pub trait StreamStore {
@@ -74,10 +74,10 @@ impl<T: StreamStore> StreamAgent<T> {
         match self.take_frame() {
             Err(fatal) if fatal.code == ExitCode::DiskFull => {
                 let since = self.full.map_or(now.monotonic_ns, |(since, _)| since);
-                if now.monotonic_ns - since >= FULL_PATIENCE_NS {
+                if now.monotonic_ns - since >= DISK_FULL_TIMEOUT_NS {
                     return Err(fatal);
                 }
-                self.full = Some((since, now.monotonic_ns + FULL_RETRY_NS));
+                self.full = Some((since, now.monotonic_ns + DISK_FULL_RETRY_NS));
                 Ok(false)
             }
             taken => {
@@ -105,7 +105,7 @@ impl<T: StreamStore> StreamAgent<T> {
                         self.store.begin_day(&session_name)?;
                     }
                     // Log last, because a frame is retried if the disk is full.
-                    tell_people(&control);
+                    log_market_event(&control);
                 }
             }
             other => unreachable!("the engine wrote egress tag {other}"),
@@ -117,7 +117,7 @@ impl<T: StreamStore> StreamAgent<T> {
 
 /// Writes days, trading states, auctions and feature changes to the event log. This agent receives
 /// each once, and is not on the order path.
-fn tell_people(control: &Control) {
+fn log_market_event(control: &Control) {
     if let Control::DayOpened { .. }
     | Control::DayClosed { .. }
     | Control::InstrumentState { .. }
@@ -191,7 +191,7 @@ impl<'a, T: StreamStore> StreamSink<'a, T> {
         self.store.flush()
     }
 
-    fn note(&mut self, result: Result<(), Fatal>) {
+    fn record_error(&mut self, result: Result<(), Fatal>) {
         if let Err(fatal) = result {
             self.failure.get_or_insert(fatal);
         }
@@ -209,20 +209,20 @@ impl<T: StreamStore> EventSink for StreamSink<'_, T> {
         match self.store.holds(to.session, to.number.0) {
             Ok(false) => {}
             Ok(true) => return,
-            Err(fatal) => return self.note(Err(fatal)),
+            Err(fatal) => return self.record_error(Err(fatal)),
         }
         let mut packet = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut packet);
         let result = self
             .store
             .append(to.session, to.number.0, &packet[..length]);
-        self.note(result);
+        self.record_error(result);
     }
 
     fn control(&mut self, control: &Control) {
         if let Control::DayOpened { session_name, .. } = control {
             let result = self.store.begin_day(session_name);
-            self.note(result);
+            self.record_error(result);
         }
     }
 }
@@ -241,7 +241,7 @@ mod tests {
     }
 
     impl Store {
-        fn room(&self) -> Result<(), Fatal> {
+        fn check_space(&self) -> Result<(), Fatal> {
             match self.is_full.load(Ordering::Relaxed) {
                 true => Err(Fatal::new(ExitCode::DiskFull, "no space")),
                 false => Ok(()),
@@ -251,10 +251,10 @@ mod tests {
 
     impl StreamStore for Store {
         fn begin_day(&mut self, _: &[u8; 10]) -> Result<(), Fatal> {
-            self.room()
+            self.check_space()
         }
         fn append(&mut self, _: SessionId, number: u64, _: &[u8]) -> Result<(), Fatal> {
-            self.room()?;
+            self.check_space()?;
             self.numbers.lock().unwrap().push(number);
             Ok(())
         }
@@ -262,7 +262,7 @@ mod tests {
             Ok(false)
         }
         fn flush(&mut self) -> Result<(), Fatal> {
-            self.room()
+            self.check_space()
         }
         fn holds_unwritten(&self) -> bool {
             true

@@ -1,13 +1,14 @@
 //! Stream files, written by the stream agent and read by order entry: one directory per trading
 //! day, with files by session id.
 
-mod earlier;
-mod ended;
-mod life;
+mod day_end;
+mod history;
+mod owner;
+mod retention;
 
-pub use earlier::{Answer, EarlierStreams, StreamPlace};
-pub use ended::{awaits_seal, date_count, day_bytes, days as day_folders};
-pub use life::{StreamExtent, StreamLife};
+pub use history::{Response, StreamCursor, StreamHistory};
+pub use owner::{StreamExtent, StreamOwner};
+pub use retention::{awaits_seal, date_count, day_bytes, day_folder, days as day_folders};
 
 use crate::stream_agent::StreamStore;
 use lockstep_api::config::StreamsConfig;
@@ -41,12 +42,6 @@ pub trait StreamSource {
 
 /// Number of sessions whose files a reader keeps open. Other files are opened when they are needed.
 pub const OPEN_READERS_MAX: usize = 128;
-
-/// Name of a trading day's directory.
-pub fn day_folder(session_name: &[u8; 10]) -> String {
-    let name = session_name.iter().map(|&b| char::from(b));
-    name.filter(char::is_ascii_alphanumeric).collect()
-}
 
 /// Marker in the streams directory: a file of the open day is damaged, so the next start rebuilds
 /// all of them from the log.
@@ -99,7 +94,7 @@ pub struct DayStreams<S: Storage = DirectStorage> {
     continuing: bool,
     /// True if the current day's files are incomplete. Nothing is written until the next day
     /// begins.
-    is_given_up: bool,
+    is_abandoned: bool,
     /// Days that have begun since the replay started.
     begun: Vec<[u8; 10]>,
 }
@@ -124,7 +119,7 @@ impl<S: Storage> DayStreams<S> {
             keep: None,
             unwritten: false,
             continuing: false,
-            is_given_up: false,
+            is_abandoned: false,
             begun: Vec::new(),
         })
     }
@@ -162,7 +157,7 @@ impl<S: Storage> DayStreams<S> {
 
     /// Returns a session whose file does not match its mark, if there is one. For continued files,
     /// only the length is checked.
-    pub fn lacking(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
+    pub fn incomplete(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
         // Do not create the directory: an empty one is indistinguishable from a day lost in a power
         // failure.
         let folder = match self.root.open_folder(&day_folder(marks.session_name())) {
@@ -194,7 +189,7 @@ impl<S: Storage> DayStreams<S> {
             self.remove_unmarked(&folder, marks)?;
             DayEnd::forget(&folder).map_err(|e| storage_fatal(&e))?;
         }
-        self.forget_sessions();
+        self.clear_sessions();
         self.session_name = *marks.session_name();
         self.folder = Some(folder.clone());
         self.writer
@@ -218,17 +213,17 @@ impl<S: Storage> DayStreams<S> {
 
     /// Use this instead of [`Self::resume`] if the day is known to be over. Its files stay as they are, and the replay
     /// writes nothing until the next day begins.
-    pub fn give_up_day(&mut self) {
-        self.forget_sessions();
+    pub fn abandon_day(&mut self) {
+        self.clear_sessions();
         self.folder = None;
-        self.is_given_up = true;
+        self.is_abandoned = true;
         // Files of later days must be checked, too.
         self.continuing = false;
     }
 
     /// Clears the damage marker, so that the next start may continue the files. Call it after
     /// [`Self::settle`].
-    pub fn forget_damage(&self) {
+    pub fn clear_damage(&self) {
         // If this fails, the next start rebuilds them again.
         let _ = self.root.delete(DAMAGED);
     }
@@ -298,7 +293,7 @@ impl<S: Storage> DayStreams<S> {
         Ok(())
     }
 
-    fn forget_sessions(&mut self) {
+    fn clear_sessions(&mut self) {
         self.slots
             .iter()
             .for_each(|slot| slot.store(0, Ordering::Release));
@@ -336,8 +331,8 @@ impl<S: Storage> StreamStore for DayStreams<S> {
     fn begin_day(&mut self, session_name: &[u8; 10]) -> Result<(), Fatal> {
         self.end_day(session_name)?;
         let folder = self.day(session_name)?;
-        self.forget_sessions();
-        self.is_given_up = false;
+        self.clear_sessions();
+        self.is_abandoned = false;
         self.session_name = *session_name;
         self.folder = Some(folder.clone());
         // If a name comes twice, the existing files can only belong to the later day.
@@ -360,7 +355,7 @@ impl<S: Storage> StreamStore for DayStreams<S> {
         }
         let slot = match self.slot(session.0) {
             Some(slot) => slot,
-            None if self.is_given_up => return Ok(true),
+            None if self.is_abandoned => return Ok(true),
             // `append` reports sessions beyond what the files can hold.
             None if session.0 as usize >= STREAM_SESSIONS_MAX => return Ok(false),
             None => self.add_session(session)?,
@@ -372,7 +367,7 @@ impl<S: Storage> StreamStore for DayStreams<S> {
     fn append(&mut self, session: SessionId, number: u64, packet: &[u8]) -> Result<(), Fatal> {
         let slot = match self.own_slots.get(session.0 as usize) {
             Some(Some(slot)) => *slot,
-            Some(None) if self.is_given_up => return Ok(()),
+            Some(None) if self.is_abandoned => return Ok(()),
             Some(None) => self.add_session(session)?,
             None => {
                 let error = StreamError::TooManySessions {

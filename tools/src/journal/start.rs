@@ -22,7 +22,7 @@ pub struct Begin {
 pub fn begin(opened: &Opened, extent: &Extent) -> Result<Begin, Failure> {
     let begin = begin_at(opened, extent)?;
     Ok(Begin {
-        replayer: begin.replayer.without(Exclusions::read(&opened.storage)?),
+        replayer: begin.replayer.excluding(Exclusions::read(&opened.storage)?),
         ..begin
     })
 }

@@ -84,7 +84,7 @@ pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, AuditError> 
     let meta = read_meta(&storage).map_err(|e| failed(&e))?;
     let left_out = Exclusions::read(&storage).map_err(|e| failed(&e))?;
     let machine = StateMachine::new(Capacity::default());
-    let mut replayer = Replayer::new(machine).without(left_out);
+    let mut replayer = Replayer::new(machine).excluding(left_out);
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
     while let Some(batch) = reader.next_batch().map_err(|e| failed(&e))?
         && batch.header.index <= index

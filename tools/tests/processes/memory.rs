@@ -89,10 +89,7 @@ fn a_flipped_bit_ends_the_node_and_the_next_start_loses_nothing() {
         }
     }
     let ended = venue.ended(PATIENCE).expect("an end");
-    let names = [
-        "the engine's memory does not match the log",
-        "disaster.md",
-    ];
+    let names = ["the engine's memory does not match the log", "disaster.md"];
     assert_end(&ended, 19, &names);
 
     // As the page says: start it again.

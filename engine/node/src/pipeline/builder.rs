@@ -34,11 +34,11 @@ use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::ring;
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::task::Steps;
-use lockstep_storage::keeper::{KeeperParts, KeeperWork};
-use lockstep_storage::live_copy::LiveCopyHelper;
+use lockstep_storage::archiver::{ArchiverParts, ArchiverWorker};
+use lockstep_storage::backup::BackupWorker;
 use lockstep_storage::snapshot::{SnapshotAgent, SnapshotRequest};
 use lockstep_storage::stream_agent::StreamAgent;
-use lockstep_storage::streams::EarlierStreams;
+use lockstep_storage::streams::StreamHistory;
 use lockstep_storage::streams::{DayReaders, DayStreams};
 use lockstep_wire::soup::Timing;
 use lockstep_xdp::BypassRequests;
@@ -109,11 +109,11 @@ impl<'a> Builder<'a> {
     pub fn add_archiver<S: Storage>(
         &mut self,
         log: &LogShare<S>,
-        parts: KeeperParts<S>,
+        parts: ArchiverParts<S>,
         streams: S,
     ) -> Result<(), Fatal> {
         let boot_id = self.platform.boot_id().map_err(setup_fatal("boot id"))?;
-        self.add_helper(KeeperWork::new(
+        self.add_helper(ArchiverWorker::new(
             self.config,
             parts,
             &log.storage,
@@ -133,7 +133,7 @@ impl<'a> Builder<'a> {
             .filter(|_| self.config.archive.continuous)
         {
             let buffer = Arc::clone(&log.buffer);
-            self.add_helper(LiveCopyHelper::new(
+            self.add_helper(BackupWorker::new(
                 &log.storage,
                 &log.meta,
                 archive,
@@ -156,7 +156,7 @@ impl<'a> Builder<'a> {
             Arc::clone(&self.snapshot_request),
             self.counters,
         )
-        .in_group(self.config.cluster.is_enabled())
+        .clustered(self.config.cluster.is_enabled())
         .scrubbing(pages)
         .with_capacity(self.platform.capacity());
         self.add_agent(AgentName::Snapshot, agent);
@@ -179,8 +179,7 @@ impl<'a> Builder<'a> {
         let Ok([egress, to_streams]) = <[_; 2]>::try_from(ends.egress) else {
             unreachable!("the egress ring has two readers");
         };
-        let (earlier_streams, stream_loader) =
-            EarlierStreams::new(streams.root().clone(), &config.streams);
+        let (history, stream_loader) = StreamHistory::new(streams.root().clone(), &config.streams);
         let flush_wanted = Arc::<AtomicBool>::default();
         let store = StreamAgent::new(
             to_streams,
@@ -214,7 +213,7 @@ impl<'a> Builder<'a> {
             verifier,
             logins: config.logins.clone(),
             streams: reader,
-            earlier_streams,
+            history,
             earlier_readers_max: config.streams.readers_max as usize,
             flush_wanted,
             hash: KeyedHash(hash_key),

@@ -12,8 +12,8 @@ use lockstep_order_entry::Network;
 use lockstep_runtime::clock::compare_with_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
-use lockstep_storage::keeper::KeeperParts;
-use lockstep_storage::recovery::{Outside, Recovered, host_of, recover_in};
+use lockstep_storage::archiver::ArchiverParts;
+use lockstep_storage::recovery::{Recovered, RecoveryContext, host_of, recover_in};
 use std::sync::Arc;
 
 /// What a node gets from outside, in addition to its configuration and storage.
@@ -48,7 +48,7 @@ impl<N: Network> Parts<N> {
             let reserved = network.reserve(config.network.listen);
             reserved.map_err(|e| reserve_fatal(&e))
         };
-        let mut outside = Outside {
+        let mut context = RecoveryContext {
             host: host_of(&self.platform)?,
             platform: Arc::clone(&self.platform),
             report: self.report,
@@ -59,7 +59,7 @@ impl<N: Network> Parts<N> {
                 false => Decides::Alone,
             },
         };
-        let recovered = recover_in(data, config, &mut outside)?;
+        let recovered = recover_in(data, config, &mut context)?;
         let log_ns = recovered.log.tail.timestamp;
         // A node of a cluster whose clock is behind the log can take cluster time from a peer, and writes nothing before it has.
         // A clock that is far ahead still stops it: retention would remove snapshots and segments by that clock.
@@ -93,7 +93,7 @@ impl<N: Network> Parts<N> {
 /// What the helpers get from outside.
 #[derive(Debug)]
 pub struct HelperParts<S: Storage> {
-    pub keeper: KeeperParts<S>,
+    pub keeper: ArchiverParts<S>,
     /// `None`: the admin socket is not served.
     pub admin: Option<AdminServer>,
     /// Nice value of the helper that creates segments.
@@ -104,7 +104,7 @@ impl<S: Storage> HelperParts<S> {
     /// Without archive, key for seals and admin socket.
     pub fn none() -> Self {
         Self {
-            keeper: KeeperParts {
+            keeper: ArchiverParts {
                 key: None,
                 archive: None,
             },

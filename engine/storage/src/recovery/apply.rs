@@ -53,7 +53,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     }
 
     /// Starts the journal, then applies its batches, on one thread.
-    pub fn run_alone<S: Storage>(
+    pub fn run_sequential<S: Storage>(
         mut self,
         folder: JournalFolder<S>,
         options: &StartOptions,
@@ -66,7 +66,10 @@ impl<'a, T: StreamStore> Replay<'a, T> {
     }
 
     /// Starts the journal, and applies its batches while they are being verified.
-    #[expect(clippy::disallowed_methods, reason = "the simulator calls `run_sequential`")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the simulator calls `run_sequential`"
+    )]
     pub fn run<S: Storage>(
         mut self,
         folder: JournalFolder<S>,
@@ -141,7 +144,7 @@ impl<'a, T: StreamStore> Replay<'a, T> {
                 return Ok(());
             }
             if verified.get() == until {
-                self.progress.look_for_stop()?;
+                self.progress.check_stop()?;
                 std::thread::yield_now();
             }
         }
@@ -231,7 +234,7 @@ impl Progress {
         if !batches.is_multiple_of(64) {
             return Ok(());
         }
-        self.look_for_stop()?;
+        self.check_stop()?;
         let elapsed_ms = self.begun.elapsed_ms();
         if elapsed_ms >= self.next_ms {
             self.next_ms = elapsed_ms + Self::PERIOD_MS;
@@ -241,7 +244,7 @@ impl Progress {
     }
 
     /// Recovery may take minutes, and a supervisor kills a process that does not stop promptly.
-    fn look_for_stop(&self) -> Result<(), Fatal> {
+    fn check_stop(&self) -> Result<(), Fatal> {
         match self.begun.must_stop() {
             true => Err(Fatal::stop(
                 "stopped during startup, before the log was applied; nothing was changed",

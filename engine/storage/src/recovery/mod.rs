@@ -7,11 +7,11 @@
 //! committed and begins no term, because consensus decides the rest.
 
 mod apply;
-mod begin;
-mod beside;
 mod poison;
+mod start_point;
+mod stream_pipe;
 
-use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamLife, day_folder};
+use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner, day_folder};
 use apply::{MembersRecord, Replay, Replayed};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
@@ -115,7 +115,7 @@ impl<S: Storage> OpenLog<S> {
 #[derive(Debug)]
 pub struct Finish<S: Storage = DirectStorage> {
     journal: Journal<S>,
-    life: StreamLife<S>,
+    owner: StreamOwner<S>,
 }
 
 impl<S: Storage> Finish<S> {
@@ -126,14 +126,16 @@ impl<S: Storage> Finish<S> {
         stopped.map_err(|e| open_fatal(&OpenError::HardState(e)))?;
         let folder = &self.journal.folder;
         // If this fails, the next start takes longer.
-        let _ = self.life.end(folder.storage(), folder.meta(), commit_index);
+        let _ = self
+            .owner
+            .end(folder.storage(), folder.meta(), commit_index);
         self.journal.remove_log_buffer();
         Ok(())
     }
 }
 
 /// The inputs to recovery besides configuration and storage.
-pub struct Outside<'a> {
+pub struct RecoveryContext<'a> {
     pub host: Host,
     pub platform: SharedPlatform,
     /// Receives messages for the operator, line by line.
@@ -147,7 +149,7 @@ pub struct Outside<'a> {
     pub decides: Decides,
 }
 
-impl std::fmt::Debug for Outside<'_> {
+impl std::fmt::Debug for RecoveryContext<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("RecoveryContext")
             .field("host", &self.host)
@@ -163,7 +165,7 @@ impl std::fmt::Debug for Outside<'_> {
 )]
 pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
     let platform = ThisMachine::shared();
-    let mut outside = Outside {
+    let mut context = RecoveryContext {
         host: host_of(&platform)?,
         platform,
         report,
@@ -174,7 +176,7 @@ pub fn recover(config: &Config, report: fn(&str)) -> Result<Recovered, Fatal> {
     recover_in(
         &DirectStorage::at(&config.data.directory),
         config,
-        &mut outside,
+        &mut context,
     )
 }
 
@@ -206,10 +208,10 @@ const ROLLED_BACK: &str = "recovery: the stream files had messages that the log 
 pub fn recover_in<S: Storage>(
     data: &S,
     config: &Config,
-    outside: &mut Outside<'_>,
+    context: &mut RecoveryContext<'_>,
 ) -> Result<Recovered<S>, Fatal> {
-    let (host, report) = (outside.host.clone(), outside.report);
-    let begun = Stopwatch::start(&outside.platform);
+    let (host, report) = (context.host.clone(), context.report);
+    let begun = Stopwatch::start(&context.platform);
     let storage = data.open_folder(JOURNAL_DIRECTORY).map_err(|e| {
         let fatal = storage_fatal(&e);
         let hint = match config.cluster.is_enabled() {
@@ -228,14 +230,14 @@ pub fn recover_in<S: Storage>(
     };
     // The lock is taken before anything is changed, including the stream files.
     let folder = JournalFolder::open(storage.clone(), open).map_err(|e| folder_fatal(&e))?;
-    (outside.reserve_address)()?;
+    (context.reserve_address)()?;
     let root = data.create_folder(STREAM_DIRECTORY);
     let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
     streams.keep(&config.streams);
-    let life = StreamLife::new(data.clone(), host.boot_id);
+    let owner = StreamOwner::new(data.clone(), host.boot_id);
     // In a copied directory, the stream files may be older or newer than the log.
     let wrote_last = |load: HardStateLoad| {
-        !load.is_copy && life.wrote_last(&load.state, &storage, folder.meta())
+        !load.is_copy && owner.wrote_last(&load.state, &storage, folder.meta())
     };
     let load = HardStateLoad::read(&storage, folder.meta());
     if load
@@ -248,21 +250,21 @@ pub fn recover_in<S: Storage>(
         streams.continue_files();
     }
     // A replica's streams may be ahead of its known commit index, and its peers detect a rollback.
-    let extent = (outside.decides == Decides::Alone).then(|| life.keep_extent(streams.root()));
+    let extent = (context.decides == Decides::Alone).then(|| owner.keep_extent(streams.root()));
     let extent = extent.transpose().map_err(|e| storage_fatal(&e))?;
-    let capacity = outside.platform.capacity();
-    let mut begin = begin::begin(&storage, folder.meta(), &mut streams, capacity, &report)?;
+    let capacity = context.platform.capacity();
+    let mut begin = start_point::choose(&storage, folder.meta(), &mut streams, capacity, &report)?;
     let start = poison::Start {
-        decides: outside.decides,
+        decides: context.decides,
         boot: host.boot_id,
-        program: &|| outside.platform.program(),
+        program: &|| context.platform.program(),
         report,
     };
-    let left_out = poison::left_out(&storage, folder.meta(), &begin.from, &start)?;
-    let unlogged = poison::unlogged(&storage, folder.meta(), &left_out)?;
+    let exclusions = poison::exclusions(&storage, folder.meta(), &begin.from, &start)?;
+    let unlogged = poison::unlogged(&storage, folder.meta(), &exclusions)?;
     begin.replayer = (begin.replayer)
-        .in_group(outside.decides == Decides::InGroup)
-        .without(left_out.clone());
+        .clustered(context.decides == Decides::InGroup)
+        .excluding(exclusions.clone());
     let snapshot_ms = begun.elapsed_ms();
     tracing::debug!(
         after_index = begin.from.index,
@@ -279,22 +281,22 @@ pub fn recover_in<S: Storage>(
         ring_length_min: config.journal.log_buffer_bytes_min(),
         from: begin.from,
         witness_index: begin.witness_index,
-        decides: outside.decides,
-        held_sequence: (left_out.poison.as_ref()).map_or(u64::MAX, |poison| poison.sequence),
+        decides: context.decides,
+        held_sequence: (exclusions.poison.as_ref()).map_or(u64::MAX, |poison| poison.sequence),
     };
-    let replayed = if outside.uses_one_thread {
+    let replayed = if context.uses_one_thread {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);
-        replay.run_alone(folder, &options, snapshot_ms)?
+        replay.run_sequential(folder, &options, snapshot_ms)?
     } else if streams.is_continuing() {
         let replay = Replay::new(begin.replayer, &mut streams, report, begun);
         replay.run(folder, &options, snapshot_ms)?
     } else {
-        let (mut beside, writer) = beside::pair();
+        let (mut sender, writer) = stream_pipe::pair();
         std::thread::scope(|scope| {
             let writing = scope.spawn(|| writer.run(&mut streams));
-            let replay = Replay::new(begin.replayer, &mut beside, report, begun);
+            let replay = Replay::new(begin.replayer, &mut sender, report, begun);
             let replayed = replay.run(folder, &options, snapshot_ms);
-            drop(beside);
+            drop(sender);
             match writing.join() {
                 Ok(written) => written.and(replayed),
                 Err(panic) => std::panic::resume_unwind(panic),
@@ -310,7 +312,7 @@ pub fn recover_in<S: Storage>(
     let sent = |session: SessionView| (session.session.0, session.next_outbound.0 - 1);
     streams.settle(machine.sessions().map(sent))?;
     streams.remove_later_than(&machine.day().session_name)?;
-    streams.forget_damage();
+    streams.clear_damage();
     if let Some(extent) = extent {
         let replayed = StreamExtent::of(streams.root(), day_folder(&machine.day().session_name));
         // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
@@ -318,13 +320,13 @@ pub fn recover_in<S: Storage>(
             report(ROLLED_BACK);
             journal.note_data_loss().map_err(|e| storage_fatal(&e))?;
         }
-        life.clear_extent();
+        owner.clear_extent();
     }
     // If this fails, the next start takes longer.
-    let _ = life.begin(journal.buffer.identity().log_buffer_id);
+    let _ = owner.begin(journal.buffer.identity().log_buffer_id);
     let reader = streams.readers();
-    let mut log = open_log(&mut journal, outside.decides, (terms, members))?;
-    log.hold = poison::hold(&storage, &left_out);
+    let mut log = open_log(&mut journal, context.decides, (terms, members))?;
+    log.hold = poison::hold(&storage, &exclusions);
     tracing::debug!(
         last_index = log.tail.index,
         commit_index = log.committed.index,
@@ -337,7 +339,7 @@ pub fn recover_in<S: Storage>(
         log,
         streams,
         reader,
-        finish: Finish { journal, life },
+        finish: Finish { journal, owner },
         unlogged,
     })
 }

@@ -36,7 +36,7 @@ pub struct Unlogged<S> {
 impl<S: Storage> Unlogged<S> {
     /// Records that the skips are in the log. Each pair holds the sequences of the skipped record
     /// and of its `SkipRecord`.
-    pub fn note(&self, logged: &[(u64, u64)]) -> Result<(), Fatal> {
+    pub fn mark_logged(&self, logged: &[(u64, u64)]) -> Result<(), Fatal> {
         mark_logged(&self.journal, logged)
     }
 }
@@ -57,7 +57,7 @@ fn find<S: Storage>(journal: &S, meta: &JournalMeta, sequence: u64) -> Result<Fo
     };
     let reader = JournalReader::new(journal.clone(), meta, ReadOptions::ALL);
     let mut reader = reader.seek_sequence(sequence).map_err(|e| read_fatal(&e))?;
-    let (mut found, mut committed, mut said_by) = (Found::default(), committed, 0);
+    let (mut found, mut committed, mut logged_in) = (Found::default(), committed, 0);
     while let Some(batch) = reader.next_batch().map_err(|e| read_fatal(&e))? {
         committed = committed.max(batch.header.commit_index);
         let first = Sequence(batch.header.first_sequence);
@@ -65,9 +65,9 @@ fn find<S: Storage>(journal: &S, meta: &JournalMeta, sequence: u64) -> Result<Fo
             found.what = describe(batch.body(), first, sequence);
         } else if found.skip.is_none() {
             found.skip = skip_in(batch.body(), first, sequence);
-            said_by = batch.header.index;
+            logged_in = batch.header.index;
         }
-        if found.skip.is_some() && committed >= said_by {
+        if found.skip.is_some() && committed >= logged_in {
             return Ok(found);
         }
     }
@@ -94,26 +94,29 @@ fn describe(records: &[u8], first: Sequence, wanted: u64) -> Option<String> {
 
 /// Determines which records a replay must exclude. A standalone node cannot start with an
 /// unresolved poison record.
-pub(super) fn left_out<S: Storage>(
+pub(super) fn exclusions<S: Storage>(
     journal: &S,
     meta: &JournalMeta,
     from: &LogTail,
     start: &Start<'_>,
 ) -> Result<Exclusions, Fatal> {
-    let mut left_out = Exclusions {
+    let mut exclusions = Exclusions {
         skips: read_skips(journal)?,
         poison: None,
     };
     let poison = read_poison(journal).map_err(|e| storage_fatal(&e))?;
     let Some(poison) = poison else {
-        return Ok(left_out);
+        return Ok(exclusions);
     };
     let sequence = poison.sequence;
-    let forget = || remove_poison(journal).map_err(|e| storage_fatal(&e));
-    let is_decided = left_out.skips.iter().any(|skip| skip.sequence == sequence);
+    let remove = || remove_poison(journal).map_err(|e| storage_fatal(&e));
+    let is_decided = exclusions
+        .skips
+        .iter()
+        .any(|skip| skip.sequence == sequence);
     if is_decided || sequence < from.next_sequence {
-        forget()?;
-        return Ok(left_out);
+        remove()?;
+        return Ok(exclusions);
     }
     let found = find(journal, meta, sequence)?;
     if let Some(skip) = found.skip {
@@ -122,23 +125,23 @@ pub(super) fn left_out<S: Storage>(
             skip.by
         ));
         add_skip(journal, &skip)?;
-        forget()?;
-        left_out.skips = read_skips(journal)?;
-        return Ok(left_out);
+        remove()?;
+        exclusions.skips = read_skips(journal)?;
+        return Ok(exclusions);
     }
     if found.what.is_none() && poison.boot != start.boot {
         (start.report)(&format!(
             "recovery: record {sequence} aborted the last run, and the log has lost it since"
         ));
-        forget()?;
-        return Ok(left_out);
+        remove()?;
+        return Ok(exclusions);
     }
     if poison.program != (start.program)() {
         (start.report)(&format!(
             "recovery: record {sequence} aborted the last run of a different binary; applying it again"
         ));
-        forget()?;
-        return Ok(left_out);
+        remove()?;
+        return Ok(exclusions);
     }
     let what = found.what.unwrap_or_else(|| "in the log buffer".to_owned());
     let line = described(journal, &poison, &what, start.decides);
@@ -146,8 +149,8 @@ pub(super) fn left_out<S: Storage>(
         return Err(Fatal::new(ExitCode::PoisonRecord, line));
     }
     (start.report)(&format!("recovery: {line}"));
-    left_out.poison = Some(poison);
-    Ok(left_out)
+    exclusions.poison = Some(poison);
+    Ok(exclusions)
 }
 
 fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, decides: Decides) -> String {
@@ -169,26 +172,26 @@ fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, decides: Deci
 }
 
 /// The engine's hold before an unresolved poison record. Cluster only.
-pub(super) fn hold<S: Storage>(journal: &S, left_out: &Exclusions) -> Option<Hold> {
-    let sequence = Sequence(left_out.poison.as_ref()?.sequence);
+pub(super) fn hold<S: Storage>(journal: &S, exclusions: &Exclusions) -> Option<Hold> {
+    let sequence = Sequence(exclusions.poison.as_ref()?.sequence);
     let journal = journal.clone();
-    let keep = move |decision: Decision<'_>| {
+    let persist = move |decision: Decision<'_>| {
         if let Decision::Skip(skip) = decision {
             add_skip(&journal, skip)?;
         }
         remove_poison(&journal).map_err(|e| storage_fatal(&e))
     };
-    Some(Hold::new(sequence, Box::new(keep)))
+    Some(Hold::new(sequence, Box::new(persist)))
 }
 
 /// The skips that were made while this standalone node was stopped.
 pub(super) fn unlogged<S: Storage>(
     journal: &S,
     meta: &JournalMeta,
-    left_out: &Exclusions,
+    exclusions: &Exclusions,
 ) -> Result<Unlogged<S>, Fatal> {
     let (mut skips, mut logged) = (Vec::new(), Vec::new());
-    for skip in left_out.skips.iter().filter(|skip| skip.logged == 0) {
+    for skip in exclusions.skips.iter().filter(|skip| skip.logged == 0) {
         // The previous start may have been interrupted after logging the skip.
         match find(journal, meta, skip.sequence)?.skip {
             Some(found) => logged.push((skip.sequence, found.logged)),

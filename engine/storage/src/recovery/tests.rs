@@ -5,8 +5,8 @@
 
 mod equality;
 mod faults;
-mod member;
 mod memory;
+mod replica;
 mod streams;
 
 use super::*;
@@ -52,7 +52,7 @@ struct Venue {
 }
 
 /// One run of the venue.
-struct Life<S: Storage = DirectStorage> {
+struct NodeRun<S: Storage = DirectStorage> {
     recovered: Recovered<S>,
     config: Config,
     number: u32,
@@ -109,14 +109,14 @@ impl Venue {
         DirectStorage::open(&journal_directory(&self.config)).unwrap()
     }
 
-    fn start(&self) -> Life {
+    fn start(&self) -> NodeRun {
         self.try_start().unwrap()
     }
 
-    fn try_start(&self) -> Result<Life, Fatal> {
+    fn try_start(&self) -> Result<NodeRun, Fatal> {
         let recovered = recover(&self.config, report)?;
         let numbers = recovered.machine.last_user_ref(SessionId(1), 0);
-        Ok(Life {
+        Ok(NodeRun {
             recovered,
             config: self.config.clone(),
             number: numbers,
@@ -128,8 +128,9 @@ impl Venue {
     fn snapshot(&self) -> u64 {
         let storage = self.storage();
         let meta = read_meta(&storage).unwrap();
-        let mut tell = |line: &str| report(line);
-        let mut shadow = Shadow::start(&storage, &meta, Capacity::default(), &mut tell).unwrap();
+        let mut on_report = |line: &str| report(line);
+        let mut shadow =
+            Shadow::start(&storage, &meta, Capacity::default(), &mut on_report).unwrap();
         while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
         shadow.save().unwrap().facts.tail.index
     }
@@ -171,7 +172,7 @@ impl Venue {
     }
 }
 
-impl<S: Storage> Life<S> {
+impl<S: Storage> NodeRun<S> {
     /// Writes, commits and applies one batch.
     fn batch(&mut self, records: &[Vec<u8>]) {
         self.seal(BatchKind::Commands, records);
@@ -343,31 +344,31 @@ fn client<B: Body>(body: &B, epoch: u32) -> Vec<u8> {
 
 /// A venue killed during a trading day, with one snapshot before the day and one in it, and the
 /// expected recovered state.
-struct Scene {
+struct Fixture {
     venue: Venue,
     before_day: u64,
     in_day: u64,
     hash: [u8; 32],
     sequence: u64,
     streams: BTreeMap<PathBuf, Vec<u8>>,
-    _alone: std::sync::MutexGuard<'static, ()>,
+    _guard: std::sync::MutexGuard<'static, ()>,
 }
 
-impl Scene {
+impl Fixture {
     fn new() -> Self {
-        let alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+        let guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
         let venue = Venue::new();
-        let mut life = venue.start();
-        let records = proposals::proposals(&venue.config, &life.recovered.machine);
+        let mut node = venue.start();
+        let records = proposals::proposals(&venue.config, &node.recovered.machine);
         for record in records {
-            life.batch(&[record]);
+            node.batch(&[record]);
         }
         let before_day = venue.snapshot();
-        life.open_day(1);
-        life.trade(40);
+        node.open_day(1);
+        node.trade(40);
         let in_day = venue.snapshot();
-        life.trade(30);
-        let (hash, sequence) = life.kill();
+        node.trade(30);
+        let (hash, sequence) = node.kill();
         let streams = venue.stream_files();
         assert!(streams.values().map(Vec::len).sum::<usize>() > 4000);
         reported();
@@ -378,187 +379,189 @@ impl Scene {
             hash,
             sequence,
             streams,
-            _alone: alone,
+            _guard: guard,
         }
     }
 
     /// Checks that recovery reaches the same state and files. Returns what it reported.
     #[track_caller]
     fn assert_recovers(&self) -> Vec<String> {
-        let life = self.venue.start();
-        let said = reported();
-        assert_eq!(life.kill(), (self.hash, self.sequence), "{said:#?}");
-        assert_eq!(self.venue.stream_files(), self.streams, "{said:#?}");
-        said
+        let node = self.venue.start();
+        let lines = reported();
+        assert_eq!(node.kill(), (self.hash, self.sequence), "{lines:#?}");
+        assert_eq!(self.venue.stream_files(), self.streams, "{lines:#?}");
+        lines
     }
 
     #[track_caller]
-    fn assert_from(&self, said: &[String], index: u64) {
+    fn assert_from(&self, lines: &[String], index: u64) {
         let from = format!("from the snapshot after batch {index},");
-        assert!(said.iter().any(|line| line.contains(&from)), "{said:#?}");
+        assert!(lines.iter().any(|line| line.contains(&from)), "{lines:#?}");
     }
 }
 
 #[track_caller]
-fn assert_said(said: &[String], what: &str) {
+fn assert_reported(lines: &[String], what: &str) {
     assert!(
-        said.iter().any(|line| line.contains(what)),
-        "{what}: {said:#?}"
+        lines.iter().any(|line| line.contains(what)),
+        "{what}: {lines:#?}"
     );
 }
 
 #[test]
 fn r21_recovery_starts_from_newest_snapshot() {
-    let scene = Scene::new();
-    let said = scene.assert_recovers();
-    scene.assert_from(&said, scene.in_day);
+    let fixture = Fixture::new();
+    let lines = fixture.assert_recovers();
+    fixture.assert_from(&lines, fixture.in_day);
     // Do the same once more, after another run that continues in the next segment.
-    let mut life = scene.venue.start();
-    life.recovered.machine.check_invariants().unwrap();
-    life.trade(10);
-    let end = life.kill();
-    let again = scene.venue.start();
+    let mut node = fixture.venue.start();
+    node.recovered.machine.check_invariants().unwrap();
+    node.trade(10);
+    let end = node.kill();
+    let again = fixture.venue.start();
     assert_eq!(again.kill(), end);
 }
 
 #[test]
 fn r22_damaged_snapshot_falls_back_and_stays_a_witness() {
-    let scene = Scene::new();
-    let name = snapshot_name(scene.in_day);
-    let length = std::fs::metadata(journal_directory(&scene.venue.config).join(&name));
+    let fixture = Fixture::new();
+    let name = snapshot_name(fixture.in_day);
+    let length = std::fs::metadata(journal_directory(&fixture.venue.config).join(&name));
     let length = length.unwrap().len() as usize;
     // Damage the header, and the first, last and middle section.
     for offset in [0, 130, 300, 4096, length / 2, length - 4096] {
-        scene.venue.damage(&name, offset);
-        let said = scene.assert_recovers();
-        assert_said(&said, &name);
-        scene.assert_from(&said, scene.before_day);
-        scene.venue.damage(&name, offset);
+        fixture.venue.damage(&name, offset);
+        let lines = fixture.assert_recovers();
+        assert_reported(&lines, &name);
+        fixture.assert_from(&lines, fixture.before_day);
+        fixture.venue.damage(&name, offset);
     }
     // If both snapshots are damaged, the replay starts at the beginning of the log.
-    scene.venue.damage(&name, 200);
-    scene.venue.damage(&snapshot_name(scene.before_day), 5000);
-    let said = scene.assert_recovers();
+    fixture.venue.damage(&name, 200);
+    fixture
+        .venue
+        .damage(&snapshot_name(fixture.before_day), 5000);
+    let lines = fixture.assert_recovers();
     assert!(
-        !said.iter().any(|line| line.contains("from the snapshot")),
-        "{said:#?}"
+        !lines.iter().any(|line| line.contains("from the snapshot")),
+        "{lines:#?}"
     );
 }
 
 /// A log that ends before the batch of a valid snapshot header has lost acknowledged batches.
 #[test]
 fn r22_a_log_that_ends_before_a_snapshot_is_refused() {
-    let scene = Scene::new();
-    let storage = scene.venue.storage();
-    let file = snapshot::SnapshotFile::open(&storage, scene.in_day, ClusterId([1; 16])).unwrap();
+    let fixture = Fixture::new();
+    let storage = fixture.venue.storage();
+    let file = snapshot::SnapshotFile::open(&storage, fixture.in_day, ClusterId([1; 16])).unwrap();
     let end = file.header().facts.tail.position.0 as usize;
     drop(file);
     // The state section is damaged, but the header is valid. The log ends before the snapshot's batch.
-    scene.venue.damage(&snapshot_name(scene.in_day), 4096);
-    let path = journal_directory(&scene.venue.config).join(segment_name(0));
+    fixture.venue.damage(&snapshot_name(fixture.in_day), 4096);
+    let path = journal_directory(&fixture.venue.config).join(segment_name(0));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + end - 600..].fill(0);
     std::fs::write(&path, bytes).unwrap();
-    std::fs::remove_file(scene.venue.folder.path().join("buffer")).unwrap();
-    let fatal = scene.venue.try_start().err().expect("refused");
+    std::fs::remove_file(fixture.venue.folder.path().join("buffer")).unwrap();
+    let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::JournalDamaged, "{fatal}");
 }
 
 #[test]
 fn r23_newer_snapshot_format_is_skipped_or_refused() {
-    let scene = Scene::new();
-    let folder = journal_directory(&scene.venue.config);
-    let path = folder.join(snapshot_name(scene.in_day));
+    let fixture = Fixture::new();
+    let folder = journal_directory(&fixture.venue.config);
+    let path = folder.join(snapshot_name(fixture.in_day));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[8] = 9;
     bytes[112..128].fill(0);
     let crc = lockstep_journal::Checksum::of(&bytes[..4096]);
     bytes[112..128].copy_from_slice(&crc.0);
     std::fs::write(&path, &bytes).unwrap();
-    let said = scene.assert_recovers();
-    assert_said(&said, "newer");
-    scene.assert_from(&said, scene.before_day);
+    let lines = fixture.assert_recovers();
+    assert_reported(&lines, "newer");
+    fixture.assert_from(&lines, fixture.before_day);
     // There is no other snapshot, and the beginning of the log is gone.
-    std::fs::remove_file(folder.join(snapshot_name(scene.before_day))).unwrap();
+    std::fs::remove_file(folder.join(snapshot_name(fixture.before_day))).unwrap();
     let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
     std::fs::rename(first, later).unwrap();
-    let fatal = scene.venue.try_start().err().expect("refused");
+    let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::NewerFormat, "{fatal}");
 }
 
 #[test]
 fn r24_trimmed_log_without_snapshot_is_refused() {
-    let scene = Scene::new();
-    let folder = journal_directory(&scene.venue.config);
+    let fixture = Fixture::new();
+    let folder = journal_directory(&fixture.venue.config);
     let (first, later) = (folder.join(segment_name(0)), folder.join(segment_name(1)));
     std::fs::rename(first, later).unwrap();
-    for index in [scene.before_day, scene.in_day] {
+    for index in [fixture.before_day, fixture.in_day] {
         std::fs::remove_file(folder.join(snapshot_name(index))).unwrap();
     }
-    let fatal = scene.venue.try_start().err().expect("refused");
+    let fatal = fixture.venue.try_start().err().expect("refused");
     assert_eq!(fatal.code, ExitCode::JournalDamaged, "{fatal}");
     assert!(fatal.message.contains("segment 1"), "{fatal}");
 }
 
 #[test]
 fn r25_partial_snapshot_is_ignored() {
-    let scene = Scene::new();
-    let folder = journal_directory(&scene.venue.config);
-    let whole = std::fs::read(folder.join(snapshot_name(scene.in_day))).unwrap();
-    let half = format!("{:016}.snapshot.preparing", scene.in_day + 5);
+    let fixture = Fixture::new();
+    let folder = journal_directory(&fixture.venue.config);
+    let whole = std::fs::read(folder.join(snapshot_name(fixture.in_day))).unwrap();
+    let half = format!("{:016}.snapshot.preparing", fixture.in_day + 5);
     std::fs::write(folder.join(&half), &whole[..whole.len() / 2]).unwrap();
-    let said = scene.assert_recovers();
-    scene.assert_from(&said, scene.in_day);
-    scene.venue.snapshot();
+    let lines = fixture.assert_recovers();
+    fixture.assert_from(&lines, fixture.in_day);
+    fixture.venue.snapshot();
     assert!(!folder.join(half).exists());
 }
 
 #[test]
 fn r26_damage_before_snapshot_is_ignored() {
-    let scene = Scene::new();
-    scene.venue.damage(&segment_name(0), 4096 + 900);
-    std::fs::remove_file(scene.venue.folder.path().join("buffer")).unwrap();
-    let said = scene.assert_recovers();
-    scene.assert_from(&said, scene.in_day);
+    let fixture = Fixture::new();
+    fixture.venue.damage(&segment_name(0), 4096 + 900);
+    std::fs::remove_file(fixture.venue.folder.path().join("buffer")).unwrap();
+    let lines = fixture.assert_recovers();
+    fixture.assert_from(&lines, fixture.in_day);
 }
 
 /// Stream files are derived from the log. Whatever happens to them, the next start restores them.
 #[test]
 fn r27_incomplete_stream_files_are_rebuilt() {
-    let scene = Scene::new();
-    let stream = scene.venue.stream_path("1.stream");
+    let fixture = Fixture::new();
+    let stream = fixture.venue.stream_path("1.stream");
     let good = std::fs::read(&stream).unwrap();
-    let reboot = || scene.venue.reboot();
-    let older = |said: &[String]| {
-        assert_said(said, "stream file of session 1");
-        scene.assert_from(said, scene.before_day);
+    let reboot = || fixture.venue.reboot();
+    let older = |lines: &[String]| {
+        assert_reported(lines, "stream file of session 1");
+        fixture.assert_from(lines, fixture.before_day);
     };
     std::fs::remove_file(&stream).unwrap();
-    older(&scene.assert_recovers());
+    older(&fixture.assert_recovers());
     std::fs::write(&stream, &good[..100]).unwrap();
-    older(&scene.assert_recovers());
+    older(&fixture.assert_recovers());
     // An index is derived from its stream, so neither a short one nor a wrong one after a reboot
     // forces an older snapshot.
-    let index = scene.venue.stream_path("1.index");
+    let index = fixture.venue.stream_path("1.index");
     std::fs::write(&index, b"").unwrap();
-    scene.assert_from(&scene.assert_recovers(), scene.in_day);
+    fixture.assert_from(&fixture.assert_recovers(), fixture.in_day);
     std::fs::write(&index, [7; 16]).unwrap();
     reboot();
-    scene.assert_from(&scene.assert_recovers(), scene.in_day);
+    fixture.assert_from(&fixture.assert_recovers(), fixture.in_day);
     let mut flipped = good.clone();
     flipped[50] ^= 1;
     std::fs::write(&stream, &flipped).unwrap();
     reboot();
-    older(&scene.assert_recovers());
+    older(&fixture.assert_recovers());
     // One file is longer than the snapshot records, and another belongs to a session without
     // messages: the first is truncated, the second removed.
     let mut longer = good.clone();
     longer.extend([0; 500]);
     std::fs::write(&stream, &longer).unwrap();
-    std::fs::write(scene.venue.stream_path("7.stream"), b"garbage").unwrap();
+    std::fs::write(fixture.venue.stream_path("7.stream"), b"garbage").unwrap();
     reboot();
-    let said = scene.assert_recovers();
-    scene.assert_from(&said, scene.in_day);
+    let lines = fixture.assert_recovers();
+    fixture.assert_from(&lines, fixture.in_day);
 }
 
 /// Regression: power failed soon after a day had opened. The previous day's stream files were not
@@ -566,24 +569,24 @@ fn r27_incomplete_stream_files_are_rebuilt() {
 /// the node refused to start.
 #[test]
 fn r27_missing_streams_of_past_day_do_not_block_startup() {
-    let scene = Scene::new();
-    let mut life = scene.venue.start();
-    life.close_day();
-    life.open_day(2);
-    life.trade(10);
-    scene.venue.snapshot();
-    let end = life.kill();
-    let stream = stream_directory(&scene.venue.config).join("DAY0000002/1.stream");
+    let fixture = Fixture::new();
+    let mut node = fixture.venue.start();
+    node.close_day();
+    node.open_day(2);
+    node.trade(10);
+    fixture.venue.snapshot();
+    let end = node.kill();
+    let stream = stream_directory(&fixture.venue.config).join("DAY0000002/1.stream");
     let good = std::fs::read(&stream).unwrap();
-    let folder = journal_directory(&scene.venue.config);
-    std::fs::remove_file(folder.join(snapshot_name(scene.before_day))).unwrap();
-    std::fs::remove_dir_all(stream_directory(&scene.venue.config)).unwrap();
+    let folder = journal_directory(&fixture.venue.config);
+    std::fs::remove_file(folder.join(snapshot_name(fixture.before_day))).unwrap();
+    std::fs::remove_dir_all(stream_directory(&fixture.venue.config)).unwrap();
     reported();
-    let life = scene.venue.start();
-    let said = reported();
-    assert_eq!(life.kill(), end, "{said:#?}");
-    scene.assert_from(&said, scene.in_day);
-    assert_said(&said, "stream files of the earlier day DAY0000001 are not");
+    let node = fixture.venue.start();
+    let lines = reported();
+    assert_eq!(node.kill(), end, "{lines:#?}");
+    fixture.assert_from(&lines, fixture.in_day);
+    assert_reported(&lines, "stream files of the earlier day DAY0000001 are not");
     assert_eq!(std::fs::read(&stream).unwrap(), good);
 }
 
@@ -591,31 +594,31 @@ fn r27_missing_streams_of_past_day_do_not_block_startup() {
 /// everything that no snapshot checksum covers.
 #[test]
 fn stream_files_are_continued_only_in_same_boot() {
-    let scene = Scene::new();
-    let stream = scene.venue.stream_path("1.stream");
+    let fixture = Fixture::new();
+    let stream = fixture.venue.stream_path("1.stream");
     let good = std::fs::read(&stream).unwrap();
     let mut marked = good.clone();
     // Only the end of a file is read before it is continued.
     marked[10] ^= 1;
     for snapshots in [true, false] {
         if !snapshots {
-            for index in [scene.before_day, scene.in_day] {
-                scene.venue.damage(&snapshot_name(index), 5000);
+            for index in [fixture.before_day, fixture.in_day] {
+                fixture.venue.damage(&snapshot_name(index), 5000);
             }
         }
         std::fs::write(&stream, &marked).unwrap();
-        scene.venue.start().kill();
+        fixture.venue.start().kill();
         assert_eq!(std::fs::read(&stream).unwrap(), marked, "{snapshots}");
         // The last packets did not reach the file.
         std::fs::write(&stream, &good[..good.len() - 100]).unwrap();
-        scene.assert_recovers();
+        fixture.assert_recovers();
         std::fs::write(&stream, &marked).unwrap();
-        scene.venue.reboot();
-        scene.assert_recovers();
+        fixture.venue.reboot();
+        fixture.assert_recovers();
         // An interrupted start does not make the files valid.
         std::fs::write(&stream, &marked).unwrap();
-        std::fs::remove_file(scene.venue.folder.path().join("streams.life")).unwrap();
-        scene.assert_recovers();
+        std::fs::remove_file(fixture.venue.folder.path().join("streams.life")).unwrap();
+        fixture.assert_recovers();
     }
 }
 
@@ -624,15 +627,15 @@ fn stream_files_are_continued_only_in_same_boot() {
 /// stop.
 #[test]
 fn stream_files_are_continued_after_a_clean_stop() {
-    let scene = Scene::new();
-    let end = scene.venue.start().stop();
-    let stream = scene.venue.stream_path("1.stream");
+    let fixture = Fixture::new();
+    let end = fixture.venue.start().stop();
+    let stream = fixture.venue.stream_path("1.stream");
     let good = std::fs::read(&stream).unwrap();
     let mut marked = good.clone();
     // Only the end of a file is read before it is continued.
     marked[10] ^= 1;
-    let stopped = scene.venue.folder.path().join("stopped");
-    let journal = journal_directory(&scene.venue.config);
+    let stopped = fixture.venue.folder.path().join("stopped");
+    let journal = journal_directory(&fixture.venue.config);
     // Overwrite existing files in place, because a journal directory detects a copy by their
     // inodes.
     let copy = |from: &std::path::Path, to: &std::path::Path| {
@@ -650,27 +653,27 @@ fn stream_files_are_continued_after_a_clean_stop() {
         }
     };
     copy(&journal, &stopped);
-    let life = scene.venue.folder.path().join("streams.life");
-    let said = std::fs::read(&life).unwrap();
+    let node = fixture.venue.folder.path().join("streams.life");
+    let lines = std::fs::read(&node).unwrap();
     // The files are continued: their content is not read, and only the missing part is written.
     std::fs::write(&stream, &marked).unwrap();
-    assert_eq!(scene.venue.start().stop().1, end.1);
+    assert_eq!(fixture.venue.start().stop().1, end.1);
     assert_eq!(std::fs::read(&stream).unwrap(), marked);
     std::fs::write(&stream, &good[..good.len() - 100]).unwrap();
-    assert_eq!(scene.venue.start().stop().1, end.1);
+    assert_eq!(fixture.venue.start().stop().1, end.1);
     assert_eq!(std::fs::read(&stream).unwrap(), good);
     // After a reboot they are not continued.
     std::fs::write(&stream, &marked).unwrap();
-    scene.venue.reboot();
-    assert_eq!(scene.venue.start().stop().1, end.1);
+    fixture.venue.reboot();
+    assert_eq!(fixture.venue.start().stop().1, end.1);
     assert_eq!(std::fs::read(&stream).unwrap(), good);
     // Nor are they with a different journal, even one that has the same number of batches and
     // differs only in the last.
     for other in [false, true] {
         copy(&stopped, &journal);
-        std::fs::write(&life, &said).unwrap();
+        std::fs::write(&node, &lines).unwrap();
         if other {
-            let text = String::from_utf8(said.clone()).unwrap();
+            let text = String::from_utf8(lines.clone()).unwrap();
             let at = text.find("crc32c:").unwrap() + "crc32c:".len();
             let first = if text.as_bytes()[at] == b'0' {
                 "1"
@@ -678,18 +681,18 @@ fn stream_files_are_continued_after_a_clean_stop() {
                 "0"
             };
             let changed = format!("{}{first}{}", &text[..at], &text[at + 1..]);
-            std::fs::write(&life, changed).unwrap();
+            std::fs::write(&node, changed).unwrap();
         }
         std::fs::write(&stream, &marked).unwrap();
-        assert_eq!(scene.venue.start().kill(), end);
+        assert_eq!(fixture.venue.start().kill(), end);
         let expected = if other { &good } else { &marked };
         assert_eq!(&std::fs::read(&stream).unwrap(), expected, "{other}");
     }
     // Nor are they if the previous start was killed during its replay, because the hard state then
     // belongs to that start.
-    std::fs::write(&life, &said).unwrap();
+    std::fs::write(&node, &lines).unwrap();
     std::fs::write(&stream, &marked).unwrap();
-    assert_eq!(scene.venue.start().kill(), end);
+    assert_eq!(fixture.venue.start().kill(), end);
     assert_eq!(std::fs::read(&stream).unwrap(), good);
 }
 
@@ -697,23 +700,23 @@ fn stream_files_are_continued_after_a_clean_stop() {
 /// whether the files are continued or rewritten.
 #[test]
 fn stream_files_end_with_the_log() {
-    let scene = Scene::new();
-    let storage = scene.venue.storage();
-    let file = snapshot::SnapshotFile::open(&storage, scene.in_day, ClusterId([1; 16])).unwrap();
+    let fixture = Fixture::new();
+    let storage = fixture.venue.storage();
+    let file = snapshot::SnapshotFile::open(&storage, fixture.in_day, ClusterId([1; 16])).unwrap();
     let end = file.header().facts.tail.position.0 as usize;
-    let path = journal_directory(&scene.venue.config).join(segment_name(0));
+    let path = journal_directory(&fixture.venue.config).join(segment_name(0));
     let mut bytes = std::fs::read(&path).unwrap();
     bytes[4096 + end + 2000..].fill(0);
     std::fs::write(&path, bytes).unwrap();
-    std::fs::remove_file(scene.venue.folder.path().join("buffer")).unwrap();
-    let (hash, sequence) = scene.venue.start().kill();
-    scene.assert_from(&reported(), scene.in_day);
-    assert!(sequence < scene.sequence);
-    let continued = scene.venue.stream_files();
-    assert_ne!(continued, scene.streams);
-    std::fs::remove_dir_all(stream_directory(&scene.venue.config)).unwrap();
-    assert_eq!(scene.venue.start().kill(), (hash, sequence));
-    assert_eq!(scene.venue.stream_files(), continued);
+    std::fs::remove_file(fixture.venue.folder.path().join("buffer")).unwrap();
+    let (hash, sequence) = fixture.venue.start().kill();
+    fixture.assert_from(&reported(), fixture.in_day);
+    assert!(sequence < fixture.sequence);
+    let continued = fixture.venue.stream_files();
+    assert_ne!(continued, fixture.streams);
+    std::fs::remove_dir_all(stream_directory(&fixture.venue.config)).unwrap();
+    assert_eq!(fixture.venue.start().kill(), (hash, sequence));
+    assert_eq!(fixture.venue.stream_files(), continued);
 }
 
 /// Regression: a client may still request a closed day, but a snapshot between two days had none of
@@ -721,71 +724,71 @@ fn stream_files_end_with_the_log() {
 /// message.
 #[test]
 fn snapshot_between_days_keeps_closed_day_streams() {
-    let scene = Scene::new();
-    let mut life = scene.venue.start();
-    life.close_day();
-    life.kill();
-    let streams = scene.venue.stream_files();
+    let fixture = Fixture::new();
+    let mut node = fixture.venue.start();
+    node.close_day();
+    node.kill();
+    let streams = fixture.venue.stream_files();
     assert_ne!(
-        streams, scene.streams,
+        streams, fixture.streams,
         "the end of the day is in the streams"
     );
-    let between = scene.venue.snapshot();
-    let first = |life: &mut Life| {
+    let between = fixture.venue.snapshot();
+    let first = |node: &mut NodeRun| {
         let mut packets = vec![0; 1 << 16];
-        let read = life.recovered.reader.read(SessionId(1), 1, &mut packets);
+        let read = node.recovered.reader.read(SessionId(1), 1, &mut packets);
         let (length, count) = read.unwrap();
         assert!(count > 10, "{count} packets");
         packets.truncate(length);
         packets
     };
     reported();
-    let mut life = scene.venue.start();
-    scene.assert_from(&reported(), between);
-    let heard = first(&mut life);
-    life.kill();
+    let mut node = fixture.venue.start();
+    fixture.assert_from(&reported(), between);
+    let received = first(&mut node);
+    node.kill();
     // The result is the same if the files must be rebuilt, which needs an older snapshot.
-    std::fs::remove_dir_all(stream_directory(&scene.venue.config)).unwrap();
-    let mut life = scene.venue.start();
-    scene.assert_from(&reported(), scene.before_day);
-    assert_eq!(first(&mut life), heard);
-    assert_eq!(scene.venue.stream_files(), streams);
+    std::fs::remove_dir_all(stream_directory(&fixture.venue.config)).unwrap();
+    let mut node = fixture.venue.start();
+    fixture.assert_from(&reported(), fixture.before_day);
+    assert_eq!(first(&mut node), received);
+    assert_eq!(fixture.venue.stream_files(), streams);
     // The next day works as usual.
-    life.open_day(2);
-    life.trade(9);
-    let end = life.kill();
-    let streams = scene.venue.stream_files();
-    let again = scene.venue.start();
+    node.open_day(2);
+    node.trade(9);
+    let end = node.kill();
+    let streams = fixture.venue.stream_files();
+    let again = fixture.venue.start();
     assert_eq!(again.kill(), end);
-    assert_eq!(scene.venue.stream_files(), streams);
+    assert_eq!(fixture.venue.stream_files(), streams);
 }
 
 /// Two snapshots of the same batch are byte-identical, whether the shadow replayed the whole log or
 /// started from an older snapshot.
 #[test]
 fn the_same_batch_gives_the_same_bytes() {
-    let scene = Scene::new();
-    let folder = journal_directory(&scene.venue.config);
-    let path = folder.join(snapshot_name(scene.venue.snapshot()));
+    let fixture = Fixture::new();
+    let folder = journal_directory(&fixture.venue.config);
+    let path = folder.join(snapshot_name(fixture.venue.snapshot()));
     let behind_snapshot = std::fs::read(&path).unwrap();
-    for index in snapshot::list(&scene.venue.storage()).unwrap() {
+    for index in snapshot::list(&fixture.venue.storage()).unwrap() {
         std::fs::remove_file(folder.join(snapshot_name(index))).unwrap();
     }
-    scene.venue.snapshot();
+    fixture.venue.snapshot();
     assert_eq!(std::fs::read(&path).unwrap(), behind_snapshot);
 }
 
 /// Runs the snapshot agent step by step: one duty cycle every 60 ms of a simulated clock.
-struct AgentBed {
+struct AgentHarness {
     agent: SnapshotAgent<DirectStorage>,
     request: Arc<SnapshotRequest>,
     newest: lockstep_runtime::counters::Counter,
     monotonic_ns: u64,
 }
 
-impl AgentBed {
-    fn new(scene: &Scene, life: &Life) -> Self {
-        let path = scene.venue.folder.path().join("agent.counters");
+impl AgentHarness {
+    fn new(fixture: &Fixture, node: &NodeRun) -> Self {
+        let path = fixture.venue.folder.path().join("agent.counters");
         let counters = Counters::create(&path).unwrap();
         let request = Arc::new(SnapshotRequest::default());
         let config = SnapshotConfig {
@@ -793,9 +796,9 @@ impl AgentBed {
             every_seconds: 5,
             ..SnapshotConfig::default()
         };
-        let log = &life.recovered.log;
+        let log = &node.recovered.log;
         let agent = SnapshotAgent::new(
-            scene.venue.storage(),
+            fixture.venue.storage(),
             log.meta,
             config,
             Arc::clone(&log.buffer),
@@ -823,30 +826,30 @@ impl AgentBed {
 
 #[test]
 fn agent_snapshots_by_records_by_time_and_on_request() {
-    let scene = Scene::new();
-    let mut life = scene.venue.start();
-    let mut bed = AgentBed::new(&scene, &life);
-    assert_eq!(bed.run(1), scene.in_day, "the existing snapshot");
-    let by_records = bed.run(10);
-    assert_eq!(by_records, life.recovered.machine.last_index().0);
-    life.trade(5);
-    assert_eq!(bed.run(10), by_records, "nothing is due");
-    let ticket = bed.request.ask();
-    assert_eq!(bed.request.result(ticket), None);
-    let asked = bed.run(2);
-    assert_eq!(asked, by_records + 5);
-    assert_eq!(bed.request.result(ticket), Some(Some(asked)));
-    life.trade(1);
-    assert_eq!(bed.run(10), asked, "five seconds have not passed");
-    assert_eq!(bed.run(90), asked + 1, "by time");
-    life.trade(19);
-    assert_eq!(bed.run(10), asked + 1);
-    life.trade(1);
-    assert_eq!(bed.run(10), asked + 21, "by records");
-    drop(bed);
-    let end = life.kill();
-    let again = scene.venue.start();
-    assert_said(&reported(), &format!("after batch {}", asked + 21));
+    let fixture = Fixture::new();
+    let mut node = fixture.venue.start();
+    let mut harness = AgentHarness::new(&fixture, &node);
+    assert_eq!(harness.run(1), fixture.in_day, "the existing snapshot");
+    let by_records = harness.run(10);
+    assert_eq!(by_records, node.recovered.machine.last_index().0);
+    node.trade(5);
+    assert_eq!(harness.run(10), by_records, "nothing is due");
+    let ticket = harness.request.ask();
+    assert_eq!(harness.request.result(ticket), None);
+    let requested = harness.run(2);
+    assert_eq!(requested, by_records + 5);
+    assert_eq!(harness.request.result(ticket), Some(Some(requested)));
+    node.trade(1);
+    assert_eq!(harness.run(10), requested, "five seconds have not passed");
+    assert_eq!(harness.run(90), requested + 1, "by time");
+    node.trade(19);
+    assert_eq!(harness.run(10), requested + 1);
+    node.trade(1);
+    assert_eq!(harness.run(10), requested + 21, "by records");
+    drop(harness);
+    let end = node.kill();
+    let again = fixture.venue.start();
+    assert_reported(&reported(), &format!("after batch {}", requested + 21));
     assert_eq!(again.kill(), end);
 }
 
@@ -854,13 +857,15 @@ fn agent_snapshots_by_records_by_time_and_on_request() {
 /// to be committed. A second call takes none.
 #[test]
 fn external_process_takes_snapshot_on_demand() {
-    let scene = Scene::new();
-    let buffer = Some(scene.venue.folder.path().join("buffer"));
-    let storage = scene.venue.storage();
-    let mut tell = |line: &str| report(line);
-    let header = take(&storage, buffer.clone(), &mut tell).unwrap().unwrap();
-    assert_eq!(header.facts.tail.next_sequence, scene.sequence + 1);
-    assert_eq!(take(&storage, buffer, &mut tell).unwrap(), None);
-    let said = scene.assert_recovers();
-    scene.assert_from(&said, header.facts.tail.index);
+    let fixture = Fixture::new();
+    let buffer = Some(fixture.venue.folder.path().join("buffer"));
+    let storage = fixture.venue.storage();
+    let mut on_report = |line: &str| report(line);
+    let header = take(&storage, buffer.clone(), &mut on_report)
+        .unwrap()
+        .unwrap();
+    assert_eq!(header.facts.tail.next_sequence, fixture.sequence + 1);
+    assert_eq!(take(&storage, buffer, &mut on_report).unwrap(), None);
+    let lines = fixture.assert_recovers();
+    fixture.assert_from(&lines, header.facts.tail.index);
 }

@@ -3,7 +3,7 @@
 //! It may block on the disk, so it shares its thread with no other agent. A failed snapshot is
 //! logged and retried: trading does not need it, but without it the next start takes longer.
 
-use super::retry::Retry;
+use super::backoff::Backoff;
 use super::scrub::Scrub;
 use super::shadow::Shadow;
 use super::trial::{Trial, TrialRequest};
@@ -63,7 +63,7 @@ impl SnapshotRequest {
         (wanted > self.done.load(Ordering::Relaxed)).then_some(wanted)
     }
 
-    fn answer(&self, wanted: u64, taken: Option<u64>) {
+    fn complete(&self, wanted: u64, taken: Option<u64>) {
         match taken {
             Some(index) => self.index.store(index, Ordering::Relaxed),
             None => self.failed.store(wanted, Ordering::Relaxed),
@@ -78,14 +78,14 @@ pub struct SnapshotAgent<S: Storage> {
     config: SnapshotConfig,
     buffer: Arc<LogBuffer>,
     request: Arc<SnapshotRequest>,
-    is_of_group: bool,
+    is_clustered: bool,
     scrub: Scrub,
     capacity: Capacity,
     /// `None` before the first duty cycle, and after an error in following the log, until the next attempt.
     shadow: Option<Shadow<S>>,
     /// While a dry run is in progress, the shadow applies no batches.
     trial: Option<Trial>,
-    retry: Retry,
+    backoff: Backoff,
     next_poll_ns: u64,
     next_time_ns: u64,
     records_at_last: u64,
@@ -115,12 +115,12 @@ impl<S: Storage> SnapshotAgent<S> {
             config,
             buffer,
             request,
-            is_of_group: false,
+            is_clustered: false,
             scrub: Scrub::new(counters.counter(CounterId::ScrubPasses)),
             capacity: Capacity::default(),
             shadow: None,
             trial: None,
-            retry: Retry::default(),
+            backoff: Backoff::default(),
             next_poll_ns: 0,
             records_at_last: 0,
             index: counters.counter(CounterId::SnapshotIndex),
@@ -134,9 +134,9 @@ impl<S: Storage> SnapshotAgent<S> {
         self
     }
 
-    /// See [`Shadow::in_group`].
-    pub fn in_group(mut self, is_of_group: bool) -> Self {
-        self.is_of_group = is_of_group;
+    /// See [`Shadow::clustered`].
+    pub fn clustered(mut self, is_clustered: bool) -> Self {
+        self.is_clustered = is_clustered;
         self
     }
 
@@ -149,7 +149,7 @@ impl<S: Storage> SnapshotAgent<S> {
     fn begin(&mut self) -> Result<(), Fatal> {
         let mut report = |line: &str| tracing::warn!("{line}");
         let shadow = Shadow::start(&self.storage, &self.meta, self.capacity, &mut report)?;
-        let shadow = shadow.in_group(self.is_of_group);
+        let shadow = shadow.clustered(self.is_clustered);
         self.records_at_last = shadow.tail().next_sequence;
         self.index.set(shadow.last_saved());
         tracing::debug!(index = shadow.tail().index, "snapshot worker started");
@@ -163,7 +163,7 @@ impl<S: Storage> SnapshotAgent<S> {
         };
         if let Some(mut trial) = self.trial.take() {
             match trial.step(shadow.machine()) {
-                true => trial.answer(&self.request.trials),
+                true => trial.complete(&self.request.trials),
                 false => self.trial = Some(trial),
             }
             return Ok(1);
@@ -174,7 +174,7 @@ impl<S: Storage> SnapshotAgent<S> {
         // Read requests before the commit index, so that the snapshot covers everything committed
         // before the request.
         let wanted = self.request.waiting();
-        let tried = self.request.trials.asked();
+        let tried = self.request.trials.requested();
         let committed = self.buffer.commit_index();
         let stop = self.scrub.stop().unwrap_or(u64::MAX);
         let applied = shadow.follow(committed.min(stop), BATCHES_MAX)?;
@@ -190,9 +190,9 @@ impl<S: Storage> SnapshotAgent<S> {
         let by_records = self.config.every_records != 0
             && records - self.records_at_last >= self.config.every_records;
         let by_time = self.config.every_seconds != 0 && now.monotonic_ns >= self.next_time_ns;
-        let asked = wanted.filter(|_| caught_up);
-        let again = self.retry.is_due(now.monotonic_ns);
-        if !(by_records || by_time || again || asked.is_some()) {
+        let requested = wanted.filter(|_| caught_up);
+        let again = self.backoff.is_due(now.monotonic_ns);
+        if !(by_records || by_time || again || requested.is_some()) {
             return Ok(applied + usize::from(has_stopped || self.trial.is_some()));
         }
         tracing::debug!(
@@ -208,10 +208,10 @@ impl<S: Storage> SnapshotAgent<S> {
         self.next_time_ns = now.monotonic_ns.saturating_add(period);
         let saved = index == shadow.last_saved() || self.save(now);
         if saved {
-            self.retry.note_success();
+            self.backoff.on_success();
         }
-        if let Some(wanted) = asked {
-            self.request.answer(wanted, saved.then_some(index));
+        if let Some(wanted) = requested {
+            self.request.complete(wanted, saved.then_some(index));
         }
         Ok(applied + 1)
     }
@@ -230,7 +230,7 @@ impl<S: Storage> SnapshotAgent<S> {
             }
             Err(fatal) => {
                 self.failures.add(1);
-                let seconds = self.retry.note_failure(now.monotonic_ns);
+                let seconds = self.backoff.on_failure(now.monotonic_ns);
                 tracing::error!(again_in_seconds = seconds, "snapshot failed: {fatal}");
                 false
             }
@@ -251,13 +251,15 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
     }
 
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal> {
-        if self.shadow.is_none() && self.retry.is_pending() && !self.retry.is_due(now.monotonic_ns)
+        if self.shadow.is_none()
+            && self.backoff.is_pending()
+            && !self.backoff.is_due(now.monotonic_ns)
         {
             if let Some(wanted) = self.request.waiting() {
-                self.request.answer(wanted, None);
+                self.request.complete(wanted, None);
             }
-            if let Some(feature) = self.request.trials.asked() {
-                self.request.trials.answer(feature, None);
+            if let Some(feature) = self.request.trials.requested() {
+                self.request.trials.complete(feature, None);
             }
             return Ok(0);
         }
@@ -266,7 +268,7 @@ impl<S: Storage> Agent for SnapshotAgent<S> {
             Err(fatal) if fatal.code == ExitCode::Diverged => Err(fatal),
             Err(fatal) => {
                 self.failures.add(1);
-                let seconds = self.retry.note_failure(now.monotonic_ns);
+                let seconds = self.backoff.on_failure(now.monotonic_ns);
                 tracing::error!(again_in_seconds = seconds, "no snapshots: {fatal}");
                 (self.shadow, self.trial) = (None, None);
                 Ok(0)

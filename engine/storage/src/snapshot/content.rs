@@ -61,7 +61,7 @@ struct FileSink<S: Storage> {
 }
 
 impl<S: Storage> FileSink<S> {
-    fn note(&mut self, result: Result<(), StorageError>) {
+    fn record_error(&mut self, result: Result<(), StorageError>) {
         if let Err(error) = result {
             self.failure.get_or_insert(error);
         }
@@ -73,7 +73,7 @@ impl<S: Storage> ImageSink for FileSink<S> {
         if self.failure.is_none() {
             self.hash.section(section);
             let result = self.writer.section(section as u32);
-            self.note(result);
+            self.record_error(result);
         }
     }
 
@@ -81,7 +81,7 @@ impl<S: Storage> ImageSink for FileSink<S> {
         if self.failure.is_none() {
             self.hash.bytes(bytes);
             let result = self.writer.bytes(bytes);
-            self.note(result);
+            self.record_error(result);
         }
     }
 }
@@ -94,7 +94,11 @@ pub fn save<S: Storage>(
     tail: &LogTail,
     (cluster_id, lineage): (ClusterId, Lineage),
 ) -> Result<SnapshotHeader, StorageError> {
-    assert_eq!(tail.index, machine.last_index().0, "the state is not at the log tail");
+    assert_eq!(
+        tail.index,
+        machine.last_index().0,
+        "the state is not at the log tail"
+    );
     let mut sink = FileSink {
         writer: SnapshotWriter::create(storage, tail.index)?,
         hash: ImageHash::default(),
@@ -137,9 +141,7 @@ pub enum Unusable {
     Facts { name: String, what: &'static str },
     #[error("{name}: its streams section is malformed")]
     Streams { name: String },
-    #[error(
-        "{name}: the stream file of session {session} differs from the messages sent to it"
-    )]
+    #[error("{name}: the stream file of session {session} differs from the messages sent to it")]
     StreamFile { name: String, session: u32 },
 }
 

@@ -4,16 +4,16 @@
 //! agent or in a separate process. The engine's thread is never involved, so trading does not pause.
 
 mod agent;
+mod backoff;
 mod content;
 mod process;
-mod retry;
 mod scrub;
 mod shadow;
 mod trial;
 
 pub use agent::{SnapshotAgent, SnapshotRequest};
+pub(super) use backoff::Backoff;
 pub use content::{LoadedSnapshot, STREAMS_TAG, StreamMarkSink, Unusable, load, open_newest, save};
 pub use process::{FollowOptions, follow, take};
-pub(super) use retry::Retry;
 pub use shadow::Shadow;
 pub use trial::{FoundOrders, TriedOrders, try_feature};

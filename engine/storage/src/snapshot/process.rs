@@ -7,7 +7,7 @@
     reason = "runs as a separate process beside the node"
 )]
 
-use super::retry::Retry;
+use super::backoff::Backoff;
 use super::shadow::Shadow;
 use lockstep_core::Capacity;
 use lockstep_journal::folder::{HardStateLoad, JournalMeta, read_meta};
@@ -43,7 +43,7 @@ struct CommitWatch<S: Storage> {
     meta: JournalMeta,
     /// Path of the log buffer, if the hard state does not name it.
     log_buffer: Option<PathBuf>,
-    scout: JournalReader<S>,
+    lookahead: JournalReader<S>,
     commit_index: u64,
 }
 
@@ -58,20 +58,20 @@ impl<S: Storage> CommitWatch<S> {
             storage: storage.clone(),
             meta: *meta,
             log_buffer,
-            scout: JournalReader::beside_writer(storage.clone(), meta, options),
+            lookahead: JournalReader::beside_writer(storage.clone(), meta, options),
             commit_index: 0,
         }
     }
 
-    fn look(&mut self) -> Result<u64, Fatal> {
+    fn poll(&mut self) -> Result<u64, Fatal> {
         if let Ok(load) = HardStateLoad::read(&self.storage, &self.meta) {
             self.commit_index = self.commit_index.max(load.state.commit_index);
             // Read the path each time, because a restarted node has a new log buffer.
             if let Ok(Some(path)) = own_log_buffer(&load, self.log_buffer.as_deref()) {
-                self.look_into(&path);
+                self.poll_log_buffer(&path);
             }
         }
-        while let Some(batch) = self.scout.next_batch().map_err(|e| read_fatal(&e))? {
+        while let Some(batch) = self.lookahead.next_batch().map_err(|e| read_fatal(&e))? {
             self.commit_index = self.commit_index.max(batch.header.commit_index);
         }
         Ok(self.commit_index)
@@ -79,7 +79,7 @@ impl<S: Storage> CommitWatch<S> {
 }
 
 impl<S: Storage> CommitWatch<S> {
-    fn look_into(&mut self, log_buffer: &Path) {
+    fn poll_log_buffer(&mut self, log_buffer: &Path) {
         // A log buffer from an earlier boot may refer to batches lost in a power failure.
         if let Ok(Some(observed)) = ObservedLogBuffer::open_positions(log_buffer)
             && BootId::current().is_ok_and(|boot| boot == observed.identity.boot_id)
@@ -98,7 +98,7 @@ pub fn take<S: Storage>(
     let meta = read_meta(storage).map_err(|e| folder_fatal(&e))?;
     let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
     let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
-    let commit_index = watch.look()?;
+    let commit_index = watch.poll()?;
     while shadow.follow(commit_index, BATCHES_MAX)? > 0 {}
     if shadow.tail().index <= shadow.last_saved() {
         return Ok(None);
@@ -118,13 +118,13 @@ pub fn follow<S: Storage>(
     let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
     let log_buffer = options.log_buffer.clone();
     let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
-    let (begun, mut retry) = (Instant::now(), Retry::default());
+    let (begun, mut backoff) = (Instant::now(), Backoff::default());
     let mut due = begun + options.every;
     let mut records = shadow.tail().next_sequence;
     let mut commit_index = 0;
     while !stop() {
         if shadow.tail().index >= commit_index {
-            commit_index = watch.look()?;
+            commit_index = watch.poll()?;
         }
         let applied = shadow.follow(commit_index, BATCHES_MAX)?;
         // A snapshot that is due is taken even if many batches still have to be applied.
@@ -133,15 +133,15 @@ pub fn follow<S: Storage>(
         let by_records =
             options.every_records != 0 && tail.next_sequence - records >= options.every_records;
         let now_ns = begun.elapsed().as_nanos() as u64;
-        let is_due = by_time || by_records || retry.is_due(now_ns);
+        let is_due = by_time || by_records || backoff.is_due(now_ns);
         if is_due && tail.index > shadow.last_saved() {
             due = Instant::now() + options.every;
             records = tail.next_sequence;
             let result = shadow.save();
             match result {
-                Ok(_) => retry.note_success(),
+                Ok(_) => backoff.on_success(),
                 Err(_) => {
-                    retry.note_failure(now_ns);
+                    backoff.on_failure(now_ns);
                 }
             }
             report(&saved(result, &tail));

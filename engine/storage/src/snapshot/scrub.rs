@@ -22,7 +22,7 @@ const PAGES: usize = 16;
 pub struct Scrub {
     /// `None`: there is no engine.
     pages: Option<Arc<StatePages>>,
-    is_asked: bool,
+    is_requested: bool,
     /// Engine checksums for batches that the shadow has not reached yet.
     waiting: VecDeque<PageChecksum>,
     next: PagePlace,
@@ -33,7 +33,7 @@ impl Scrub {
     pub fn new(passes: Counter) -> Self {
         Self {
             pages: None,
-            is_asked: false,
+            is_requested: false,
             waiting: VecDeque::new(),
             next: PagePlace::default(),
             passes,
@@ -47,10 +47,10 @@ impl Scrub {
     /// The batch after which the shadow must pause to compare a page. Call this before the shadow
     /// follows the log, or it may overshoot.
     pub fn stop(&mut self) -> Option<u64> {
-        if self.is_asked
+        if self.is_requested
             && let Some(pages) = self.pages.as_ref().and_then(|pages| pages.take())
         {
-            self.is_asked = false;
+            self.is_requested = false;
             self.next = pages.last().map_or(self.next, |last| last.page.next);
             self.waiting.extend(pages);
         }
@@ -60,7 +60,7 @@ impl Scrub {
     /// Compares the pages whose batch the shadow has reached, and requests more from the engine.
     pub fn compare<S: Storage>(&mut self, shadow: &Shadow<S>) -> Result<(), Fatal> {
         let at = shadow.tail().index;
-        while let Some(summed) = self
+        while let Some(checksum) = self
             .waiting
             .front()
             .copied()
@@ -68,30 +68,30 @@ impl Scrub {
         {
             self.waiting.pop_front();
             // If the shadow was ahead, the next pass covers this page.
-            if summed.index == at && shadow.machine().page(summed.place) != summed.page {
-                return Err(differs(&summed));
+            if checksum.index == at && shadow.machine().page(checksum.place) != checksum.page {
+                return Err(differs(&checksum));
             }
-            if summed.page.next == PagePlace::default() {
+            if checksum.page.next == PagePlace::default() {
                 self.passes.add(1);
             }
         }
-        if !self.is_asked
+        if !self.is_requested
             && self.waiting.is_empty()
             && let Some(pages) = &self.pages
         {
             pages.ask(self.next, PAGES);
-            self.is_asked = true;
+            self.is_requested = true;
         }
         Ok(())
     }
 }
 
-fn differs(summed: &PageChecksum) -> Fatal {
+fn differs(checksum: &PageChecksum) -> Fatal {
     let what = format!(
         "the engine's memory does not match the log: {} differs after batch {}. A bit has flipped: test this machine's memory \
          (`dmesg`, `edac-util`, memtest). This node has stopped to contain the corruption; a restart replays the log \
          (docs/disaster.md, \"A bit flips in memory\")",
-        summed.place, summed.index
+        checksum.place, checksum.index
     );
     Fatal::new(ExitCode::Diverged, what)
 }

@@ -40,8 +40,8 @@ impl<S: Storage> Shadow<S> {
         capacity: Capacity,
         report: &mut dyn FnMut(&str),
     ) -> Result<Self, Fatal> {
-        let mut tell = |unusable: &Unusable| report(&format!("snapshot: {unusable}"));
-        let newest = open_newest(storage, meta.cluster_id, capacity, &mut tell)
+        let mut on_report = |unusable: &Unusable| report(&format!("snapshot: {unusable}"));
+        let newest = open_newest(storage, meta.cluster_id, capacity, &mut on_report)
             .map_err(|e| storage_fatal(&e))?;
         let (replayer, streams, from, lineage) = match newest {
             Some(loaded) => {
@@ -64,7 +64,7 @@ impl<S: Storage> Shadow<S> {
             reader: JournalReader::beside_writer(storage.clone(), meta, options),
             storage: storage.clone(),
             meta: *meta,
-            replayer: replayer.without(Exclusions::read(storage)?),
+            replayer: replayer.excluding(Exclusions::read(storage)?),
             streams,
             lineage,
             synced: from.position.segment(meta.segment_data_length),
@@ -73,8 +73,8 @@ impl<S: Storage> Shadow<S> {
     }
 
     /// Follows a cluster's log, whose digests come from several nodes.
-    pub fn in_group(mut self, is_of_group: bool) -> Self {
-        self.replayer = self.replayer.in_group(is_of_group);
+    pub fn clustered(mut self, is_clustered: bool) -> Self {
+        self.replayer = self.replayer.clustered(is_clustered);
         self
     }
 

@@ -11,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
 /// Order slots visited in one duty cycle.
-const PLACES_MAX: u32 = 1 << 16;
+const SLOTS_MAX: u32 = 1 << 16;
 /// Most rows in a result, and most order references in each row.
 const ROWS_MAX: usize = 32;
 const NAMED_MAX: usize = 3;
@@ -61,10 +61,10 @@ impl Trial {
 
     /// Tries some orders. Returns whether these were the last ones. The state must be the same in each step.
     pub fn step(&mut self, machine: &StateMachine) -> bool {
-        let places = machine.order_places();
-        let end = places.min(self.next.saturating_add(PLACES_MAX));
-        for place in self.next..end {
-            let Some(trial) = machine.try_order(self.feature, place) else {
+        let slots = machine.order_places();
+        let end = slots.min(self.next.saturating_add(SLOTS_MAX));
+        for slot in self.next..end {
+            let Some(trial) = machine.try_order(self.feature, slot) else {
                 continue;
             };
             self.tried.tried += 1;
@@ -73,15 +73,15 @@ impl Trial {
                 OrderTrial::NoNewForm => self.tried.unmigratable += 1,
                 OrderTrial::NoOldForm => self.tried.cancelled_by_revert += 1,
             }
-            self.name(machine, place);
+            self.name(machine, slot);
         }
         self.next = end;
         self.tried.sequence = machine.last_sequence().0;
-        end == places
+        end == slots
     }
 
-    fn name(&mut self, machine: &StateMachine, place: u32) {
-        let Some(order) = machine.order_at(place) else {
+    fn name(&mut self, machine: &StateMachine, slot: u32) {
+        let Some(order) = machine.order_at(slot) else {
             return;
         };
         let rows = &mut self.tried.rows;
@@ -110,8 +110,8 @@ impl Trial {
         }
     }
 
-    pub fn answer(self, request: &TrialRequest) {
-        request.answer(self.feature, Some(self.tried));
+    pub fn complete(self, request: &TrialRequest) {
+        request.complete(self.feature, Some(self.tried));
     }
 }
 
@@ -126,15 +126,15 @@ pub fn try_feature(machine: &StateMachine, feature: &'static Feature) -> TriedOr
 enum Exchange {
     #[default]
     Nothing,
-    Asked(&'static Feature),
+    Requested(&'static Feature),
     /// `None`: the agent has no state at the moment.
-    Answered(Option<TriedOrders>),
+    Done(Option<TriedOrders>),
 }
 
 /// Passes one trial request at a time to the agent, and its result back.
 #[derive(Debug, Default)]
 pub struct TrialRequest {
-    is_asked: AtomicBool,
+    is_requested: AtomicBool,
     exchange: Mutex<Exchange>,
 }
 
@@ -145,15 +145,15 @@ impl TrialRequest {
 
     /// Requests a trial. Replaces any earlier request.
     pub fn ask(&self, feature: &'static Feature) {
-        *self.exchange() = Exchange::Asked(feature);
-        self.is_asked.store(true, Ordering::Release);
+        *self.exchange() = Exchange::Requested(feature);
+        self.is_requested.store(true, Ordering::Release);
     }
 
     /// Takes the result. `None`: pending. `Some(None)`: the agent has no state at the moment.
     pub fn take(&self) -> Option<Option<TriedOrders>> {
         let mut exchange = self.exchange();
         match std::mem::take(&mut *exchange) {
-            Exchange::Answered(tried) => Some(tried),
+            Exchange::Done(tried) => Some(tried),
             other => {
                 *exchange = other;
                 None
@@ -162,22 +162,23 @@ impl TrialRequest {
     }
 
     /// The pending request. Only the agent calls this.
-    pub(super) fn asked(&self) -> Option<&'static Feature> {
-        if !self.is_asked.load(Ordering::Acquire) {
+    pub(super) fn requested(&self) -> Option<&'static Feature> {
+        if !self.is_requested.load(Ordering::Acquire) {
             return None;
         }
         match *self.exchange() {
-            Exchange::Asked(feature) => Some(feature),
+            Exchange::Requested(feature) => Some(feature),
             _ => None,
         }
     }
 
     /// Only the agent calls this. A newer request for another feature stays pending.
-    pub(super) fn answer(&self, feature: &Feature, tried: Option<TriedOrders>) {
+    pub(super) fn complete(&self, feature: &Feature, tried: Option<TriedOrders>) {
         let mut exchange = self.exchange();
-        if matches!(*exchange, Exchange::Asked(asked) if asked.number == feature.number) {
-            *exchange = Exchange::Answered(tried);
-            self.is_asked.store(false, Ordering::Release);
+        if matches!(*exchange, Exchange::Requested(requested) if requested.number == feature.number)
+        {
+            *exchange = Exchange::Done(tried);
+            self.is_requested.store(false, Ordering::Release);
         }
     }
 }

@@ -112,16 +112,21 @@ impl SnapshotFile {
 
     /// Bytes of the section with this tag.
     pub fn section(&self, tag: u32) -> Option<&[u8]> {
-        let section = self.header.sections.iter().find(|s| s.tag == tag)?;
-        let (begin, end) = (section.offset, section.offset + section.length);
-        self.bytes.get(begin as usize..end as usize)
+        self.find_section(tag).map(|(bytes, _)| bytes)
     }
 
     /// The same, if the section has its checksum. For a reader that does not verify the whole file.
     pub fn verified_section(&self, tag: u32) -> Option<&[u8]> {
+        let (bytes, checksum) = self.find_section(tag)?;
+        (Checksum::of(bytes) == checksum).then_some(bytes)
+    }
+
+    /// The bytes of a section, and the checksum that the header records for them.
+    fn find_section(&self, tag: u32) -> Option<(&[u8], Checksum)> {
         let section = self.header.sections.iter().find(|s| s.tag == tag)?;
-        self.section(tag)
-            .filter(|bytes| Checksum::of(bytes) == section.checksum)
+        let (begin, end) = (section.offset, section.offset + section.length);
+        let bytes = self.bytes.get(begin as usize..end as usize)?;
+        Some((bytes, section.checksum))
     }
 
     /// All sections in order: (tag, bytes).

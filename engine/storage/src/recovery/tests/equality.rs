@@ -35,27 +35,27 @@ fn log_of(storage: &MemoryStorage) -> Vec<Entry> {
 /// The journal of a leader, and the log of an earlier leader whose last batches were dropped.
 fn leaders() -> (MemoryStorage, Vec<Entry>) {
     let mut machine = Machine::new(formatted_with(SEGMENT_LENGTH));
-    let mut life = machine.start();
-    life.reserved = 2000;
-    life.open_day(1);
-    life.trade(12);
-    life.kill();
+    let mut node = machine.start();
+    node.reserved = 2000;
+    node.open_day(1);
+    node.trade(12);
+    node.kill();
     let journal = |disk: &MemoryStorage| disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let mut old = Machine::new(machine.disk.copy());
-    let mut life = old.start();
+    let mut node = old.start();
     for _ in 0..15 {
-        let order = life.next_order();
-        life.publish(BatchKind::Commands, &[order]);
+        let order = node.next_order();
+        node.publish(BatchKind::Commands, &[order]);
     }
-    life.drain();
-    life.kill();
+    node.drain();
+    node.kill();
     let dropped = log_of(&journal(&old.disk));
     // It starts twice, so that its term is higher than the other's.
     machine.start().kill();
-    let mut life = machine.start();
-    life.reserved = 3000;
-    life.trade(60);
-    life.stop();
+    let mut node = machine.start();
+    node.reserved = 3000;
+    node.trade(60);
+    node.stop();
     let leader = journal(&machine.disk);
     let same = log_of(&leader)
         .iter()
@@ -191,16 +191,16 @@ fn tidy<S: Storage>(storage: &S, tail: &LogTail) -> Result<(), String> {
 
 /// Runs a follower, which crashes at storage call `fault` and restarts. Returns its disk and the
 /// number of calls.
-fn live(
+fn run_follower(
     disk: MemoryStorage,
     fault: u64,
     loses_power: bool,
     leaders: &[&[Entry]],
 ) -> (MemoryStorage, u64) {
     let folder = tempfile::tempdir().unwrap();
-    let host = |life: u8, folder: &TempDir| Host {
-        boot_id: BootId([1 + u8::from(loses_power) * life; 16]),
-        log_buffer_id: LogBufferId([1 + life; 16]),
+    let host = |node: u8, folder: &TempDir| Host {
+        boot_id: BootId([1 + u8::from(loses_power) * node; 16]),
+        log_buffer_id: LogBufferId([1 + node; 16]),
         log_buffer_folder: folder.path().to_owned(),
     };
     let mut followed = 0;
@@ -287,13 +287,13 @@ fn follower_files_match_leader_after_crash_at_any_call() {
     };
     format(&disk, &options).unwrap();
     let leaders = [&dropped[..], &log[..]];
-    let (follower, calls) = live(disk.copy(), 0, false, &leaders);
+    let (follower, calls) = run_follower(disk.copy(), 0, false, &leaders);
     assert_same_files(&leader, &follower, end.position, "not killed");
     println!("{calls} calls to the storage");
     for fault in 1..=calls {
         for loses_power in [false, true] {
             let run = format!("killed at call {fault}, loses power: {loses_power}");
-            let (follower, _) = live(disk.copy(), fault, loses_power, &leaders);
+            let (follower, _) = run_follower(disk.copy(), fault, loses_power, &leaders);
             assert_same_files(&leader, &follower, end.position, &run);
         }
     }

@@ -11,7 +11,7 @@ use lockstep_journal::storage::{Fault, FaultChance, FaultPlan, FaultyStorage};
 const SEEDS: u64 = 8;
 
 /// Faults that the disk reports, with their probabilities in parts per million.
-const HONEST: &[(Fault, u32)] = &[
+const REPORTED_FAULTS: &[(Fault, u32)] = &[
     (Fault::PowerCut, 1_000),
     (Fault::Torn, 1_000),
     (Fault::Fail, 1_000),
@@ -22,7 +22,7 @@ const HONEST: &[(Fault, u32)] = &[
 ];
 
 /// Silent faults: the disk reports success for bytes that it has not written.
-const LYING: &[(Fault, u32)] = &[
+const SILENT_FAULTS: &[(Fault, u32)] = &[
     (Fault::PowerCut, 1_000),
     (Fault::Flip, 12_000),
     (Fault::Misdirect, 6_000),
@@ -52,24 +52,24 @@ struct Known {
 }
 
 impl Known {
-    fn note<S: Storage>(&mut self, life: &Life<S>) {
-        let machine = &life.recovered.machine;
+    fn note<S: Storage>(&mut self, node: &NodeRun<S>) {
+        let machine = &node.recovered.machine;
         self.digests
             .insert(machine.last_index().0, machine.digest());
     }
 
     /// Checks that nothing acknowledged is lost.
     #[track_caller]
-    fn check_all<S: Storage>(&self, life: &Life<S>, run: &str) {
-        let index = life.recovered.machine.last_index().0;
+    fn check_all<S: Storage>(&self, node: &NodeRun<S>, run: &str) {
+        let index = node.recovered.machine.last_index().0;
         let acknowledged = self.acknowledged;
         assert!(index >= acknowledged, "{run}: {index} of {acknowledged}");
-        self.check_state(life, run);
+        self.check_state(node, run);
     }
 
     #[track_caller]
-    fn check_state<S: Storage>(&self, life: &Life<S>, run: &str) {
-        let machine = &life.recovered.machine;
+    fn check_state<S: Storage>(&self, node: &NodeRun<S>, run: &str) {
+        let machine = &node.recovered.machine;
         let index = machine.last_index().0;
         assert_eq!(
             machine.digest(),
@@ -81,11 +81,11 @@ impl Known {
 }
 
 /// The next records of a day. Some batches are long enough that the log soon needs another segment.
-fn next_records(life: &mut Life<FaultyStorage>, random: &mut Random) -> Vec<Vec<u8>> {
-    let day = life.recovered.machine.day();
-    let session = life.recovered.machine.session(SessionId(1));
+fn next_records(node: &mut NodeRun<FaultyStorage>, random: &mut Random) -> Vec<Vec<u8>> {
+    let day = node.recovered.machine.day();
+    let session = node.recovered.machine.session(SessionId(1));
     if !day.open {
-        life.number = 0;
+        node.number = 0;
         return vec![day_open(day.date + 1)];
     }
     if session.is_some_and(|session| !session.connected) {
@@ -93,32 +93,32 @@ fn next_records(life: &mut Life<FaultyStorage>, random: &mut Random) -> Vec<Vec<
     }
     match random.below(15) {
         0 => vec![day_close()],
-        1..7 => (0..500).map(|_| life.next_order()).collect(),
-        _ => vec![life.next_order()],
+        1..7 => (0..500).map(|_| node.next_order()).collect(),
+        _ => vec![node.next_order()],
     }
 }
 
 /// Trades until something fails, or for a number of batches.
 fn trade(
-    life: &mut Life<FaultyStorage>,
+    node: &mut NodeRun<FaultyStorage>,
     known: &mut Known,
     disk: &FaultyStorage,
     random: &mut Random,
 ) {
     for _ in 0..random.below(40) {
-        let records = next_records(life, random);
-        let published = life.publish(BatchKind::Commands, &records);
+        let records = next_records(node, random);
+        let published = node.publish(BatchKind::Commands, &records);
         // Apply the batch at once, to record the state that recovery must reach if the batch
         // survives.
-        let streamed = life.commit(&published);
-        known.note(life);
-        let log = &mut life.recovered.log;
-        let mut turns = 0;
+        let streamed = node.commit(&published);
+        known.note(node);
+        let log = &mut node.recovered.log;
+        let mut cycles = 0;
         while !log.writer.is_drained() {
-            turns += 1;
+            cycles += 1;
             disk.inner().set_now_ns(disk.inner().now_ns() + 1_000);
             log.preparer.do_work();
-            if log.writer.do_work().is_err() || turns > 10_000 {
+            if log.writer.do_work().is_err() || cycles > 10_000 {
                 return;
             }
         }
@@ -131,8 +131,8 @@ fn trade(
 
 /// Takes a snapshot of the acknowledged batches and removes obsolete files, as far as the faults
 /// allow.
-fn tidy(life: &Life<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
-    let (storage, meta) = (&life.recovered.log.storage, &life.recovered.log.meta);
+fn tidy(node: &NodeRun<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
+    let (storage, meta) = (&node.recovered.log.storage, &node.recovered.log.meta);
     let snapshot = || {
         let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ())?;
         while shadow.follow(known.acknowledged, 1000)? > 0 {}
@@ -154,9 +154,9 @@ fn tidy(life: &Life<FaultyStorage>, known: &Known, disk: &FaultyStorage) {
 /// A cleanly stopped venue with an open day, on a disk with planned faults, and its expected log.
 fn venue(plan: FaultPlan) -> (Machine<FaultyStorage>, Known) {
     let (healthy, mut known) = (formatted(), Known::default());
-    let mut life = Machine::new(healthy.clone()).start();
-    life.open_day(1);
-    life.stop();
+    let mut node = Machine::new(healthy.clone()).start();
+    node.open_day(1);
+    node.stop();
     known.note(&Machine::new(healthy.copy()).start());
     let disk = FaultyStorage::with_plan(healthy.copy(), plan);
     (Machine::new(disk), known)
@@ -174,30 +174,30 @@ fn boot(machine: &mut Machine<FaultyStorage>, anyway: bool) {
 /// starts once the faults end.
 #[test]
 fn node_survives_reported_disk_faults() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut hits, mut refused, mut archived) = (0, 0, 0);
     for seed in 0..5 * SEEDS {
         // Few seeds get as far as the archive, and each new file operation changes which ones do.
         if seed >= SEEDS && archived > 0 {
             break;
         }
-        let (mut machine, mut known) = venue(plan(seed, HONEST));
+        let (mut machine, mut known) = venue(plan(seed, REPORTED_FAULTS));
         let mut random = Random(seed);
         for round in 0..12 {
             let run = format!("seed {seed}, round {round}");
             reported();
             match machine.try_start(true) {
-                Ok(mut life) => {
-                    known.check_all(&life, &run);
+                Ok(mut node) => {
+                    known.check_all(&node, &run);
                     let disk = machine.disk.clone();
-                    trade(&mut life, &mut known, &disk, &mut random);
-                    tidy(&life, &known, &disk);
+                    trade(&mut node, &mut known, &disk, &mut random);
+                    tidy(&node, &known, &disk);
                 }
                 Err(fatal) => {
                     refused += 1;
                     let passing = [ExitCode::Io, ExitCode::DiskFull];
-                    let said = reported();
-                    assert!(passing.contains(&fatal.code), "{run}: {fatal}: {said:#?}");
+                    let lines = reported();
+                    assert!(passing.contains(&fatal.code), "{run}: {fatal}: {lines:#?}");
                 }
             }
             boot(&mut machine, random.below(3) == 0);
@@ -208,9 +208,9 @@ fn node_survives_reported_disk_faults() {
         let names = machine.disk.open_folder("archive").unwrap().list();
         let is_segment = |name: &&String| name.contains(".segment");
         archived += names.unwrap().iter().filter(is_segment).count();
-        let life = machine.try_start(true).unwrap();
-        known.check_all(&life, &format!("seed {seed}, at the end"));
-        life.stop();
+        let node = machine.try_start(true).unwrap();
+        known.check_all(&node, &format!("seed {seed}, at the end"));
+        node.stop();
     }
     println!("{hits} faults, {refused} starts refused, {archived} segments archived");
     assert!(hits > 100 && refused > 5 && archived > 0);
@@ -220,19 +220,19 @@ fn node_survives_reported_disk_faults() {
 /// refuse to start, but must never serve a state that differs from its log.
 #[test]
 fn node_never_serves_silently_corrupted_state() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut hits, mut refused) = (0, 0);
     for seed in 0..SEEDS {
-        let (mut machine, mut known) = venue(plan(seed, LYING));
+        let (mut machine, mut known) = venue(plan(seed, SILENT_FAULTS));
         let mut random = Random(seed);
         for round in 0..12 {
             let run = format!("seed {seed}, round {round}");
             match machine.try_start(true) {
-                Ok(mut life) => {
-                    known.check_state(&life, &run);
+                Ok(mut node) => {
+                    known.check_state(&node, &run);
                     let disk = machine.disk.clone();
-                    trade(&mut life, &mut known, &disk, &mut random);
-                    tidy(&life, &known, &disk);
+                    trade(&mut node, &mut known, &disk, &mut random);
+                    tidy(&node, &known, &disk);
                 }
                 Err(fatal) if fatal.code == ExitCode::Io => {}
                 Err(fatal) => {

@@ -46,18 +46,18 @@ impl<S: Storage> Machine<S> {
         }
     }
 
-    pub fn start(&mut self) -> Life<S> {
+    pub fn start(&mut self) -> NodeRun<S> {
         self.try_start(self.starts.is_multiple_of(2)).unwrap()
     }
 
-    pub fn try_start(&mut self, uses_one_thread: bool) -> Result<Life<S>, Fatal> {
+    pub fn try_start(&mut self, uses_one_thread: bool) -> Result<NodeRun<S>, Fatal> {
         self.starts += 1;
         let host = Host {
             boot_id: BootId(u128::from(self.boots).to_le_bytes()),
             log_buffer_id: LogBufferId(u128::from(self.starts).to_le_bytes()),
             log_buffer_folder: self.shared_memory.path().to_owned(),
         };
-        let mut outside = Outside {
+        let mut context = RecoveryContext {
             host,
             platform: Arc::clone(&self.platform),
             report,
@@ -65,8 +65,8 @@ impl<S: Storage> Machine<S> {
             uses_one_thread,
             decides: self.decides,
         };
-        let recovered = recover_in(&self.disk, &self.config, &mut outside)?;
-        Ok(Life {
+        let recovered = recover_in(&self.disk, &self.config, &mut context)?;
+        Ok(NodeRun {
             number: recovered.machine.last_user_ref(SessionId(1), 0),
             recovered,
             config: self.config.clone(),
@@ -106,15 +106,15 @@ impl Machine<MemoryStorage> {
 /// and directory entries a power cut loses, the acknowledged state and streams are recovered.
 #[test]
 fn in_memory_node_recovers_from_kills_and_power_cuts() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     for seed in 0..12 {
         let mut random = Random(seed);
         let mut machine = Machine::new(formatted());
-        let mut life = machine.start();
-        life.open_day(1);
+        let mut node = machine.start();
+        node.open_day(1);
         for round in 0..5 {
-            life.trade(1 + random.below(40) as u32);
-            let end = life.kill();
+            node.trade(1 + random.below(40) as u32);
+            let end = node.kill();
             let stream = machine.stream();
             assert!(stream.as_ref().is_some_and(|stream| !stream.is_empty()));
             if random.below(2) == 0 {
@@ -123,9 +123,9 @@ fn in_memory_node_recovers_from_kills_and_power_cuts() {
             let again = machine.start();
             assert_eq!(again.kill(), end, "seed {seed}, round {round}");
             assert_eq!(machine.stream(), stream, "seed {seed}, round {round}");
-            life = machine.start();
+            node = machine.start();
         }
-        let end = life.stop();
+        let end = node.stop();
         assert_eq!(machine.start().kill(), end, "seed {seed}");
     }
     assert!(!std::path::Path::new("not on a disk").exists());
@@ -135,15 +135,15 @@ fn in_memory_node_recovers_from_kills_and_power_cuts() {
 /// replaying, and was killed before it finished.
 #[test]
 fn replay_stops_on_request() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let mut machine = Machine::new(formatted());
-    let mut life = machine.start();
-    life.open_day(1);
-    life.trade(200);
-    let end = life.kill();
-    let asked = MachineByHand::new(1, 0, machine.shared_memory.path());
-    asked.set_must_stop(true);
-    let before = std::mem::replace(&mut machine.platform, Arc::new(asked));
+    let mut node = machine.start();
+    node.open_day(1);
+    node.trade(200);
+    let end = node.kill();
+    let requested = MachineByHand::new(1, 0, machine.shared_memory.path());
+    requested.set_must_stop(true);
+    let before = std::mem::replace(&mut machine.platform, Arc::new(requested));
     for uses_one_thread in [false, true] {
         let fatal = machine.try_start(uses_one_thread).err();
         assert!(fatal.as_ref().is_some_and(Fatal::is_stop), "{fatal:?}");
@@ -156,12 +156,12 @@ fn replay_stops_on_request() {
 /// messages stopped the venue, again after each restart, until an operator removed the files.
 #[test]
 fn next_start_rebuilds_damaged_stream_files() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let mut machine = Machine::new(formatted());
-    let mut life = machine.start();
-    life.open_day(1);
-    life.trade(200);
-    life.kill();
+    let mut node = machine.start();
+    node.open_day(1);
+    node.trade(200);
+    node.kill();
     let whole = machine.stream().unwrap();
     let mut damaged = whole.clone();
     damaged[2] = b'?'; // the first packet's type
@@ -169,16 +169,16 @@ fn next_start_rebuilds_damaged_stream_files() {
     let day = streams.open_folder("DAY0000001").unwrap();
     day.put("1.stream", &damaged);
 
-    let read = |life: &mut Life<MemoryStorage>| {
+    let read = |node: &mut NodeRun<MemoryStorage>| {
         let mut out = vec![0; 8192];
-        life.recovered.reader.read(SessionId(1), 1, &mut out)
+        node.recovered.reader.read(SessionId(1), 1, &mut out)
     };
-    let mut life = machine.start();
-    let fatal = read(&mut life).unwrap_err();
+    let mut node = machine.start();
+    let fatal = read(&mut node).unwrap_err();
     assert!(fatal.message.contains("the next start"), "{fatal}");
-    life.kill();
-    let mut life = machine.start();
-    assert!(read(&mut life).unwrap().1 > 50);
-    life.kill();
+    node.kill();
+    let mut node = machine.start();
+    assert!(read(&mut node).unwrap().1 > 50);
+    node.kill();
     assert_eq!(machine.stream(), Some(whole));
 }

@@ -2,8 +2,8 @@
 
 use super::memory::{Machine, formatted_with};
 use super::*;
-use crate::keeper::{KeeperParts, KeeperWork};
-use crate::streams::EarlierStreams;
+use crate::archiver::{ArchiverParts, ArchiverWorker};
+use crate::streams::StreamHistory;
 use lockstep_journal::BootId;
 use lockstep_journal::storage::{Fault, FaultyStorage, MemoryStorage};
 use lockstep_journal::stream::DayEnd;
@@ -22,40 +22,44 @@ struct Run {
 
 impl Run {
     /// Commits one batch, and writes its messages to the stream files.
-    fn batch(&mut self, life: &mut Life<FaultyStorage>, records: &[Vec<u8>]) -> Result<(), Fatal> {
-        let published = life.publish(BatchKind::Commands, records);
-        life.drain();
-        let before = life.recovered.log.storage.operation_count();
-        life.commit(&published)?;
-        StreamStore::flush(&mut life.recovered.streams)?;
-        let after = life.recovered.log.storage.operation_count();
+    fn batch(
+        &mut self,
+        node: &mut NodeRun<FaultyStorage>,
+        records: &[Vec<u8>],
+    ) -> Result<(), Fatal> {
+        let published = node.publish(BatchKind::Commands, records);
+        node.drain();
+        let before = node.recovered.log.storage.operation_count();
+        node.commit(&published)?;
+        StreamStore::flush(&mut node.recovered.streams)?;
+        let after = node.recovered.log.storage.operation_count();
         self.operations.extend(before + 1..=after);
         Ok(())
     }
 
-    fn snapshot(&mut self, life: &Life<FaultyStorage>) {
-        let (storage, meta) = (life.recovered.log.storage.inner(), &life.recovered.log.meta);
+    fn snapshot(&mut self, node: &NodeRun<FaultyStorage>) {
+        let (storage, meta) = (node.recovered.log.storage.inner(), &node.recovered.log.meta);
         let mut shadow = Shadow::start(storage, meta, Capacity::default(), &mut |_| ()).unwrap();
         while shadow.follow(u64::MAX, 1000).unwrap() > 0 {}
         self.newest_snapshot = shadow.save().unwrap().facts.tail.index;
     }
 
-    fn trade(&mut self, life: &mut Life<FaultyStorage>) -> Result<(), Fatal> {
-        for record in proposals::proposals(&life.config, &life.recovered.machine) {
-            self.batch(life, &[record])?;
+    fn trade(&mut self, node: &mut NodeRun<FaultyStorage>) -> Result<(), Fatal> {
+        for record in proposals::proposals(&node.config, &node.recovered.machine) {
+            self.batch(node, &[record])?;
         }
-        self.snapshot(life);
+        self.snapshot(node);
         for date in DAYS {
-            life.number = 0;
-            self.batch(life, &[day_open(date)])?;
-            self.batch(life, &[login()])?;
+            node.number = 0;
+            self.batch(node, &[day_open(date)])?;
+            self.batch(node, &[login()])?;
             for _ in 0..2 {
                 // More messages than one index entry covers.
-                let orders: Vec<_> = (0..45).map(|_| life.next_order()).collect();
-                self.batch(life, &orders)?;
-                self.snapshot(life);
+                let orders: Vec<_> = (0..45).map(|_| node.next_order()).collect();
+                self.batch(node, &orders)?;
+                self.snapshot(node);
             }
-            self.batch(life, &[day_close()])?;
+            self.batch(node, &[day_close()])?;
         }
         Ok(())
     }
@@ -84,9 +88,9 @@ fn files(disk: &MemoryStorage) -> impl PartialEq + use<> {
 #[track_caller]
 fn assert_complete(machine: &mut Machine<FaultyStorage>, what: &str) -> Vec<String> {
     reported();
-    let life = machine.try_start(true).unwrap();
-    let said = reported();
-    life.kill();
+    let node = machine.try_start(true).unwrap();
+    let lines = reported();
+    node.kill();
     let replayed = machine.disk.inner().copy();
     replayed.remove_folder(STREAM_DIRECTORY).unwrap();
     let journal = replayed.open_folder(JOURNAL_DIRECTORY).unwrap();
@@ -95,15 +99,15 @@ fn assert_complete(machine: &mut Machine<FaultyStorage>, what: &str) -> Vec<Stri
     }
     Machine::new(replayed.clone()).start().kill();
     let is_complete = files(machine.disk.inner()) == files(&replayed);
-    assert!(is_complete, "{what}: {said:#?}");
-    said
+    assert!(is_complete, "{what}: {lines:#?}");
+    lines
 }
 
 /// Regression: a kill came between the write of a stream and that of its index. The short index
 /// emptied the whole stream, so no snapshot of the day was usable.
 #[test]
 fn kill_at_any_stream_operation_keeps_newest_snapshot_usable() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let operations = crashed(Fault::Fail, 0).1.operations;
     assert!(operations.len() > 30);
     for operation in operations {
@@ -113,9 +117,9 @@ fn kill_at_any_stream_operation_keeps_newest_snapshot_usable() {
             if fault == Fault::ShortWrite && machine.disk.hits()[0].what != "write" {
                 continue;
             }
-            let said = assert_complete(&mut machine, &format!("{fault:?} at {operation}"));
-            assert_said(
-                &said,
+            let lines = assert_complete(&mut machine, &format!("{fault:?} at {operation}"));
+            assert_reported(
+                &lines,
                 &format!("snapshot after batch {},", run.newest_snapshot),
             );
         }
@@ -124,7 +128,7 @@ fn kill_at_any_stream_operation_keeps_newest_snapshot_usable() {
 
 #[test]
 fn power_loss_at_any_stream_operation_is_recovered() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     for operation in crashed(Fault::PowerCut, 0).1.operations {
         let (mut machine, _) = crashed(Fault::PowerCut, operation);
         let disk = machine.disk.after_power_cut();
@@ -138,7 +142,7 @@ fn power_loss_at_any_stream_operation_is_recovered() {
 /// although the log had them.
 #[test]
 fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, run) = crashed(Fault::Fail, 0);
     let whole = machine.disk.inner().copy();
     let mut reboot = |change: &dyn Fn(&MemoryStorage), fault, operation| {
@@ -161,9 +165,9 @@ fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
             &format!("operation {operation}"),
         ))
     };
-    let said = reboot(&|day| day.delete("1.index").unwrap(), Fault::Fail, 0).unwrap();
-    assert_said(
-        &said,
+    let lines = reboot(&|day| day.delete("1.index").unwrap(), Fault::Fail, 0).unwrap();
+    assert_reported(
+        &lines,
         &format!("snapshot after batch {},", run.newest_snapshot),
     );
     let shorten = |day: &MemoryStorage| {
@@ -174,8 +178,8 @@ fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
     let zero =
         |day: &MemoryStorage| day.put("1.stream", &vec![0; day.get("1.stream").unwrap().len()]);
     for change in [&shorten as &dyn Fn(&MemoryStorage), &lose_end, &zero] {
-        let said = reboot(change, Fault::Fail, 0).unwrap();
-        assert_said(&said, "earlier day 20261121 are incomplete; rebuilding");
+        let lines = reboot(change, Fault::Fail, 0).unwrap();
+        assert_reported(&lines, "earlier day 20261121 are incomplete; rebuilding");
     }
     let interrupted =
         (1..).take_while(|operation| reboot(&shorten, Fault::PowerCut, *operation).is_some());
@@ -183,18 +187,21 @@ fn unsynced_past_day_is_verified_or_rebuilt_after_reboot() {
 }
 
 /// The archiver of a node after two days, with the default retention except that it keeps only one snapshot.
-fn archiver(life: &Life<FaultyStorage>, journal: &FaultyStorage) -> KeeperWork<FaultyStorage> {
-    let mut config = life.config.clone();
+fn archiver(
+    node: &NodeRun<FaultyStorage>,
+    journal: &FaultyStorage,
+) -> ArchiverWorker<FaultyStorage> {
+    let mut config = node.config.clone();
     (config.snapshot.keep, config.snapshot.keep_seconds) = (1, 0);
     config.seal.enabled = true;
-    let (log, root) = (&life.recovered.log, life.recovered.streams.root());
-    let parts = KeeperParts {
+    let (log, root) = (&node.recovered.log, node.recovered.streams.root());
+    let parts = ArchiverParts {
         key: None,
         archive: None,
     };
     let (buffer, platform) = (Arc::clone(&log.buffer), ThisMachine::shared());
     let streams = (root.clone(), FIRST_BOOT);
-    KeeperWork::new(
+    ArchiverWorker::new(
         &config, parts, journal, &log.meta, buffer, platform, streams,
     )
     .unwrap()
@@ -209,16 +216,16 @@ fn work(helper: &mut impl Helper, seconds: std::ops::Range<u64>) {
 
 #[test]
 fn snapshots_are_retained_until_streams_are_synced() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, _) = crashed(Fault::Fail, 0);
-    let life = machine.start();
-    let journal = &life.recovered.log.storage;
-    let mut archiver = archiver(&life, journal);
+    let node = machine.start();
+    let journal = &node.recovered.log.storage;
+    let mut archiver = archiver(&node, journal);
     work(&mut archiver, 0..30);
     assert_eq!(snapshot::list(journal).unwrap().len(), 5);
-    let root = life.recovered.streams.root().clone();
-    let (_history, mut library) = EarlierStreams::new(root, &life.config.streams);
-    work(&mut library, 0..1);
+    let root = node.recovered.streams.root().clone();
+    let (_history, mut worker) = StreamHistory::new(root, &node.config.streams);
+    work(&mut worker, 0..1);
     work(&mut archiver, 30..40);
     assert_eq!(snapshot::list(journal).unwrap().len(), 2);
 }
@@ -227,29 +234,29 @@ fn snapshots_are_retained_until_streams_are_synced() {
 /// until the next start, and the disk filled up.
 #[test]
 fn sealing_and_trimming_resume_after_a_transient_error() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, _) = crashed(Fault::Fail, 0);
-    let life = machine.start();
-    life.recovered
+    let node = machine.start();
+    node.recovered
         .streams
         .root()
         .remove_folder("20261121")
         .unwrap();
     let journal = |operation| {
         FaultyStorage::new(
-            life.recovered.log.storage.inner().copy(),
+            node.recovered.log.storage.inner().copy(),
             Fault::Fail,
             operation,
         )
     };
     let healthy = journal(0);
-    let mut counted = archiver(&life, &healthy);
+    let mut counted = archiver(&node, &healthy);
     let first = healthy.operation_count() + 1;
     work(&mut counted, 0..3);
     assert_eq!(snapshot::list(healthy.inner()).unwrap().len(), 2);
     for operation in first..healthy.operation_count() {
         let journal = journal(operation);
-        work(&mut archiver(&life, &journal), 0..30);
+        work(&mut archiver(&node, &journal), 0..30);
         assert_eq!(journal.hits().len(), 1);
         assert_eq!(
             snapshot::list(journal.inner()).unwrap().len(),

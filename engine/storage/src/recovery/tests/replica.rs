@@ -6,20 +6,20 @@ use super::*;
 /// A killed replica whose log ends with two uncommitted batches, on disk or only in the log buffer.
 fn killed_with_an_uncommitted_end<S: Storage>(disk: S, is_on_disk: bool) -> (Machine<S>, End) {
     let mut machine = Machine::new(disk);
-    let mut life = machine.start();
-    life.open_day(1);
-    life.trade(20);
-    let committed = *life.recovered.log.appender.tail();
-    let hash = life.recovered.machine.state_hash();
+    let mut node = machine.start();
+    node.open_day(1);
+    node.trade(20);
+    let committed = *node.recovered.log.appender.tail();
+    let hash = node.recovered.machine.state_hash();
     for _ in 0..2 {
-        let order = life.next_order();
-        life.publish(BatchKind::Commands, &[order]);
+        let order = node.next_order();
+        node.publish(BatchKind::Commands, &[order]);
     }
     if is_on_disk {
-        life.drain();
+        node.drain();
     }
-    let (term, tail) = (life.recovered.log.term, *life.recovered.log.appender.tail());
-    life.kill();
+    let (term, tail) = (node.recovered.log.term, *node.recovered.log.appender.tail());
+    node.kill();
     machine.decides = Decides::InGroup;
     let end = End {
         committed,
@@ -41,11 +41,11 @@ struct End {
 /// Regression: a fast follower restarted, applied its whole log, and was ahead of its cluster.
 #[test]
 fn replica_applies_only_committed_batches() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     for (is_on_disk, uses_one_thread) in [(true, true), (true, false), (false, true)] {
         let (mut machine, end) = killed_with_an_uncommitted_end(formatted(), is_on_disk);
-        let mut life = machine.try_start(uses_one_thread).unwrap();
-        let recovered = &mut life.recovered;
+        let mut node = machine.try_start(uses_one_thread).unwrap();
+        let recovered = &mut node.recovered;
         assert_eq!(recovered.machine.state_hash(), end.hash);
         let log = &mut recovered.log;
         assert_eq!((log.committed, log.tail), (end.committed, end.tail));
@@ -72,10 +72,10 @@ fn replica_applies_only_committed_batches() {
 /// and vote.
 #[test]
 fn truncated_tail_stays_truncated_after_restart() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let (mut machine, end) = killed_with_an_uncommitted_end(formatted(), true);
-    let mut life = machine.start();
-    let log = &mut life.recovered.log;
+    let mut node = machine.start();
+    let log = &mut node.recovered.log;
     let member = log.member.as_mut().unwrap();
     let voted = HardState {
         term: end.term + 5,
@@ -91,10 +91,10 @@ fn truncated_tail_stays_truncated_after_restart() {
     while !log.writer.is_drained() {
         log.writer.do_work().unwrap();
     }
-    let stopped = life.stop();
+    let stopped = node.stop();
     assert_eq!(stopped.0, end.hash);
-    let life = machine.start();
-    let log = &life.recovered.log;
+    let node = machine.start();
+    let log = &node.recovered.log;
     assert_eq!((log.committed, log.tail), (end.committed, end.committed));
     let member = log.member.as_ref().unwrap();
     let state = member.hard_state.state();
@@ -110,13 +110,13 @@ fn truncated_tail_stays_truncated_after_restart() {
 /// opened the segment a second time to overwrite them, hit its own lock, and exited the process.
 #[test]
 fn truncates_the_active_segment() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let folder = tempfile::tempdir().unwrap();
     let disk = DirectStorage::create(folder.path()).unwrap();
     format(&disk.create_folder(JOURNAL_DIRECTORY).unwrap(), &FORMAT).unwrap();
     let (mut machine, end) = killed_with_an_uncommitted_end(disk, true);
-    let mut life = machine.start();
-    let log = &mut life.recovered.log;
+    let mut node = machine.start();
+    let log = &mut node.recovered.log;
     let mut rest = Vec::new();
     while let Some(batch) = log.consensus_reader.next_published() {
         rest.push(batch.bytes().to_vec());
@@ -142,18 +142,18 @@ fn truncates_the_active_segment() {
 /// A snapshot stores one term. Earlier terms are read from the segments in which they began.
 #[test]
 fn replica_recovers_terms_of_whole_journal() {
-    let _alone = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
+    let _guard = ONE_AT_A_TIME.lock().unwrap_or_else(|e| e.into_inner());
     let mut machine = Machine::new(formatted());
     machine.start().open_day(1);
     let mut expected = Vec::new();
     for _ in 0..6 {
-        let mut life = machine.start();
-        let first = life.recovered.log.appender.tail().index + 1;
+        let mut node = machine.start();
+        let first = node.recovered.log.appender.tail().index + 1;
         // Enough data that terms change in several segments, and more than once in one of them.
-        life.reserved = if expected.len() % 2 == 0 { 40_000 } else { 0 };
-        life.trade(60);
-        expected.push((first, life.recovered.log.term));
-        life.stop();
+        node.reserved = if expected.len() % 2 == 0 { 40_000 } else { 0 };
+        node.trade(60);
+        expected.push((first, node.recovered.log.term));
+        node.stop();
     }
     let journal = machine.disk.open_folder(JOURNAL_DIRECTORY).unwrap();
     let meta = read_meta(&journal).unwrap();

@@ -17,7 +17,7 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 
 /// Where the replay begins.
 #[derive(Debug)]
-pub(super) struct Begin {
+pub(super) struct StartPoint {
     pub replayer: Replayer,
     pub from: LogTail,
     /// The highest batch index recorded in a valid snapshot header; 0 = none.
@@ -26,19 +26,19 @@ pub(super) struct Begin {
 
 /// Chooses and loads a snapshot, and truncates the day's stream files to their length at that
 /// snapshot. The caller holds the journal lock.
-pub(super) fn begin<S: Storage>(
+pub(super) fn choose<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     streams: &mut DayStreams<S>,
     capacity: Capacity,
     report: &dyn Fn(&str),
-) -> Result<Begin, Fatal> {
+) -> Result<StartPoint, Fatal> {
     let first = first_segment(storage)?;
     let index_max = rebuild_from(storage, meta, first, streams, report)?;
-    match begin_at_most(storage, meta, (first, index_max), streams, capacity, report) {
+    match choose_at_most(storage, meta, (first, index_max), streams, capacity, report) {
         // The streams of an earlier day must not prevent the start.
         Err(_) if index_max != u64::MAX => {
-            begin_at_most(storage, meta, (first, u64::MAX), streams, capacity, report)
+            choose_at_most(storage, meta, (first, u64::MAX), streams, capacity, report)
         }
         begun => begun,
     }
@@ -75,7 +75,7 @@ fn rebuild_from<S: Storage>(
             if its_day == day {
                 streams.rewrite_files();
             }
-            if its_day < day || its_day == day && streams.lacking(&marks)?.is_none() {
+            if its_day < day || its_day == day && streams.incomplete(&marks)?.is_none() {
                 from = Some(index);
                 break;
             }
@@ -91,15 +91,15 @@ fn rebuild_from<S: Storage>(
     Ok(u64::MAX)
 }
 
-/// Like [`begin`], but ignores snapshots after batch `index_max`.
-fn begin_at_most<S: Storage>(
+/// Like [`choose`], but ignores snapshots after batch `index_max`.
+fn choose_at_most<S: Storage>(
     storage: &S,
     meta: &JournalMeta,
     (first, index_max): (Option<u64>, u64),
     streams: &mut DayStreams<S>,
     capacity: Capacity,
     report: &dyn Fn(&str),
-) -> Result<Begin, Fatal> {
+) -> Result<StartPoint, Fatal> {
     let (mut witness_index, mut cause) = (0, None);
     // The last batch that is known to have opened a day.
     let mut day_index = 0;
@@ -125,7 +125,7 @@ fn begin_at_most<S: Storage>(
         let is_day_over = index < day_index;
         let fitting = match opened {
             // The stream files are checked first, because loading the snapshot takes much longer.
-            Ok(file) if !is_day_over => lacking_stream(streams, &file)?.map_or(Ok(file), Err),
+            Ok(file) if !is_day_over => incomplete_stream(streams, &file)?.map_or(Ok(file), Err),
             other => other.map_err(Unusable::from),
         };
         let loaded = fitting.and_then(|file| load(&file, capacity));
@@ -134,19 +134,19 @@ fn begin_at_most<S: Storage>(
             false => resume_streams(streams, loaded),
         });
         match resumed {
-            Ok(Ok(Ok(loaded))) => return Ok(behind(loaded, witness_index, report)),
+            Ok(Ok(Ok(loaded))) => return Ok(after_snapshot(loaded, witness_index, report)),
             Ok(Ok(Err(unusable))) | Err(unusable) => {
-                lacks_no_feature(&unusable)?;
-                cause = cause.or(other_than_damage(&unusable));
+                check_features(&unusable)?;
+                cause = cause.or(non_damage_cause(&unusable));
                 report(&format!("recovery: {unusable}; trying an older one"));
             }
             Ok(Err(fatal)) => return Err(fatal),
         }
     }
-    at_the_begin(first, meta, capacity, witness_index, cause)
+    from_log_start(first, meta, capacity, witness_index, cause)
 }
 
-fn behind(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> Begin {
+fn after_snapshot(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> StartPoint {
     let facts = &loaded.header.facts;
     report(&format!(
         "recovery: from the snapshot after batch {}, record {}, by version {}",
@@ -154,7 +154,7 @@ fn behind(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> 
         facts.tail.next_sequence - 1,
         facts.engine_version,
     ));
-    Begin {
+    StartPoint {
         from: facts.tail,
         replayer: Replayer::behind_snapshot(loaded.machine),
         witness_index,
@@ -162,13 +162,13 @@ fn behind(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&str)) -> 
 }
 
 /// Row R24: removed segments cannot be replayed.
-fn at_the_begin(
+fn from_log_start(
     first: Option<u64>,
     meta: &JournalMeta,
     capacity: Capacity,
     witness_index: u64,
     cause: Option<Fatal>,
-) -> Result<Begin, Fatal> {
+) -> Result<StartPoint, Fatal> {
     if let Some(first) = first.filter(|first| *first > 0) {
         if let Some(cause) = cause {
             return Err(cause);
@@ -180,7 +180,7 @@ fn at_the_begin(
         );
         return Err(Fatal::new(ExitCode::JournalDamaged, what));
     }
-    Ok(Begin {
+    Ok(StartPoint {
         replayer: Replayer::new(StateMachine::new(capacity)),
         from: LogTail::EMPTY,
         witness_index,
@@ -189,7 +189,7 @@ fn at_the_begin(
 
 /// An error if the snapshot's state has a feature that this binary lacks. An older snapshot would not help: the log after
 /// it activates the feature, and the state machine would stop there.
-fn lacks_no_feature(unusable: &Unusable) -> Result<(), Fatal> {
+fn check_features(unusable: &Unusable) -> Result<(), Fatal> {
     match unusable {
         Unusable::Image {
             source: LoadError::Feature { .. },
@@ -201,7 +201,7 @@ fn lacks_no_feature(unusable: &Unusable) -> Result<(), Fatal> {
 
 /// The error to report if no snapshot is usable and this one is not known to be damaged: it has a
 /// newer format, or could not be read.
-fn other_than_damage(unusable: &Unusable) -> Option<Fatal> {
+fn non_damage_cause(unusable: &Unusable) -> Option<Fatal> {
     let code = match unusable {
         Unusable::File(SnapshotError::Header {
             source: HeaderBlockError::OtherFormat { .. },
@@ -216,7 +216,7 @@ fn other_than_damage(unusable: &Unusable) -> Option<Fatal> {
 
 /// Row R27, if the snapshot's list of streams is readable. Damage is detected when the snapshot is
 /// loaded.
-fn lacking_stream<S: Storage>(
+fn incomplete_stream<S: Storage>(
     streams: &DayStreams<S>,
     file: &SnapshotFile,
 ) -> Result<Option<Unusable>, Fatal> {
@@ -226,9 +226,9 @@ fn lacking_stream<S: Storage>(
     let Some(marks) = marks.filter(|_| file.header().facts.stream_index != 0) else {
         return Ok(None);
     };
-    let lacking = streams.lacking(&marks)?;
+    let incomplete = streams.incomplete(&marks)?;
     let name = || file.name().to_owned();
-    Ok(lacking.map(|session| Unusable::StreamFile {
+    Ok(incomplete.map(|session| Unusable::StreamFile {
         name: name(),
         session,
     }))
@@ -263,8 +263,8 @@ fn resume_streams_of_earlier_day<S: Storage>(
     if loaded.header.facts.stream_index == 0 {
         return Ok(loaded);
     }
-    if streams.lacking(marks)?.is_some() || streams.resume(marks)?.is_some() {
-        streams.give_up_day();
+    if streams.incomplete(marks)?.is_some() || streams.resume(marks)?.is_some() {
+        streams.abandon_day();
         let day = String::from_utf8_lossy(marks.session_name());
         report(&format!(
             "recovery: the stream files of the earlier day {} are not complete: logins that request them are rejected",
@@ -293,18 +293,18 @@ mod tests {
             name: "7.snapshot".to_owned(),
             source,
         };
-        let lacking = unusable(LoadError::Feature {
+        let incomplete = unusable(LoadError::Feature {
             number: 99,
             name: ShortText::new(b"speed_bump"),
             release: ShortText::new(b"7.1"),
             since: Sequence(1234),
         });
-        let fatal = lacks_no_feature(&lacking).expect_err("refused");
+        let fatal = check_features(&incomplete).expect_err("refused");
         assert_eq!(fatal.code, ExitCode::NewerFormat);
         for part in ["speed_bump", "release 7.1", "record 1234"] {
             assert!(fatal.message.contains(part), "{fatal}");
         }
         let other = unusable(LoadError::Version { found: 1 });
-        assert!(lacks_no_feature(&other).is_ok());
+        assert!(check_features(&other).is_ok());
     }
 }

@@ -5,7 +5,7 @@
 //! stops the node: it is logged, and that part of the work is retried with backoff.
 
 use super::drill::Drill;
-use crate::snapshot::Retry;
+use crate::snapshot::Backoff;
 use crate::streams::awaits_seal;
 use lockstep_api::config::{Config, journal_directory};
 use lockstep_journal::archive::retention::Retention;
@@ -37,12 +37,12 @@ const STREAMS_WAIT_NS_MAX: u64 = 120_000_000_000;
 
 /// What the archiver needs from outside the data directory.
 #[derive(Debug)]
-pub struct KeeperParts<S: Storage> {
+pub struct ArchiverParts<S: Storage> {
     pub key: Option<SealKey>,
     pub archive: Option<S>,
 }
 
-impl KeeperParts<DirectStorage> {
+impl ArchiverParts<DirectStorage> {
     /// Opens the configured key file and archive directory.
     #[expect(
         clippy::disallowed_methods,
@@ -69,11 +69,11 @@ impl KeeperParts<DirectStorage> {
 
 /// The archiver. Sealing and archiving are both optional.
 #[derive(Debug)]
-pub struct KeeperWork<S: Storage = DirectStorage> {
+pub struct ArchiverWorker<S: Storage = DirectStorage> {
     sealer: Option<Sealer<S>>,
     keeper: Keeper<S, S>,
-    seal_retry: Retry,
-    trim_retry: Retry,
+    seal_backoff: Backoff,
+    trim_backoff: Backoff,
     /// The streams directory.
     streams: S,
     boot_id: BootId,
@@ -84,10 +84,10 @@ pub struct KeeperWork<S: Storage = DirectStorage> {
     next_trim_ns: u64,
 }
 
-impl<S: Storage> KeeperWork<S> {
+impl<S: Storage> ArchiverWorker<S> {
     pub fn new(
         config: &Config,
-        parts: KeeperParts<S>,
+        parts: ArchiverParts<S>,
         storage: &S,
         meta: &JournalMeta,
         buffer: Arc<LogBuffer>,
@@ -101,8 +101,8 @@ impl<S: Storage> KeeperWork<S> {
         Ok(Self {
             sealer,
             keeper: keeper(config, parts.archive, storage, meta)?,
-            seal_retry: Retry::default(),
-            trim_retry: Retry::default(),
+            seal_backoff: Backoff::default(),
+            trim_backoff: Backoff::default(),
             streams,
             boot_id,
             unsealed: None,
@@ -114,8 +114,8 @@ impl<S: Storage> KeeperWork<S> {
 
     /// Seals one chunk. Returns false if there was nothing to do.
     fn seal(&mut self, now_ns: u64) -> bool {
-        let retry = &mut self.seal_retry;
-        let may_try = !retry.is_pending() || retry.is_due(now_ns);
+        let backoff = &mut self.seal_backoff;
+        let may_try = !backoff.is_pending() || backoff.is_due(now_ns);
         let Some(sealer) = self.sealer.as_mut().filter(|_| may_try) else {
             return false;
         };
@@ -124,10 +124,10 @@ impl<S: Storage> KeeperWork<S> {
         match sealer.do_work(LogPosition(committed.0)) {
             // Reset the backoff only when everything is sealed, because an error may recur at the
             // end of a long file.
-            Ok(0) => retry.note_success(),
+            Ok(0) => backoff.on_success(),
             Ok(_) => return true,
             Err(error) => {
-                let again_in_seconds = retry.note_failure(now_ns);
+                let again_in_seconds = backoff.on_failure(now_ns);
                 tracing::error!(again_in_seconds, "sealing failed: {error}");
             }
         }
@@ -138,11 +138,11 @@ impl<S: Storage> KeeperWork<S> {
     fn trim(&mut self, now_ns: u64) -> Duration {
         match self.try_trim(now_ns) {
             Ok(pause) => {
-                self.trim_retry.note_success();
+                self.trim_backoff.on_success();
                 pause
             }
             Err(error) => {
-                let again_in_seconds = self.trim_retry.note_failure(now_ns);
+                let again_in_seconds = self.trim_backoff.on_failure(now_ns);
                 tracing::error!(
                     again_in_seconds,
                     "archiving failed, nothing is trimmed: {error}"
@@ -229,7 +229,7 @@ fn keeper<S: Storage>(
     Ok(Keeper::new(storage, meta, archive, retention))
 }
 
-impl<S: Storage> Helper for KeeperWork<S> {
+impl<S: Storage> Helper for ArchiverWorker<S> {
     fn name(&self) -> &'static str {
         "archiver"
     }

@@ -29,7 +29,7 @@ const LAST_STEPS_MAX: usize = 1_000;
 
 /// The continuous backup worker.
 #[derive(Debug)]
-pub struct LiveCopyHelper<S: Storage> {
+pub struct BackupWorker<S: Storage> {
     journal: S,
     meta: JournalMeta,
     archive: S,
@@ -42,7 +42,7 @@ pub struct LiveCopyHelper<S: Storage> {
     copied: Counter,
 }
 
-impl<S: Storage> LiveCopyHelper<S> {
+impl<S: Storage> BackupWorker<S> {
     pub fn new(
         journal: &S,
         meta: &JournalMeta,
@@ -91,7 +91,7 @@ impl<S: Storage> LiveCopyHelper<S> {
     }
 }
 
-impl<S: Storage> Helper for LiveCopyHelper<S> {
+impl<S: Storage> Helper for BackupWorker<S> {
     fn name(&self) -> &'static str {
         "backup"
     }

@@ -1,16 +1,16 @@
 //! Decides whether a start can continue the existing stream files, or must rewrite them from the
 //! log.
 //!
-//! They are never synced, so they are reliable only until a reboot. The file `streams.life`
+//! They are never synced, so they are reliable only until a reboot. The file `streams.owner`
 //! identifies the boot and the process that wrote them last: by its log buffer while it runs, and
 //! by the last batch and its checksum after a clean stop. The files are therefore not reused after
-//! a reboot, after an operator has truncated the log, or with a different journal. `streams.life`
+//! a reboot, after an operator has truncated the log, or with a different journal. `streams.owner`
 //! is written only when a startup replay or a clean stop is complete.
 //!
 //! The files also reveal that a standalone node's journal was replaced by an older copy: they are
 //! ahead of its log.
 
-use super::ended::days;
+use super::retention::days;
 use lockstep_journal::folder::{HardState, JournalMeta};
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::{Storage, StorageError, StorageFile, WriteMode, remove_file};
@@ -43,7 +43,7 @@ impl StreamExtent {
 
 /// The record of which process last wrote the stream files.
 #[derive(Debug)]
-pub struct StreamLife<S: Storage> {
+pub struct StreamOwner<S: Storage> {
     /// The data directory.
     folder: S,
     boot_id: BootId,
@@ -69,7 +69,7 @@ fn checksum_of<S: Storage>(storage: &S, meta: &JournalMeta, index: u64) -> Optio
     (header.index == index).then_some(header.header_checksum)
 }
 
-impl<S: Storage> StreamLife<S> {
+impl<S: Storage> StreamOwner<S> {
     /// `folder` is the data directory, and `boot_id` the current boot.
     pub fn new(folder: S, boot_id: BootId) -> Self {
         Self { folder, boot_id }
@@ -101,10 +101,10 @@ impl<S: Storage> StreamLife<S> {
 
     /// Records that the files are complete up to the end of the log, batch `index`.
     pub fn end(&self, storage: &S, meta: &JournalMeta, index: u64) -> Result<(), StorageError> {
-        let not_there = || StorageError::NotFound {
+        let not_found = || StorageError::NotFound {
             path: format!("{}: batch {index}", storage.describe()),
         };
-        let checksum = checksum_of(storage, meta, index).ok_or_else(not_there)?;
+        let checksum = checksum_of(storage, meta, index).ok_or_else(not_found)?;
         self.write(NAME, &stopped(self.boot_id, index, checksum))
     }
 
@@ -150,7 +150,7 @@ mod tests {
     #[test]
     fn only_the_latest_process_is_the_last_writer() {
         let (boot_id, mine) = (BootId([5; 16]), LogBufferId([7; 16]));
-        let life = StreamLife::new(MemoryStorage::new(), boot_id);
+        let owner = StreamOwner::new(MemoryStorage::new(), boot_id);
         let of = |boot_id, log_buffer_id| HardState {
             boot_id,
             log_buffer_id,
@@ -159,15 +159,15 @@ mod tests {
         let storage = MemoryStorage::new();
         format(&storage, &FormatOptions::new_cluster(0).unwrap()).unwrap();
         let meta = read_meta(&storage).unwrap();
-        let wrote_last = |state: HardState| life.wrote_last(&state, &storage, &meta);
+        let wrote_last = |state: HardState| owner.wrote_last(&state, &storage, &meta);
         assert!(!wrote_last(of(boot_id, mine)), "nothing is written");
-        life.begin(mine).unwrap();
+        owner.begin(mine).unwrap();
         assert!(wrote_last(of(boot_id, mine)));
         assert!(!wrote_last(of(boot_id, LogBufferId([8; 16]))));
         assert!(!wrote_last(of(BootId([9; 16]), mine)));
         // A stop whose end was not recorded, with a log that has no batch.
-        life.begin(LogBufferId::ZERO).unwrap();
+        owner.begin(LogBufferId::ZERO).unwrap();
         assert!(!wrote_last(of(boot_id, LogBufferId::ZERO)));
-        assert!(life.end(&storage, &meta, 0).is_err());
+        assert!(owner.end(&storage, &meta, 0).is_err());
     }
 }

@@ -6,8 +6,7 @@
 //! is read, so any number of readers needs only three file descriptors. Nothing is sent before the
 //! whole file is verified.
 
-use super::day_folder;
-use super::ended::{days, prune};
+use super::retention::{day_folder, days, prune};
 use lockstep_api::config::StreamsConfig;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamError, StreamScan, read_packets};
@@ -18,18 +17,18 @@ use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
 
 /// Bytes read at a time while a file is verified.
-const PIECE_LENGTH: usize = 256 << 10;
+const CHUNK_LENGTH: usize = 256 << 10;
 /// Pause after each chunk, which leaves the disk and the core free most of the time.
 const PAUSE: Duration = Duration::from_micros(200);
 /// Interval between scans for files to seal or remove.
-const LOOK_PERIOD: Duration = Duration::from_secs(5);
+const SCAN_PERIOD: Duration = Duration::from_secs(5);
 /// Longest wait for a day's end marker. The store writes it shortly after order entry has begun the
 /// next day.
-const END_PATIENCE: Duration = Duration::from_secs(5);
+const END_MARKER_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The position of a reader in a session's file of a past day.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct StreamPlace {
+pub struct StreamCursor {
     pub day: [u8; 10],
     pub session: u32,
     /// Number of the next packet, and where it begins in the file.
@@ -40,32 +39,32 @@ pub struct StreamPlace {
 }
 
 #[derive(Debug)]
-enum Question {
+enum Query {
     /// Checks that the stream exists and finds the offset of `number`; 0 = after the last message.
     Find {
         reader: u64,
-        place: StreamPlace,
+        cursor: StreamCursor,
         number: u64,
         is_forked: bool,
     },
-    /// Reads up to `room` bytes of packets.
+    /// Reads up to `length_max` bytes of packets.
     Read {
         reader: u64,
-        place: StreamPlace,
-        room: usize,
+        cursor: StreamCursor,
+        length_max: usize,
         buffer: Box<[u8]>,
     },
 }
 
 /// The response to one query of `reader`.
 #[derive(Debug)]
-pub enum Answer {
+pub enum Response {
     Found {
         reader: u64,
-        place: StreamPlace,
+        cursor: StreamCursor,
     },
     /// There is no such day or number, or the files do not match what was sent.
-    NotThere {
+    NotFound {
         reader: u64,
     },
     /// Whole packets in the first `length` bytes, and the cursor after them. `length` is 0 if the
@@ -73,59 +72,59 @@ pub enum Answer {
     Packets {
         reader: u64,
         length: usize,
-        next: StreamPlace,
+        next: StreamCursor,
         buffer: Box<[u8]>,
     },
 }
 
 /// Order entry's handle. Dropping it stops the worker.
 #[derive(Debug)]
-pub struct EarlierStreams {
-    questions: SyncSender<Question>,
-    answers: Receiver<Answer>,
+pub struct StreamHistory {
+    queries: SyncSender<Query>,
+    responses: Receiver<Response>,
     pending: usize,
     pending_max: usize,
 }
 
-impl EarlierStreams {
+impl StreamHistory {
     /// Creates the handle, and the worker that reads and maintains the files. `root` is the streams
     /// directory.
-    pub fn new<S: Storage>(root: S, config: &StreamsConfig) -> (Self, Library<S>) {
+    pub fn new<S: Storage>(root: S, config: &StreamsConfig) -> (Self, HistoryWorker<S>) {
         // Each reader has at most one pending query, and so has the reader that it replaced.
         let pending_max = 2 * config.readers_max as usize + 1;
-        let (questions, to_library) = sync_channel(pending_max);
-        let (from_library, answers) = sync_channel(pending_max);
-        let library = Library {
+        let (queries, to_worker) = sync_channel(pending_max);
+        let (from_worker, responses) = sync_channel(pending_max);
+        let worker = HistoryWorker {
             root,
             config: config.clone(),
             searches: VecDeque::new(),
             sealing: None,
             unsealable: BTreeSet::new(),
-            next_look_ns: 0,
-            buffer: vec![0; PIECE_LENGTH],
-            questions: to_library,
+            next_scan_ns: 0,
+            buffer: vec![0; CHUNK_LENGTH],
+            queries: to_worker,
             next: None,
-            answers: from_library,
+            responses: from_worker,
         };
         let streams = Self {
-            questions,
-            answers,
+            queries,
+            responses,
             pending: 0,
             pending_max,
         };
-        (streams, library)
+        (streams, worker)
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.pending < self.pending_max
     }
 
     /// The caller has checked the capacity, so the queue accepts the query unless the worker has
     /// stopped.
-    fn ask(&mut self, question: Question) -> bool {
-        let asked = self.questions.try_send(question).is_ok();
-        self.pending += usize::from(asked);
-        asked
+    fn submit(&mut self, query: Query) -> bool {
+        let is_sent = self.queries.try_send(query).is_ok();
+        self.pending += usize::from(is_sent);
+        is_sent
     }
 
     /// Returns false if too many queries are pending. `is_forked`: the tail of the stream may have
@@ -138,17 +137,17 @@ impl EarlierStreams {
         number: u64,
         is_forked: bool,
     ) -> bool {
-        let place = StreamPlace {
+        let cursor = StreamCursor {
             day,
             session,
             number: 0,
             offset: 0,
             end: 0,
         };
-        self.has_room()
-            && self.ask(Question::Find {
+        self.has_capacity()
+            && self.submit(Query::Find {
                 reader,
-                place,
+                cursor,
                 number,
                 is_forked,
             })
@@ -159,18 +158,18 @@ impl EarlierStreams {
     pub fn read(
         &mut self,
         reader: u64,
-        place: StreamPlace,
-        room: usize,
+        cursor: StreamCursor,
+        length_max: usize,
         buffer: &mut Option<Box<[u8]>>,
     ) -> bool {
-        if !self.has_room() {
+        if !self.has_capacity() {
             return true;
         }
         buffer.take().is_none_or(|buffer| {
-            self.ask(Question::Read {
+            self.submit(Query::Read {
                 reader,
-                place,
-                room,
+                cursor,
+                length_max,
                 buffer,
             })
         })
@@ -178,13 +177,13 @@ impl EarlierStreams {
 
     /// The next response, if any. Costs nothing while no query is pending.
     #[inline]
-    pub fn poll(&mut self) -> Option<Answer> {
+    pub fn poll(&mut self) -> Option<Response> {
         if self.pending == 0 {
             return None;
         }
-        let answer = self.answers.try_recv().ok()?;
+        let response = self.responses.try_recv().ok()?;
         self.pending -= 1;
-        Some(answer)
+        Some(response)
     }
 }
 
@@ -192,7 +191,7 @@ impl EarlierStreams {
 #[derive(Debug)]
 struct Search {
     reader: u64,
-    place: StreamPlace,
+    cursor: StreamCursor,
     number: u64,
     is_forked: bool,
     /// Deadline for the day's end marker to appear.
@@ -202,19 +201,19 @@ struct Search {
 
 /// The worker that serves the queries.
 #[derive(Debug)]
-pub struct Library<S: Storage> {
+pub struct HistoryWorker<S: Storage> {
     root: S,
     config: StreamsConfig,
     searches: VecDeque<Search>,
     sealing: Option<Sealing<S>>,
     /// Days whose files do not match what was sent. Each is logged once.
     unsealable: BTreeSet<String>,
-    next_look_ns: u64,
+    next_scan_ns: u64,
     buffer: Vec<u8>,
-    questions: Receiver<Question>,
+    queries: Receiver<Query>,
     /// A query that arrived while the worker slept.
-    next: Option<Question>,
-    answers: SyncSender<Answer>,
+    next: Option<Query>,
+    responses: SyncSender<Response>,
 }
 
 #[derive(Debug)]
@@ -225,24 +224,20 @@ struct Sealing<S> {
     after: u32,
 }
 
-impl<S: Storage> Helper for Library<S> {
+impl<S: Storage> Helper for HistoryWorker<S> {
     fn name(&self) -> &'static str {
         "stream-history"
     }
 
     /// Handles queries first, then one chunk of each search, then background work.
     fn do_work(&mut self, now: Now) -> Turn {
-        let question = match self
-            .next
-            .take()
-            .map_or_else(|| self.questions.try_recv(), Ok)
-        {
-            Ok(question) => Some(question),
+        let query = match self.next.take().map_or_else(|| self.queries.try_recv(), Ok) {
+            Ok(query) => Some(query),
             Err(TryRecvError::Empty) => None,
             Err(TryRecvError::Disconnected) => return Turn::Over,
         };
-        if let Some(question) = question {
-            self.take(question, now);
+        if let Some(query) = query {
+            self.take(query, now);
             return Turn::AtOnce;
         }
         if let Some(search) = self.searches.pop_front() {
@@ -253,57 +248,57 @@ impl<S: Storage> Helper for Library<S> {
             self.seal(sealing);
             return Turn::After(PAUSE);
         }
-        if now.monotonic_ns >= self.next_look_ns {
-            self.look();
-            self.next_look_ns = now.monotonic_ns + LOOK_PERIOD.as_nanos() as u64;
+        if now.monotonic_ns >= self.next_scan_ns {
+            self.scan_days();
+            self.next_scan_ns = now.monotonic_ns + SCAN_PERIOD.as_nanos() as u64;
             return Turn::AtOnce;
         }
-        Turn::After(Duration::from_nanos(self.next_look_ns - now.monotonic_ns))
+        Turn::After(Duration::from_nanos(self.next_scan_ns - now.monotonic_ns))
     }
 
     /// A query ends the sleep.
     fn sleep(&mut self, timeout: Duration) {
-        self.next = self.questions.recv_timeout(timeout).ok();
+        self.next = self.queries.recv_timeout(timeout).ok();
     }
 }
 
-impl<S: Storage> Library<S> {
+impl<S: Storage> HistoryWorker<S> {
     /// Sends a response. If order entry is gone, the worker stops at its next poll.
-    fn answer(&self, answer: Answer) {
-        let _ = self.answers.send(answer);
+    fn respond(&self, response: Response) {
+        let _ = self.responses.send(response);
     }
 
-    fn folder(&self, place: &StreamPlace) -> Result<S, StreamError> {
-        Ok(self.root.open_folder(&day_folder(&place.day))?)
+    fn folder(&self, cursor: &StreamCursor) -> Result<S, StreamError> {
+        Ok(self.root.open_folder(&day_folder(&cursor.day))?)
     }
 
-    fn take(&mut self, question: Question, now: Now) {
-        match question {
-            Question::Find {
+    fn take(&mut self, query: Query, now: Now) {
+        match query {
+            Query::Find {
                 reader,
-                place,
+                cursor,
                 number,
                 is_forked,
             } => self.searches.push_back(Search {
                 reader,
-                place,
+                cursor,
                 number,
                 is_forked,
-                until_ns: now.monotonic_ns + END_PATIENCE.as_nanos() as u64,
+                until_ns: now.monotonic_ns + END_MARKER_TIMEOUT.as_nanos() as u64,
                 scan: None,
             }),
-            Question::Read {
+            Query::Read {
                 reader,
-                place,
-                room,
+                cursor,
+                length_max,
                 mut buffer,
             } => {
-                let target = &mut buffer[..room];
-                let read = self.folder(&place).and_then(|folder| {
-                    let first = (place.session, place.number);
-                    read_packets(&folder, first, (place.offset, place.end), target)
+                let target = &mut buffer[..length_max];
+                let read = self.folder(&cursor).and_then(|folder| {
+                    let first = (cursor.session, cursor.number);
+                    read_packets(&folder, first, (cursor.offset, cursor.end), target)
                 });
-                let mut next = place;
+                let mut next = cursor;
                 let length = match read {
                     Ok(read) => {
                         next.number += read.count;
@@ -311,11 +306,11 @@ impl<S: Storage> Library<S> {
                         read.length
                     }
                     Err(error) => {
-                        tracing::warn!(day = day_name(&place), %error, "cannot read the rest of an earlier day's stream");
+                        tracing::warn!(day = day_name(&cursor), %error, "cannot read the rest of an earlier day's stream");
                         0
                     }
                 };
-                self.answer(Answer::Packets {
+                self.respond(Response::Packets {
                     reader,
                     length,
                     next,
@@ -328,38 +323,42 @@ impl<S: Storage> Library<S> {
     fn search(&mut self, mut search: Search, now: Now) {
         let reader = search.reader;
         match self.search_on(&mut search, now) {
-            Ok(Some(answer)) => self.answer(answer),
+            Ok(Some(response)) => self.respond(response),
             Ok(None) => self.searches.push_back(search),
             Err(error) => {
-                let day = day_name(&search.place);
+                let day = day_name(&search.cursor);
                 tracing::warn!(day, %error, "the stream of an earlier day does not match what was sent: the login is rejected");
-                self.answer(Answer::NotThere { reader });
+                self.respond(Response::NotFound { reader });
             }
         }
     }
 
     /// Verifies one chunk. Returns the response once it is known.
-    fn search_on(&mut self, search: &mut Search, now: Now) -> Result<Option<Answer>, StreamError> {
+    fn search_on(
+        &mut self,
+        search: &mut Search,
+        now: Now,
+    ) -> Result<Option<Response>, StreamError> {
         let reader = search.reader;
-        let not_there = Ok(Some(Answer::NotThere { reader }));
+        let not_found = Ok(Some(Response::NotFound { reader }));
         // The day is not retained.
-        let Ok(folder) = self.folder(&search.place) else {
-            return not_there;
+        let Ok(folder) = self.folder(&search.cursor) else {
+            return not_found;
         };
         let Some(scan) = &mut search.scan else {
             let Some(end) = DayEnd::read(&folder)? else {
                 let waits = now.monotonic_ns < search.until_ns;
-                return if waits { Ok(None) } else { not_there };
+                return if waits { Ok(None) } else { not_found };
             };
-            let mark = end.of(search.place.session);
+            let mark = end.of(search.cursor.session);
             if search.number == 0 || (search.is_forked && search.number > mark.packets) {
                 search.number = mark.packets + 1;
             }
             if search.number > mark.packets + 1 {
-                return not_there;
+                return not_found;
             }
-            let (session, sealed) = (search.place.session, end.is_sealed());
-            search.place.end = mark.stored_length();
+            let (session, sealed) = (search.cursor.session, end.is_sealed());
+            search.cursor.end = mark.stored_length();
             search.scan = Some(StreamScan::new(session, mark, search.number, sealed));
             return Ok(None);
         };
@@ -367,18 +366,18 @@ impl<S: Storage> Library<S> {
             return Ok(None);
         }
         let offset = scan.offset();
-        Ok(Some(Answer::Found {
+        Ok(Some(Response::Found {
             reader,
-            place: StreamPlace {
+            cursor: StreamCursor {
                 number: search.number,
                 offset,
-                ..search.place
+                ..search.cursor
             },
         }))
     }
 
     /// Removes expired days, and selects the latest unsealed past day for sealing.
-    fn look(&mut self) {
+    fn scan_days(&mut self) {
         let days = days(&self.root).unwrap_or_default();
         let Some((current, earlier)) = days.split_first() else {
             return;
@@ -406,7 +405,7 @@ impl<S: Storage> Library<S> {
                     });
                     return;
                 }
-                Ok(None) => self.give_up(
+                Ok(None) => self.mark_unsealable(
                     day,
                     "they are incomplete, and the log to rebuild them is gone",
                 ),
@@ -427,15 +426,15 @@ impl<S: Storage> Library<S> {
                 self.sealing = Some(sealing);
             }
             // Further days may be waiting.
-            Ok(None) => self.next_look_ns = 0,
+            Ok(None) => self.next_scan_ns = 0,
             Err(StreamError::Storage(error)) if !matches!(error, StorageError::NotFound { .. }) => {
                 tracing::warn!(day = sealing.day, %error, "cannot seal the stream files of an earlier day; retrying");
             }
-            Err(error) => self.give_up(&sealing.day, &error.to_string()),
+            Err(error) => self.mark_unsealable(&sealing.day, &error.to_string()),
         }
     }
 
-    fn give_up(&mut self, day: &str, why: &str) {
+    fn mark_unsealable(&mut self, day: &str, why: &str) {
         tracing::warn!(
             day,
             why,
@@ -445,8 +444,8 @@ impl<S: Storage> Library<S> {
     }
 }
 
-fn day_name(place: &StreamPlace) -> String {
-    String::from_utf8_lossy(&place.day).trim().to_owned()
+fn day_name(cursor: &StreamCursor) -> String {
+    String::from_utf8_lossy(&cursor.day).trim().to_owned()
 }
 
 #[cfg(test)]
@@ -462,10 +461,10 @@ mod tests {
             readers_max: 1,
             ..StreamsConfig::default()
         };
-        let (mut streams, mut library) = EarlierStreams::new(MemoryStorage::new(), &config);
+        let (mut streams, mut worker) = StreamHistory::new(MemoryStorage::new(), &config);
         let day = *b"  20261121";
         while streams.find(1, day, 1, 1, false) {}
-        let place = StreamPlace {
+        let cursor = StreamCursor {
             day,
             session: 1,
             number: 1,
@@ -473,12 +472,12 @@ mod tests {
             end: 10,
         };
         let mut buffer = Some(vec![0; 8192].into_boxed_slice());
-        assert!(streams.read(2, place, 8192, &mut buffer));
+        assert!(streams.read(2, cursor, 8192, &mut buffer));
         assert!(buffer.is_some(), "the buffer is left for a retry");
         while buffer.is_some() {
-            library.do_work(Now { monotonic_ns: 0 });
+            worker.do_work(Now { monotonic_ns: 0 });
             streams.poll();
-            assert!(streams.read(2, place, 8192, &mut buffer));
+            assert!(streams.read(2, cursor, 8192, &mut buffer));
         }
     }
 }

@@ -1,15 +1,15 @@
-//! Decides who may log in after the configuration file has changed.
+//! Determines the credentials in effect after the configuration file has changed.
 //!
-//! The file holds the user's password, and the log says which session belongs to the user. A password from the file
-//! becomes valid only together with the definition of its session. If the state machine refuses the definition, the
-//! earlier password stays valid.
+//! The file holds each user's password hash, and the log maps users to sessions. A password from
+//! the file takes effect only together with the definition of its session. If the state machine
+//! rejects the definition, the previous password stays valid.
 
 use crate::passwords::Credential;
 use lockstep_api::admin::protocol::LoginChange;
 use lockstep_wire::soup::User;
 use std::collections::{HashMap, HashSet};
 
-/// One difference between the credentials in force and those in the file. It contains no hash.
+/// One difference between the credentials in effect and those in the file. It contains no hash.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Difference {
     pub user: User,
@@ -17,7 +17,8 @@ pub struct Difference {
     pub change: LoginChange,
 }
 
-/// The differences if every credential in the file came into force: changes in the order of the file, then removals.
+/// The differences if every credential in the file took effect: changes in file order, then
+/// removals.
 pub fn differences(counting: &[Credential], wanted: &[Credential]) -> Vec<Difference> {
     let before: HashMap<User, &Credential> = counting.iter().map(|c| (c.user, c)).collect();
     let users: HashSet<User> = wanted.iter().map(|c| c.user).collect();
@@ -42,11 +43,11 @@ pub fn differences(counting: &[Credential], wanted: &[Credential]) -> Vec<Differ
     changed.chain(removed).collect()
 }
 
-/// The credentials in force after the log has accepted the file's definitions, except those of the sessions in
-/// `refused`.
+/// The credentials in effect after the log has accepted the file's definitions, except those of the
+/// sessions in `refused`.
 ///
-/// A user or a session that only refused entries name keeps its credential. If no entry names it, it loses the
-/// credential.
+/// A user or session that appears only in refused entries keeps its credential. One that appears in
+/// no entry loses it.
 pub fn taken_over(
     counting: &[Credential],
     wanted: &[Credential],
@@ -67,9 +68,9 @@ pub fn taken_over(
     taken
 }
 
-/// The credentials at a start, before the log has accepted the file's definitions. Sessions and users are those in the
-/// state. A user has the password that the file gives for this name. If the file does not have the name, the user keeps
-/// the password of the session's entry, because the log may refuse the new name.
+/// The credentials at startup, before the log has accepted the file's definitions. Sessions and
+/// users come from the state, and each user's password from the file. A user who is not in the file
+/// gets the password of the session's entry, because the log may reject the new name.
 pub fn of_start(state: &[(u32, User)], wanted: &[Credential]) -> Vec<Credential> {
     let by_user: HashMap<User, &Credential> = wanted.iter().map(|c| (c.user, c)).collect();
     let by_session: HashMap<u32, &Credential> = wanted.iter().map(|c| (c.session, c)).collect();
@@ -84,8 +85,8 @@ pub fn of_start(state: &[(u32, User)], wanted: &[Credential]) -> Vec<Credential>
     state.iter().filter_map(credential).collect()
 }
 
-/// The credentials after an operator has given a session another user. The new user has the password that was in force
-/// for the session.
+/// The credentials after an operator has renamed a session's user. The new user keeps the session's
+/// password.
 pub fn renamed(counting: &[Credential], session: u32, user: User) -> Vec<Credential> {
     let mut credentials = counting.to_vec();
     for credential in credentials.iter_mut().filter(|c| c.session == session) {
@@ -124,8 +125,8 @@ mod tests {
         words.join(" ")
     }
 
-    /// Story: an operator mixed up two users in the file. The state machine refused both changes, but the file's
-    /// credentials came into force, and neither member could log in any more.
+    /// Regression: an operator swapped two users in the file. The state machine rejected both
+    /// changes, but the file's credentials took effect, and neither participant could log in.
     #[test]
     fn only_accepted_definitions_change_who_may_log_in() {
         let before = "U1@1=a U2@2=b U3@3=c";
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn a_difference_names_user_and_change_but_never_a_hash() {
+    fn differences_list_each_kind_of_change() {
         let file = credentials("U1@1=new U2@7=b U4@4=d");
         let found = differences(&credentials("U1@1=a U2@2=b U3@3=c"), &file);
         let found: Vec<_> = found.iter().map(|d| (d.session, d.change)).collect();
@@ -167,10 +168,10 @@ mod tests {
         assert!(differences(&file, &file).is_empty());
     }
 
-    /// At a start there are no earlier credentials: each user in the log gets the password that the file has for this
-    /// user.
+    /// At startup there are no previous credentials: each user in the log gets that user's password
+    /// from the file.
     #[test]
-    fn a_start_takes_sessions_from_the_log_and_passwords_from_the_file() {
+    fn startup_takes_sessions_from_log_and_passwords_from_file() {
         let user = |name| User::new(name).unwrap();
         let state = [(1, user("U1")), (2, user("U2")), (3, user("U3"))];
         let cases = [
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renamed_user_keeps_his_session_s_password() {
+    fn renamed_user_keeps_session_password() {
         let after = renamed(&credentials("U1@1=a U2@2=b"), 1, User::new("X").unwrap());
         assert_eq!(text(&after), "U2@2=b X@1=a");
     }

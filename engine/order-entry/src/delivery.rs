@@ -1,5 +1,5 @@
-//! Sends numbered messages and controls from the egress ring to connections. Slow clients get their messages from the
-//! stream file.
+//! Delivers sequenced messages and control events from the egress ring to connections. Lagging
+//! clients are served from their stream file.
 
 use super::login::AcceptedLogin;
 use super::{Connection, Gateway, Out, StreamSource};
@@ -13,13 +13,13 @@ use lockstep_wire::soup;
 use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
-/// With less room in a send buffer nothing is replayed. This is the longest packet that a stream can have.
+/// Free send buffer space needed for a replay: the longest packet that a stream can have.
 const REPLAY_ROOM_MIN: usize = 4096;
-/// Highest number of stream files read in one duty cycle. After a restart every client lacks messages, and each may
-/// need two files to be opened. Without this bound one cycle took a tenth of a second.
+/// Most stream files read in one duty cycle. After a restart every client lags, and each may need
+/// two files opened. Without this limit one cycle took a tenth of a second.
 const REPLAYS_MAX: usize = 4;
-/// Highest number of frames taken from the egress ring in one duty cycle, so that reading from clients also gets its
-/// turn.
+/// Most frames taken from the egress ring in one duty cycle, so that reading from clients is not
+/// starved.
 const EGRESS_FRAMES_MAX: usize = 512;
 
 impl<S: StreamSource> Gateway<S> {
@@ -81,26 +81,18 @@ impl<S: StreamSource> Gateway<S> {
             Control::LoginRejected {
                 gateway,
                 connection,
-                reason: LoginRejectReason::EarlierSession,
-            } if gateway == self.id => self.find_earlier_day(ConnectionId(connection), false, out),
-            Control::LoginRejected {
-                gateway,
-                connection,
-                reason: LoginRejectReason::EarlierTimeline,
-            } if gateway == self.id => self.find_earlier_day(ConnectionId(connection), true, out),
-            Control::LoginRejected {
-                gateway,
-                connection,
-                reason: LoginRejectReason::LostSession,
-            } if gateway == self.id => self.end_lost_session(ConnectionId(connection), out),
-            Control::LoginRejected {
-                gateway,
-                connection,
                 reason,
             } if gateway == self.id => {
                 let id = ConnectionId(connection);
-                self.tell_refusal(id, LoginRefusal::Session(reason));
-                self.reject_login(id, reason, out);
+                match reason {
+                    LoginRejectReason::EarlierSession => self.find_earlier_day(id, false, out),
+                    LoginRejectReason::EarlierTimeline => self.find_earlier_day(id, true, out),
+                    LoginRejectReason::LostSession => self.end_lost_session(id, out),
+                    LoginRejectReason::NotAuthorized | LoginRejectReason::SessionNotAvailable => {
+                        self.tell_refusal(id, LoginRefusal::Session(reason));
+                        self.reject_login(id, reason, out);
+                    }
+                }
             }
             Control::ConnectionEnded {
                 gateway,
@@ -122,7 +114,7 @@ impl<S: StreamSource> Gateway<S> {
                         && slow.leaving == Some(Parting::ClientClosed)
                         && slow.behind
                     {
-                        // It still reads, and is closed when it has everything.
+                        // The client is still reading. Close the connection once it has caught up.
                         slow.ending = true;
                         return;
                     }
@@ -131,13 +123,13 @@ impl<S: StreamSource> Gateway<S> {
             }
             Control::DayOpened { session_name, .. } => self.open_streams(&session_name, out),
             Control::DayClosed { .. } => self.close_streams(out),
-            // The connection belongs to another gateway.
+            // The connection belongs to another instance of order entry.
             _ => {}
         }
     }
 
-    /// Closes a connection which the state machine has ended, so no Disconnect record is needed. Sends `Z` first unless
-    /// the client asked to log out.
+    /// Closes a connection that the state machine has ended, so no Disconnect record is needed.
+    /// Sends End of Session (`Z`) first if `say_goodbye`.
     pub(super) fn end_connection(
         &mut self,
         id: ConnectionId,
@@ -161,7 +153,8 @@ impl<S: StreamSource> Gateway<S> {
         self.close(id, true, out);
     }
 
-    /// Begins new streams at number 1. A connection which still reads the last day's stream cannot read further.
+    /// Starts new streams at number 1, and closes connections that are still reading the previous
+    /// day's stream.
     fn open_streams(&mut self, session_name: &[u8; 10], out: &mut impl Out) {
         self.streams.begin_day(session_name);
         self.day_over = false;
@@ -182,8 +175,7 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Ends the day's streams. A connection which has the last message gets `Z`; the others get it when they have that
-    /// message.
+    /// Ends the day's streams. Each connection gets `Z` once it has been sent its last message.
     fn close_streams(&mut self, out: &mut impl Out) {
         self.day_over = true;
         for slot in 0..self.connections.len() {
@@ -202,7 +194,7 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Sends stored messages to connections that lack some, as far as their buffers have room.
+    /// Sends stored messages to lagging connections, as far as their send buffers allow.
     pub(super) fn serve_behind(&mut self, out: &mut impl Out) -> Result<usize, Fatal> {
         if self.behind.is_empty() {
             return Ok(0);
@@ -240,7 +232,7 @@ impl<S: StreamSource> Gateway<S> {
 
     fn replay_to(&mut self, slot: usize, out: &mut impl Out) -> Result<Replay, Fatal> {
         let now_ns = self.now_ns;
-        // A slot is in the queue twice if the connection before it in this slot also lacked messages.
+        // A slot is queued twice if its previous connection also lagged.
         let has_turn = |c: &&mut Connection| c.behind && !c.awaits_room;
         let Some(connection) = self.connections[slot].as_mut().filter(has_turn) else {
             return Ok(Replay::Done);
@@ -261,7 +253,8 @@ impl<S: StreamSource> Gateway<S> {
         }
         let room = out.send_room(id).min(self.scratch.len());
         if room < REPLAY_ROOM_MIN {
-            // The connection costs nothing until its client reads again, however many such clients there are.
+            // The connection costs nothing until its client reads again, so many such clients do no
+            // harm.
             connection.awaits_room = true;
             out.await_room(id);
             return Ok(Replay::NoRoom);
@@ -275,7 +268,7 @@ impl<S: StreamSource> Gateway<S> {
             return Ok(Replay::NotWritten);
         }
         let sent = out.send_all(id, &self.scratch[..bytes]);
-        assert!(sent, "the driver took less than the room it stated");
+        assert!(sent, "the driver accepted less than its stated send capacity");
         connection.next_to_send += packets;
         connection.soup.handle_sent(now_ns);
         self.counters.replayed.add(bytes as u64);
@@ -290,7 +283,7 @@ enum Replay {
     Sent,
     /// The stream store has not written the messages yet.
     NotWritten,
-    /// The client does not read.
+    /// The send buffer is full.
     NoRoom,
 }
 

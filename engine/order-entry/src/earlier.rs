@@ -1,8 +1,9 @@
 //! Serves clients that read the stream of an earlier trading day.
 //!
-//! Such a connection only reads: its input is ignored, and it does not affect the session's other connection. A helper
-//! thread reads the files ([`StreamHistory`]), with one buffer for each reader. The packet `Z` is sent only after the
-//! last message of that day; without it the stream is incomplete.
+//! Such a connection is read-only: its input is ignored, and it does not affect the session's other
+//! connection. A worker thread reads the files ([`StreamHistory`]), with one buffer per reader. End
+//! of Session (`Z`) is sent only after the last message of that day; without it the stream is
+//! incomplete.
 
 use super::{Gateway, Out, PendingLogin, StreamSource, reason};
 use lockstep_net::ConnectionId;
@@ -15,9 +16,9 @@ use std::collections::VecDeque;
 
 /// Bytes sent in one step.
 const CHUNK_LENGTH: usize = 32 << 10;
-/// With less room in a send buffer nothing is sent. This is the longest packet that a stream can have.
+/// Free send buffer space needed to send: the longest packet that a stream can have.
 const ROOM_MIN: usize = 4096;
-/// Room that is kept free for heartbeats and `Z`.
+/// Send buffer space reserved for heartbeats and `Z`.
 const ROOM_KEPT: usize = 256;
 
 #[derive(Debug)]
@@ -25,9 +26,9 @@ struct Reader {
     id: ConnectionId,
     session: SessionId,
     day: [u8; 10],
-    /// `None` until the stream was found.
+    /// `None` until the stream is found.
     cursor: Option<StreamCursor>,
-    /// `None` while the helper thread has it.
+    /// `None` while the worker has it.
     buffer: Option<Box<[u8]>>,
     /// When the client last read something.
     moved_ns: u64,
@@ -39,8 +40,9 @@ pub(super) struct Readers {
     streams: StreamHistory,
     readers: Vec<Reader>,
     readers_max: usize,
-    /// Logins that wait for a free reader, at most one for each connection, and whether their session is of an earlier timeline.
-    /// After an outage all clients come at once, and one that is refused would continue without the rest of its stream.
+    /// Logins waiting for a free reader, at most one per connection, and whether their session is
+    /// from an earlier timeline. After an outage all clients arrive at once, and a rejected one
+    /// would continue without the rest of its stream.
     waiting: VecDeque<(ConnectionId, bool)>,
 }
 
@@ -64,8 +66,8 @@ impl Readers {
 }
 
 impl<S: StreamSource> Gateway<S> {
-    /// Handles the state machine's answer that a login names an earlier day of this user. `is_forked`: it is of an earlier
-    /// timeline.
+    /// Handles a login that, according to the state machine, requests an earlier day of this user.
+    /// `is_forked`: that day is from an earlier timeline.
     pub(super) fn find_earlier_day(
         &mut self,
         id: ConnectionId,
@@ -93,7 +95,7 @@ impl<S: StreamSource> Gateway<S> {
                 .streams
                 .find(id.0, day, session.0, number, is_forked)
         {
-            // An earlier connection in the same slot is closed.
+            // Any previous connection in the same slot is closed by now.
             earlier
                 .waiting
                 .retain(|(other, _)| other.slot() != id.slot());
@@ -110,7 +112,8 @@ impl<S: StreamSource> Gateway<S> {
         });
     }
 
-    /// Answers a login to a session that only the lost part of the log had: its stream is empty and has ended.
+    /// Handles a login to a session that existed only in the lost part of the log: its stream is
+    /// empty and has ended.
     pub(super) fn end_lost_session(&mut self, id: ConnectionId, out: &mut impl Out) {
         let Some(connection) = self.connection(id) else {
             return;
@@ -129,7 +132,7 @@ impl<S: StreamSource> Gateway<S> {
         self.end_connection(id, true, out);
     }
 
-    /// Sends what the helper thread has read, and asks for more if the client has room.
+    /// Sends what the worker has read, and requests more if the send buffer has space.
     pub(super) fn serve_earlier_days(&mut self, out: &mut impl Out) -> usize {
         let mut work = 0;
         while let Some(answer) = self.earlier.streams.poll() {
@@ -229,7 +232,7 @@ impl<S: StreamSource> Gateway<S> {
             self.drop_connection(id, reason::IO_ERROR, true, out);
             return;
         }
-        // There was no room after all, so this part is read again later.
+        // If the chunk no longer fits, it is read again later.
         if out.send_all(id, &buffer[..length]) {
             *cursor = next;
             reader.moved_ns = now_ns;

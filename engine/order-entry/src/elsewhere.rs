@@ -1,7 +1,7 @@
-//! Sends clients to the node that leads, while this one does not.
+//! Redirects clients to the leader while this node does not lead.
 //!
-//! After a failover, clients connect again before there is a new leader. Their logins wait for a moment. If this node becomes
-//! the leader, they need no other connection.
+//! After a failover, clients reconnect before a new leader is elected. Their logins are held
+//! briefly, so that they need not reconnect if this node wins.
 
 use super::{Gateway, Out, StreamSource};
 use lockstep_net::ConnectionId;
@@ -10,34 +10,35 @@ use lockstep_record::event::LoginRejectReason;
 use lockstep_wire::soup::{DEBUG_PACKET_LENGTH_MAX, encode_debug};
 use std::sync::Arc;
 
-/// A login waits at most this long for a leader. Then the client is told that there is none, and may try another node, which
-/// perhaps reaches more of the group.
+/// Longest time that a login waits for a leader. It is then rejected, and the client can try
+/// another node, which may reach more of the cluster.
 const UNDECIDED_NS_MAX: u64 = 100_000_000;
 
-/// Where clients of the group's nodes connect, and who leads.
+/// The current leader, and the client addresses of the cluster's nodes.
 #[derive(Clone, Debug)]
 pub struct Elsewhere {
     node: u64,
-    /// It knows the addresses.
+    /// Holds the address table.
     status: Arc<Status>,
     leader: u64,
-    /// The leader may be lost.
+    /// The leader may have failed.
     is_leader_silent: bool,
-    /// This node leads, and knows which logins count.
+    /// This node leads and has determined the credentials in effect.
     is_serving: bool,
 }
 
-/// Which node takes logins.
+/// Which node accepts logins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Taker {
     This,
     Another,
-    /// There is no leader, or it may be lost, or this node leads and does not serve clients yet.
+    /// There is no leader, or it may have failed, or this node leads and does not serve clients
+    /// yet.
     Undecided,
 }
 
 impl Elsewhere {
-    /// `node`: this one.
+    /// `node` is this node's id.
     pub fn new(node: u64, status: Arc<Status>) -> Self {
         Self {
             node,
@@ -58,7 +59,7 @@ impl Elsewhere {
         }
     }
 
-    /// What a client is told before its login is refused.
+    /// The text of the Debug packet that precedes Login Rejected.
     fn text(&self) -> String {
         let leader = self.leader;
         let other = (leader != self.node).then_some(leader);
@@ -71,7 +72,7 @@ impl Elsewhere {
 }
 
 impl<S: StreamSource> Gateway<S> {
-    /// In a group, in each duty cycle: who leads.
+    /// Refreshes the known leader. Called in every duty cycle.
     pub fn look_who_leads(&mut self, status: &Status) {
         if let Some(elsewhere) = &mut self.elsewhere {
             elsewhere.leader = status.leader();
@@ -86,13 +87,13 @@ impl<S: StreamSource> Gateway<S> {
             .map_or(Taker::This, Elsewhere::taker)
     }
 
-    /// Keeps a login until the group has a leader.
+    /// Holds a login until the cluster has a leader.
     pub(super) fn await_leader(&mut self, id: ConnectionId) {
         let until_ns = self.now_ns + UNDECIDED_NS_MAX;
         self.undecided.push_back((id, until_ns));
     }
 
-    /// Goes on with the logins that have waited for a leader. Returns how many.
+    /// Resumes or redirects the logins that waited for a leader. Returns their number.
     pub(super) fn decide_logins(&mut self, out: &mut impl Out) -> usize {
         let (taker, mut work) = (self.taker(), 0);
         while let Some((id, until_ns)) = self.undecided.front().copied() {
@@ -107,7 +108,7 @@ impl<S: StreamSource> Gateway<S> {
         work
     }
 
-    /// Refuses a login that another node must have, and says which.
+    /// Rejects a login, and sends the leader's address if it is known.
     pub(super) fn send_elsewhere(&mut self, id: ConnectionId, out: &mut impl Out) {
         let Some(text) = self.elsewhere.as_ref().map(Elsewhere::text) else {
             return;

@@ -9,13 +9,15 @@ use lockstep_runtime::event_log::Parting;
 use lockstep_wire::ouch::Inbound;
 use lockstep_wire::soup::{self, Input, State};
 
-/// A waiting connection continues only with this much room in the ingress ring. It is half of the smallest ring that
-/// the configuration allows, and more than the records from one turn of the driver (2 KiB of the shortest messages).
+/// Ingress ring space needed to resume one stalled connection. It is half of the smallest
+/// configurable ring, and more than the records from one read budget of the driver (2 KiB of the
+/// shortest messages).
 pub(super) const TURN_ROOM_BYTES: u64 = 32 << 10;
 
 impl<S: StreamSource> Gateway<S> {
-    /// Takes whole packets from the front of `bytes`. Returns the number of consumed bytes. The driver offers the
-    /// others again: a part of a packet, or everything while the connection is paused.
+    /// Consumes whole packets from the front of `bytes`, and returns the number of bytes consumed.
+    /// The driver offers the rest again: a partial packet, or everything while the connection is
+    /// paused.
     pub fn handle_received(&mut self, id: ConnectionId, bytes: &[u8], out: &mut impl Out) -> usize {
         let has_prelude = |c: &mut Connection| c.prelude != Prelude::Nothing;
         let (passed, has_packets) = if self.connection(id).is_some_and(has_prelude) {
@@ -80,8 +82,8 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Writes an order-entry message as a record. `Some(false)`: there is no room now, try again. `None`: the message
-    /// was illegal, and the connection ends.
+    /// Writes an order-entry message as a record. `Some(false)`: backpressure, retry later. `None`:
+    /// the message was invalid, and the connection is closed.
     #[inline]
     fn take_message(
         &mut self,
@@ -113,7 +115,7 @@ impl<S: StreamSource> Gateway<S> {
             self.slow_down(id, out);
             return Some(false);
         }
-        // Room that becomes free belongs to the connection that has waited longest.
+        // Freed ring space goes to the connection that has waited longest.
         let must_wait = !self.stalled.is_empty() && !connection.has_turn;
         let space = if must_wait {
             None
@@ -133,8 +135,8 @@ impl<S: StreamSource> Gateway<S> {
         Some(true)
     }
 
-    /// Ends the connection of a client that broke the protocol: sends the reason, writes the disconnect to the log, and
-    /// closes.
+    /// Handles a protocol violation: sends the reason, writes the disconnect to the log, and closes
+    /// the connection.
     #[cold]
     pub(super) fn violate(&mut self, id: ConnectionId, answer: &[u8], out: &mut impl Out) {
         self.counters.violations.add(1);
@@ -152,11 +154,12 @@ impl<S: StreamSource> Gateway<S> {
         self.leave(id, Parting::LoggedOut, out);
     }
 
-    /// Called when a client has shut down its sending side, and everything that it had sent was read. It may still wait for answers,
-    /// so the connection ends like that of a client which logs out: after the answers to its last orders.
+    /// Called when a client has shut down its sending side and all its input has been read. It may
+    /// still expect responses, so this is handled like a logout: the connection closes after the
+    /// responses to its last orders.
     pub fn handle_finished(&mut self, id: ConnectionId, out: &mut impl Out) {
         match self.connection(id) {
-            // It is closed when it has the rest of a past day.
+            // It is closed once the rest of the ended day has been sent.
             Some(connection) if connection.ending => {}
             Some(connection) if connection.session != SessionId::NONE => {
                 self.leave(id, Parting::ClientClosed, out);
@@ -180,8 +183,8 @@ impl<S: StreamSource> Gateway<S> {
             return;
         }
         connection.leaving = Some(why);
-        // The logout must come after the records that already wait. The state machine answers with ConnectionEnded, and
-        // then the connection is closed.
+        // The logout must follow the records that are already queued. The state machine responds
+        // with `ConnectionEnded`, which closes the connection.
         if !self.waiting.is_empty() || !self.write_logout(id, session, epoch) {
             self.wait(Waiting::Logout(id, session, epoch));
         }
@@ -228,8 +231,8 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Lets connections continue which waited for the ingress ring, longest wait first. Only as many continue as the
-    /// ring has room for, each with a whole turn, so that none must stop at once.
+    /// Resumes connections that stalled on the ingress ring, longest wait first. Resumes only as
+    /// many as the ring can give a whole budget, so that none stalls again at once.
     pub(super) fn resume_stalled(&mut self, out: &mut impl Out) {
         if self.stalled.is_empty() {
             return;

@@ -1,9 +1,10 @@
-//! The gateway: turns client connections into command records, and sends the numbered messages back.
+//! Order entry: turns client input into command records, and sends the sequenced messages back.
 //!
-//! It decides nothing about trading. By itself it sends only messages without a number: login answers, heartbeats, end
-//! of session and debug text. Input that it cannot pass on stays unread, so TCP slows the client down. Messages that a
-//! client does not read wait in its stream file. `Gateway` is a plain state machine over [`Out`]; the agent in `shell`
-//! owns the network driver.
+//! It makes no trading decisions. It originates only unsequenced messages: login responses,
+//! heartbeats, End of Session and Debug packets. Input that it cannot forward stays unread, so TCP
+//! applies backpressure. Messages that a client does not read wait in its stream file.
+//! [`OrderEntry`] is a plain state machine over [`Out`]; [`OrderEntryAgent`] owns the network
+//! driver.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod credentials;
@@ -50,26 +51,26 @@ use std::net::SocketAddr;
 use told::Telling;
 use zeroize::Zeroizing;
 
-/// What the gateway can do with a connection. The driver implements it.
+/// The operations that order entry performs on connections. The driver implements them.
 pub trait Out {
     /// Sends all of `bytes`, or nothing if they do not fit into the connection's send buffer.
     fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool;
     fn send_room(&self, connection: ConnectionId) -> usize;
-    /// Number of bytes in the send buffer which the kernel has not taken yet.
+    /// Number of bytes in the send buffer that the kernel has not accepted yet.
     fn send_pending(&self, connection: ConnectionId) -> usize;
     fn pause(&mut self, connection: ConnectionId);
     /// Stops reading, but calls [`Gateway::handle_left`] if the client disconnects.
     fn hold(&mut self, connection: ConnectionId);
-    /// Reads again. Bytes that were not consumed are offered again.
+    /// Resumes reading. Unconsumed bytes are offered again.
     fn resume(&mut self, connection: ConnectionId);
-    /// Asks for a call of [`Gateway::handle_sendable`] when half of the send buffer is free.
+    /// Requests a call of [`Gateway::handle_sendable`] when half of the send buffer is free.
     fn await_room(&mut self, connection: ConnectionId);
     /// Closes the connection when everything in the send buffer has been sent.
     fn close_after_flush(&mut self, connection: ConnectionId);
     fn close_now(&mut self, connection: ConnectionId);
-    /// Reports that a connection has logged in, so that it does not count as part of a flood.
+    /// Reports a successful login, which exempts the connection from the accept rate limit.
     fn welcome(&mut self);
-    /// Takes no new connection while `is_held`. Clients wait in the kernel's queue.
+    /// Accepts no new connection while `is_held`. Clients wait in the listen backlog.
     fn hold_newcomers(&mut self, is_held: bool);
     /// Allows kernel bypass for a connection of this session. Does nothing if the bypass is off.
     fn let_bypass(&mut self, connection: ConnectionId, session: SessionId);
@@ -79,11 +80,11 @@ fn slot_of(id: ConnectionId) -> usize {
     id.slot() as usize
 }
 
-/// One connection, by the driver's slot.
+/// One connection, indexed by the driver's slot.
 #[derive(Debug)]
 struct Connection {
     id: ConnectionId,
-    /// Rises with each new connection.
+    /// Increases with each new connection.
     number: u64,
     accepted_ns: u64,
     /// The client's address: from a proxy's header, or from the socket.
@@ -95,32 +96,34 @@ struct Connection {
     epoch: ConnectionEpoch,
     /// Number of the next message to send to this client.
     next_to_send: u64,
-    /// True if `next_to_send` is older than the messages in the egress ring. Then the client gets messages from the
-    /// stream file.
+    /// True if `next_to_send` is older than the messages in the egress ring. The client is then
+    /// served from the stream file.
     behind: bool,
-    /// True if it lacks messages and its send buffer is full. It is checked again when there is room.
+    /// True if the connection lags and its send buffer is full. It is retried when space frees up.
     awaits_room: bool,
     /// True if the day is over. The client gets `Z` when everything has been sent.
     ending: bool,
     closing: Closing,
-    /// Set when the client sends nothing more. Its logout is on the way to the log, after all its orders.
+    /// Set once the client has finished sending. Its logout follows all its orders into the log.
     leaving: Option<Parting>,
     paused: bool,
-    /// Its requests so far have used up its rate until this time (monotonic ns, see `pace.rs`).
+    /// The time until which its requests so far have consumed its rate limit (monotonic ns, see
+    /// `rate_limit.rs`).
     paid_until_ns: u64,
-    /// True if it is this connection's turn to continue. It may write although others wait.
+    /// True if the connection was just resumed. It may write although other connections are
+    /// stalled.
     has_turn: bool,
     /// The login while it is being verified and committed.
     login: Option<PendingLogin>,
-    /// The session of the user, known as soon as the password was correct.
+    /// The user's session, set once the password is verified.
     verified: SessionId,
 }
 
-/// How the driver was told to close a connection.
+/// How the driver was instructed to close a connection.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Closing {
     No,
-    /// When everything has been sent and the client has shut down its side, or after a time limit.
+    /// When everything has been sent and the client has shut down its side, or after a timeout.
     AfterFlush,
     Now,
 }
@@ -137,7 +140,7 @@ struct PendingLogin {
     generation: u64,
 }
 
-/// What the gateway knows about a session.
+/// Per-session delivery state.
 #[derive(Clone, Copy, Debug, Default)]
 struct SessionEntry {
     /// Slot of the logged-in connection.
@@ -146,7 +149,7 @@ struct SessionEntry {
     next_number: u64,
 }
 
-/// A step that found no room in the ring or in the password queue. These steps are tried again in order.
+/// A record that could not be written to the ingress ring yet. These are retried in order.
 #[derive(Clone, Copy, Debug)]
 enum Waiting {
     Login(ConnectionId, SessionId),
@@ -209,32 +212,34 @@ impl GatewayCounters {
     }
 }
 
-/// Highest number of bytes copied from a stream file in one step for one connection.
+/// Most bytes copied from a stream file in one step for one connection.
 const REPLAY_CHUNK: usize = 32 << 10;
 /// Number of connections whose timers are checked in one step.
 const TIMER_SCAN: usize = 32;
 /// Every connection's timers are checked once in this period.
 const TIMER_PERIOD_NS: u64 = 100_000_000;
 
+/// The state of all client connections. It performs no network I/O itself.
 #[derive(Debug)]
 pub struct Gateway<S> {
     id: GatewayId,
     timing: Timing,
     now_ns: u64,
-    /// Start of the previous duty cycle. Everything that clients had sent by then has been read, so their silence is
-    /// judged by this time: no client is closed for something which the venue has not read yet.
+    /// Start of the previous duty cycle. All input sent before then has been read, so idle timeouts
+    /// are measured up to this time: no client is closed because the venue has not read its input
+    /// yet.
     read_ns: u64,
     /// [`Status::term_tag`](lockstep_pipeline::status::Status::term_tag) in this duty cycle.
     term_tag: u32,
     connections: Vec<Option<Connection>>,
-    /// Above this number, connections that have not logged in are closed, or new ones are refused.
+    /// Above this number, unauthenticated connections are evicted, or new ones are refused.
     connections_max: usize,
-    /// When to look for room again, if a new connection waits for it.
+    /// When to retry eviction, if a new connection is waiting for a slot.
     room_due_ns: Option<u64>,
     open: usize,
     accepted: u64,
     proxies: Vec<AddressRange>,
-    /// Keyed hash that groups networks when connections must be closed to make room.
+    /// Keyed hash that groups networks for eviction.
     hash: KeyedHash,
     sessions: Vec<SessionEntry>,
     ingress: ring::Producer,
@@ -243,22 +248,22 @@ pub struct Gateway<S> {
     limits: LoginLimits,
     telling: Telling,
     waiting: VecDeque<Waiting>,
-    /// Logins which the helper threads have not received yet. They have their own queue, so that a flood of them delays
-    /// nothing else.
+    /// Logins not yet passed to the password workers. They have their own queue, so that a flood of
+    /// them delays nothing else.
     unverified: VecDeque<ConnectionId>,
-    /// Logins that wait until the group has a leader, and how long each may wait (monotonic ns).
+    /// Logins waiting for the cluster to have a leader, with their deadlines (monotonic ns).
     undecided: VecDeque<(ConnectionId, u64)>,
-    /// Connections paused because the ingress ring was full, or because others waited for it. They continue in this
-    /// order.
+    /// Connections paused because the ingress ring was full, or because earlier ones were waiting
+    /// for it. They resume in this order.
     stalled: VecDeque<ConnectionId>,
     pace: Pace,
-    /// Slots of connections which lack messages and do not wait for room, in the order of their turns.
+    /// Slots of lagging connections that have send buffer space, in round-robin order.
     behind: VecDeque<u32>,
-    /// Number of connections which lack messages and wait for room.
+    /// Number of lagging connections whose send buffer is full.
     behind_without_room: usize,
     streams: S,
     earlier: Readers,
-    /// Set if a session waits for messages which the stream store still has only in memory.
+    /// Set if a session needs messages that the stream store has not flushed yet.
     flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
     scratch: Box<[u8]>,
     timer_slot: usize,
@@ -266,18 +271,18 @@ pub struct Gateway<S> {
     accepting: bool,
     /// True if the day's streams have had their last message.
     day_over: bool,
-    /// Where clients are sent while another node leads; `None`: this node runs alone.
+    /// Redirects clients while another node leads; `None` on a standalone node.
     elsewhere: Option<Elsewhere>,
     counters: GatewayCounters,
 }
 
-/// The parts from which a gateway is built.
+/// The parts from which [`OrderEntry`] is built.
 #[derive(Debug)]
 pub struct GatewayParts<S> {
     pub timing: Timing,
     /// The driver accepts [`SPARE_CONNECTIONS`] more.
     pub connections_max: usize,
-    /// Number of requests that are taken from one connection in a second. 0: no bound.
+    /// Most requests read from one connection per second. 0: no limit.
     pub requests_max: u32,
     /// Trusted proxies, whose connections begin with a header of the PROXY protocol.
     pub proxies: Vec<AddressRange>,
@@ -296,12 +301,12 @@ pub struct GatewayParts<S> {
     pub flush_wanted: std::sync::Arc<std::sync::atomic::AtomicBool>,
     /// Keyed hash for addresses and networks in tables of fixed size.
     pub hash: KeyedHash,
-    /// `None`: this node runs alone.
+    /// `None` on a standalone node.
     pub elsewhere: Option<Elsewhere>,
 }
 
-/// The gateway's name in the records that it writes. It follows from the term in which the node leads, so that no other
-/// node, and no later start of this one, takes the connection of a record for its own.
+/// The id that order entry puts in its records. It is derived from the leader's term, so that no
+/// other node, and no later run of this one, mistakes a record's connection for its own.
 fn gateway_id(term_tag: u32) -> GatewayId {
     match term_tag {
         0 => GatewayId(0),
@@ -359,7 +364,7 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// One duty cycle without the driver's part: answers of the password helpers, retries, egress ring, replays,
+    /// One duty cycle without the driver's part: password verdicts, retries, egress ring, replays,
     /// timers.
     pub fn do_work(&mut self, now_ns: u64, out: &mut impl Out) -> Result<usize, Fatal> {
         self.read_ns = std::mem::replace(&mut self.now_ns, now_ns);
@@ -385,8 +390,9 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Closes the connections of a term that has ended. Requests without an answer may never get into the log. The log
-    /// needs no record of this, because the start of the next term ends these connections there.
+    /// Closes the connections of a term that has ended. Their unacknowledged requests may never
+    /// reach the log. No record is needed, because the start of the next term ends these
+    /// connections in the log.
     #[cold]
     fn change_term(&mut self, term_tag: u32, out: &mut impl Out) {
         let had_led = std::mem::replace(&mut self.term_tag, term_tag) != 0;
@@ -399,7 +405,7 @@ impl<S: StreamSource> Gateway<S> {
         self.waiting.clear();
     }
 
-    /// Stops taking input, because the node stops. Messages are still delivered.
+    /// Stops reading input for a shutdown. Messages are still delivered.
     pub fn close_intake(&mut self) {
         self.accepting = false;
     }
@@ -409,17 +415,18 @@ impl<S: StreamSource> Gateway<S> {
         !self.accepting && self.waiting.is_empty()
     }
 
-    /// Returns whether every message of the engine has been given to its connection or to the stream files.
+    /// Returns whether every message from the engine has been passed to its connection or left to
+    /// the stream files.
     pub fn egress_is_drained(&mut self) -> bool {
         self.egress.peek().is_none()
     }
 
-    /// Returns whether other threads have left nothing to do.
+    /// Returns whether no work from other threads is pending.
     pub fn is_calm(&mut self) -> bool {
         self.egress_is_drained() && !self.verifier.has_verdict()
     }
 
-    /// Returns whether a connection has bytes that the kernel has not taken.
+    /// Returns whether a connection has bytes that the kernel has not accepted.
     pub fn has_unsent(&self, out: &impl Out) -> bool {
         self.connections
             .iter()
@@ -507,7 +514,7 @@ impl<S: StreamSource> Gateway<S> {
         {
             entry.slot = None;
             if let Some(leaving) = connection.leaving {
-                // Its logout does the same.
+                // Its Logout record already ends the connection in the log.
                 self.tell_parting(connection.session, connection.peer, leaving);
                 return;
             }
@@ -588,7 +595,7 @@ impl<S: StreamSource> Gateway<S> {
         true
     }
 
-    /// Tries again, in order, the steps that found no room before.
+    /// Retries, in order, the steps that found their queue or ring full.
     fn retry_waiting(&mut self) -> usize {
         let mut work = 0;
         while let Some(id) = self.unverified.front().copied() {
@@ -634,7 +641,8 @@ impl<S: StreamSource> Gateway<S> {
             let id = connection.id;
             match action {
                 TimerAction::SendHeartbeat => {
-                    // If there is no room, the client has other bytes to read, which also show that the venue is alive.
+                    // If the send buffer is full, its contents already show the client that the
+                    // venue is alive.
                     if out.send_all(id, &lockstep_wire::soup::SERVER_HEARTBEAT) {
                         self.counters.heartbeats.add(1);
                     }

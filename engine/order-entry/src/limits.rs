@@ -1,10 +1,10 @@
-//! Limits login attempts, so that nobody can guess passwords or use up the processor with hashes.
+//! Limits login attempts, to prevent password guessing and CPU exhaustion through hashing.
 //!
-//! Wrong passwords count against the sender's address and against the user; accepted logins count against the user. A
-//! count falls by one in each period, and above its maximum no password is hashed. Nobody can lock out a user at an
-//! address from which that user has logged in before: the user's count does not apply there, and a proof of the
-//! password (`passwords/proofs.rs`) is always accepted. The tables have a fixed size, so entries that share a place
-//! share their count.
+//! Wrong passwords count against the sender's address and against the user; accepted logins count
+//! against the user. A count decays by one per period, and at its maximum no password is hashed. An
+//! attacker cannot lock a user out at the address of that user's last login: the user's failure
+//! count does not apply there, and a hit in the login cache (`passwords/cache.rs`) is always
+//! accepted. The tables have a fixed size, so addresses that overflow them share one count.
 
 use crate::passwords::network_of;
 use lockstep_api::config::LoginsConfig;
@@ -12,11 +12,11 @@ use lockstep_runtime::keyed_hash::KeyedHash;
 use std::collections::HashMap;
 use std::net::IpAddr;
 
-/// A count that falls by one in each period.
+/// A count that decays by one per period.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 struct Tally {
     count: u32,
-    /// When the count last fell, or when it began.
+    /// When the count last decayed, or when it began.
     since_ns: u64,
 }
 
@@ -76,7 +76,7 @@ pub struct LoginLimits {
 pub enum Allowance {
     /// The password may be hashed.
     Hash,
-    /// There were too many failures. Only the proof of an earlier login is accepted.
+    /// There were too many failures. Only a hit in the login cache is accepted.
     ProofOnly,
     /// The user has logged in too often.
     Nothing,
@@ -87,7 +87,7 @@ fn reached(tally: Tally, max: u32) -> bool {
 }
 
 impl LoginLimits {
-    /// `users_max` is the highest number of users.
+    /// `users_max` is the maximum number of users.
     pub fn new(config: LoginsConfig, users_max: usize, hash: KeyedHash) -> Self {
         const MS: u64 = 1_000_000;
         let sets = (config.addresses_max as usize).div_ceil(WAYS).max(1);
@@ -142,8 +142,8 @@ impl LoginLimits {
         }
         let max = self.config.address_failures_max;
         let (failures, own) = self.failures(address, now_ns);
-        // An address without an entry of its own may be refused because of others, but not if the user logged in from
-        // there before.
+        // An address without its own entry may be limited because of other addresses, unless the
+        // user last logged in from it.
         if at_home && !own || !reached(*failures, max) {
             Allowance::Hash
         } else {
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn an_address_that_fails_too_often_is_refused_and_forgiven() {
+    fn address_is_limited_until_failures_decay() {
         let mut limits = limits();
         for _ in 0..5 {
             assert!(limits.allows(&BOB, v4(1), SECOND));
@@ -212,11 +212,11 @@ mod tests {
         assert!(!limits.allows(&BOB, v4(1), SECOND));
         assert!(
             !limits.allows(&ALICE, v4(1), SECOND),
-            "whoever it says it is"
+            "the limit applies to every user"
         );
         assert!(limits.allows(&ALICE, v4(2), SECOND), "another address");
         assert!(!limits.allows(&BOB, v4(1), 2 * SECOND - 1));
-        assert!(limits.allows(&BOB, v4(1), 2 * SECOND), "one is forgotten");
+        assert!(limits.allows(&BOB, v4(1), 2 * SECOND), "one has decayed");
         limits.note_failure(&BOB, false, v4(1), 2 * SECOND);
         assert!(!limits.allows(&BOB, v4(1), 2 * SECOND));
         assert!(limits.allows(&BOB, v4(1), 100 * SECOND));
@@ -224,7 +224,7 @@ mod tests {
 
     /// Wrong passwords from many addresses must not lock out the user at the usual address.
     #[test]
-    fn guesses_at_a_user_bind_strangers_only() {
+    fn user_limit_exempts_usual_address() {
         let mut limits = limits();
         limits.note_success(&ALICE, v4(1), SECOND);
         for from in 10..13 {
@@ -237,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_who_logs_in_again_and_again_is_slowed_down() {
+    fn repeated_logins_are_rate_limited() {
         let mut limits = limits();
         for _ in 0..4 {
             assert!(limits.allows(&ALICE, v4(1), SECOND));
@@ -247,7 +247,7 @@ mod tests {
         assert_eq!(often, Allowance::Nothing);
         assert!(
             limits.allows(&BOB, v4(1), SECOND),
-            "others of that address are not"
+            "other users at that address are not limited"
         );
         assert!(limits.allows(&ALICE, v4(1), 2 * SECOND));
     }
@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(limits.addresses.len(), before);
         assert!(refused > 2000, "{refused} of 2048");
         assert!(limits.allows(&ALICE, v4(200), SECOND));
-        assert!(limits.users.len() == 1, "unknown users are not remembered");
+        assert!(limits.users.len() == 1, "unknown users are not tracked");
     }
 
     #[test]

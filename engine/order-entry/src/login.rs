@@ -1,5 +1,5 @@
-//! Handles logins: a helper checks the password, a record goes to the log, and the client gets its answer after the
-//! commit.
+//! Login handling: a worker verifies the password, a record goes to the log, and the client gets
+//! its response after the commit.
 
 use super::elsewhere::Taker;
 use super::limits::Allowance;
@@ -41,8 +41,8 @@ impl<S: StreamSource> Gateway<S> {
             is_limited: allowance == Allowance::ProofOnly,
             generation: 0,
         });
-        // Reads on only to notice when the client disconnects: a hash for a client that is gone would keep others
-        // waiting.
+        // Keep watching for a disconnect: hashing for a client that is gone would delay other
+        // logins.
         self.pause(id, out);
         out.hold(id);
         if allowance == Allowance::Nothing {
@@ -56,14 +56,14 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Drops a login whose client has shut down its sending side before the answer: the client has given up.
+    /// Drops a login whose client has shut down its sending side before the response.
     pub fn handle_left(&mut self, id: ConnectionId, out: &mut impl Out) {
         if self.connection(id).is_some_and(|c| c.login.is_some()) {
             self.drop_connection(id, reason::PEER_CLOSED, false, out);
         }
     }
 
-    /// Passes the password to the threads that verify it. Returns false if there is no room.
+    /// Passes the password to the verifier. Returns false if its queue is full.
     pub(super) fn request_verdict(&mut self, id: ConnectionId) -> bool {
         let generation = self.verifier.passwords().generation();
         let Some(connection) = self.connection(id) else {
@@ -172,7 +172,7 @@ impl<S: StreamSource> Gateway<S> {
         is_revoked
     }
 
-    /// Answers a committed login, replays the messages that the client lacks, and continues to read.
+    /// Accepts a committed login, schedules the replay of missed messages, and resumes reading.
     pub(super) fn accept_login(&mut self, accepted: &AcceptedLogin, out: &mut impl Out) {
         let AcceptedLogin {
             id,
@@ -191,8 +191,8 @@ impl<S: StreamSource> Gateway<S> {
         }
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {
-            // The connection closed while its login was on the way to the log, so the state machine still believes that
-            // it is connected.
+            // The connection closed while its login was in flight, so the state machine still
+            // considers it connected.
             self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
             return;
         };
@@ -233,9 +233,10 @@ impl<S: StreamSource> Gateway<S> {
 }
 
 impl<S: StreamSource> Gateway<S> {
-    /// Handles a login after the end of the day: sends the rest of the stream, then `Z`. The state machine does not
-    /// know this connection, so nothing is read from it, and its end is not written to the log. A session can have only
-    /// one such connection, the newest. Otherwise a member who does not read could use up all places.
+    /// Handles a login after the end of the day: sends the rest of the stream, then `Z`. The state
+    /// machine does not track this connection, so nothing is read from it, and its end is not
+    /// written to the log. Only a session's newest such connection is kept; otherwise a client that
+    /// does not read could occupy all slots.
     fn read_closed_day(
         &mut self,
         id: ConnectionId,
@@ -259,7 +260,7 @@ impl<S: StreamSource> Gateway<S> {
     }
 }
 
-/// The reason for the event log. The client is not told which one it was.
+/// The reason for the event log. The client's rejection does not reveal it.
 fn refusal(verdict: &Verdict) -> LoginRefusal {
     match (verdict.finding, verdict.is_known) {
         (Finding::Unseen, _) => LoginRefusal::TooMany,
@@ -268,7 +269,7 @@ fn refusal(verdict: &Verdict) -> LoginRefusal {
     }
 }
 
-/// The content of `Control::LoginAccepted` for this gateway.
+/// The fields of a `Control::LoginAccepted` for one of this node's connections.
 #[derive(Debug)]
 pub(super) struct AcceptedLogin {
     pub id: ConnectionId,

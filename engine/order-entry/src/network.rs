@@ -1,4 +1,4 @@
-//! The source of a node's connections: the machine's sockets, or a network in memory.
+//! The source of a node's connections: the host's sockets, or an in-memory network.
 
 use lockstep_api::config::{BypassChoice, DriverChoice, NetworkConfig};
 use lockstep_net::{
@@ -16,14 +16,14 @@ use std::time::Duration;
 pub trait Network: Send + Debug {
     type Driver: Driver;
 
-    /// Reserves `address` for this node until its driver listens there. This is called before anything is written,
-    /// because a venue which clients cannot reach must not open a day.
+    /// Reserves `address` until the driver listens on it. This is called before anything is
+    /// written, because a venue that clients cannot reach must not open a day.
     ///
     /// # Errors
-    /// The reason why the address cannot be used.
+    /// The address cannot be bound.
     fn reserve(&mut self, address: SocketAddr) -> Result<(), NetError>;
 
-    /// Ends the reservation, because the driver listens now.
+    /// Releases the reservation once the driver listens.
     fn release(&mut self);
 
     /// The same network, for connections between nodes. It has no kernel bypass.
@@ -33,10 +33,10 @@ pub trait Network: Send + Debug {
     /// Creates the driver, on the thread that will poll it.
     ///
     /// # Errors
-    /// What the driver needs and this machine does not have.
+    /// The host lacks something that the driver needs.
     fn driver(&mut self, limits: &Limits) -> Result<Self::Driver, NetError>;
 
-    /// Where an operator can ask about kernel bypass. `None` if it is off.
+    /// The handle for operator requests about kernel bypass. `None` if it is off.
     fn bypass(&self) -> Option<BypassRequests> {
         None
     }
@@ -82,17 +82,17 @@ impl FallbackFailures {
     }
 }
 
-/// The machine's sockets.
+/// The host's sockets.
 #[derive(Debug)]
 pub struct Sockets {
     kind: DriverKind,
     busy_poll: Duration,
     bypass: BypassChoice,
-    /// The network card for the bypass. `None`: the one that has the address on which the node listens.
+    /// The NIC for the bypass. `None`: the one that has the listen address.
     interface: Option<String>,
     bypass_sessions_max: u32,
     requests: BypassRequests,
-    /// Counts starts on which the bypass was wanted and not possible.
+    /// Counts starts at which the bypass was requested but unavailable.
     refused: Option<Counter>,
     fallback_failures: FallbackFailures,
     address: Option<SocketAddr>,
@@ -131,7 +131,7 @@ impl Sockets {
         self.fallback_failures.counter = Some(counters.counter(CounterId::BypassFallbacksFailed));
     }
 
-    /// The network card for the bypass.
+    /// The NIC for the bypass.
     fn nic(&self) -> Result<String, NetError> {
         match &self.interface {
             Some(name) => Ok(name.clone()),
@@ -160,7 +160,7 @@ impl Sockets {
                 tracing::warn!(
                     interface,
                     error,
-                    "the card's driver refuses native XDP, so kernel bypass gains less"
+                    "the NIC's driver refuses native XDP, so kernel bypass gains less"
                 );
             }
         }
@@ -192,8 +192,8 @@ impl Network for Sockets {
         self.reserved = None;
     }
 
-    /// Always epoll: when a process is killed, the kernel closes sockets of an io_uring only after 15 to 20 ms, and the others
-    /// would elect the next leader so much later.
+    /// Always epoll: when a process is killed, the kernel closes io_uring sockets only after 15 to
+    /// 20 ms, which would delay the election by that long.
     fn for_nodes(&self) -> Self {
         Self::of_kernel(DriverKind::Epoll)
     }
@@ -241,7 +241,7 @@ impl Sockets {
         }
         match self.with_bypass(limits) {
             Err(error) if self.bypass == BypassChoice::Auto => {
-                tracing::warn!(%error, "no kernel bypass: the kernel carries every connection");
+                tracing::warn!(%error, "no kernel bypass: all connections use the kernel's TCP stack");
                 if let Some(refused) = &self.refused {
                     refused.add(1);
                 }
@@ -252,7 +252,7 @@ impl Sockets {
     }
 }
 
-/// A host of a network in memory, for tests and the simulator.
+/// A host on an in-memory network, for tests and the simulator.
 #[derive(Clone, Debug)]
 pub struct MemoryHost {
     pub network: MemoryNetwork,
@@ -283,7 +283,7 @@ mod tests {
     use super::*;
     use lockstep_api::config::Config;
 
-    /// No host has this card, so the bypass is impossible also as root.
+    /// No host has this NIC, so the bypass is unavailable even to root.
     fn sockets(bypass: &str) -> Sockets {
         let text = format!(
             "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"\n\
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn without_the_card_auto_uses_the_kernel_and_required_refuses_before_anything_is_written() {
+    fn missing_nic_falls_back_on_auto_and_fails_early_on_required() {
         let address = "127.0.0.1:0".parse().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let counters = Counters::create(&folder.path().join("counters")).unwrap();

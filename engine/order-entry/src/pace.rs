@@ -1,29 +1,31 @@
-//! Bounds how many requests a second the gateway takes from one connection.
+//! Limits the rate at which requests are read from one connection.
 //!
-//! A throttle in the log rejects orders. It cannot bound the log itself, because each rejected request is a record, too.
-//! Here nothing is refused or lost: the gateway reads the connection more slowly, and TCP slows the client down.
+//! A throttle in the state machine rejects orders, but cannot limit the growth of the log, because
+//! each rejected request is a record too. This limit rejects and drops nothing: the connection is
+//! read more slowly, and TCP applies backpressure.
 
 use super::{Connection, Gateway, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use std::collections::VecDeque;
 
-/// For how long a connection may send as fast as it can, measured in requests at the highest rate.
+/// The permitted burst, as the time that it would take at the maximum rate.
 const AHEAD_NS: u64 = 100_000_000;
 
 #[derive(Debug)]
 pub(super) struct Pace {
-    /// Time that one request uses up. 0: no bound.
+    /// Time that one request consumes. 0: no limit.
     interval_ns: u64,
-    /// Connections which are not read, and when each continues. As all wait equally long, the first is due first.
+    /// Paused connections, and when each resumes. All wait equally long, so the queue is sorted by
+    /// that time.
     slowed: VecDeque<(ConnectionId, u64)>,
 }
 
 impl Pace {
-    /// `requests_max`: in a second, for each connection. 0: no bound.
+    /// `requests_max` is per second and per connection. 0: no limit.
     pub fn new(requests_max: u32, slots: usize) -> Self {
         let (interval_ns, places) = match requests_max {
             0 => (0, 0),
-            // Not 0, which would be no bound.
+            // At least 1, because 0 means no limit.
             max => ((1_000_000_000 / u64::from(max)).max(1), 2 * slots),
         };
         Self {
@@ -32,7 +34,7 @@ impl Pace {
         }
     }
 
-    /// Returns whether the connection has used up its requests.
+    /// Returns whether the connection has exhausted its burst.
     #[inline]
     pub fn is_exceeded(&self, connection: &Connection, now_ns: u64) -> bool {
         connection.paid_until_ns > now_ns + AHEAD_NS
@@ -47,7 +49,7 @@ impl Pace {
 }
 
 impl<S: StreamSource> Gateway<S> {
-    /// Stops reading a connection until it may send again for half of the time.
+    /// Pauses a connection until half of its burst is available again.
     #[cold]
     pub(super) fn slow_down(&mut self, id: ConnectionId, out: &mut impl Out) {
         self.counters.slowed.add(1);

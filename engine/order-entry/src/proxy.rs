@@ -1,7 +1,8 @@
-//! Connections through a proxy: the proxy's header gives the client's address, before the first byte of the client.
+//! The PROXY protocol: a header with the client's address precedes the client's first byte.
 //!
-//! Only configured proxies (`network.proxies`) are trusted, and they must send a header. From any other address a
-//! header is a violation of SoupBinTCP. The time limit for the login starts at the accept and includes the header.
+//! Only configured proxies (`network.proxies`) are trusted, and they must send a header. From any
+//! other address a header is a SoupBinTCP violation. The login timeout starts at the accept and
+//! includes the header.
 
 use super::{Gateway, Out, StreamSource};
 use lockstep_net::ConnectionId;
@@ -14,7 +15,7 @@ pub(super) enum Prelude {
     Nothing,
     /// A header of the PROXY protocol.
     Header,
-    /// This number of bytes of a header, which contain nothing that the gateway needs.
+    /// This many remaining header bytes, which are skipped.
     RestOfHeader(usize),
 }
 

@@ -1,41 +1,42 @@
-//! Makes room for a new connection when all places are taken, by closing one that has not logged in.
+//! Admits a new connection when all slots are in use, by evicting one that has not logged in.
 //!
-//! `Standing` says which kind of connection is closed first. Within a kind, the network with most connections loses its
-//! oldest one. Sessions that are logged in are never closed.
+//! `Standing` orders the classes of connections for eviction. Within a class, the network with the
+//! most connections loses its oldest. Logged-in sessions are never evicted.
 //!
-//! A client whose password has a proof needs its place only until its login has arrived, so logins that wait for a hash
-//! are closed first: a stranger can send these without end. Unknown user names are treated like wrong passwords, so
-//! that nobody can find out which users exist.
+//! A client whose password is in the login cache is at risk only until its login arrives, so logins
+//! that wait for a hash are evicted first: an attacker can send any number of them. Unknown user
+//! names are treated like wrong passwords, to prevent user enumeration.
 //!
-//! A helper finds out which logins have no proof. Until then a stranger's login looks like a member's. So if nothing else
-//! can be closed, the new connection waits in a spare place until the helper has checked the logins before it. Meanwhile
-//! the driver accepts no other connection.
+//! Until the cache worker has looked a login up, an attacker's login is indistinguishable from a
+//! participant's. If nothing else can be evicted, the new connection therefore waits in a spare
+//! slot until the earlier logins have been looked up. Meanwhile the driver accepts no other
+//! connection.
 
 use super::{Closing, Connection, Gateway, Out, StreamSource, reason};
 use crate::passwords::network_of;
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
 
-/// Number of groups into which a keyed hash divides the networks. This is enough to find the network that fills the
-/// venue.
+/// Number of buckets into which a keyed hash divides the networks: enough to find the one that
+/// floods the venue.
 const GROUPS: usize = 256;
 
-/// A new connection may be silent for this time and keep its place.
+/// Grace period in which a new connection is not considered idle.
 const TIME_TO_SPEAK_NS: u64 = 1_000_000_000;
 
-/// How often the gateway looks for room while a new connection waits. Each time it reads all connections.
+/// Retry interval for eviction while a new connection waits. Each attempt scans all connections.
 const LOOK_INTERVAL_NS: u64 = 500_000;
 
-/// What a connection without a session is doing. The last kind is closed first.
+/// The class of a connection without a session. The last class is evicted first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Standing {
-    /// Its login is being checked for a proof, and may be accepted at once.
+    /// Its login is being looked up in the cache, and may be accepted at once.
     JustSpoke,
-    /// It has sent nothing yet, and still has time to do so.
+    /// It has sent nothing yet, and is within its grace period.
     MaySpeak,
-    /// Its login has no proof and waits for a hash.
+    /// Its login missed the cache and waits for a hash.
     Unproven,
-    /// It has sent nothing in its time.
+    /// It has sent nothing in its grace period.
     Silent,
     /// It is being closed and waits for the client.
     Closing,
@@ -43,32 +44,32 @@ enum Standing {
 
 const STANDINGS: usize = Standing::Closing as usize + 1;
 
-/// Order in which connections are closed: the greatest first.
+/// Eviction order: the greatest is evicted first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Claim {
-    /// False for the newest connection: it is refused only if no other can be closed.
+    /// False for the newest connection, which is refused only if no other can be evicted.
     is_another: bool,
     standing: Standing,
-    /// Number of connections in its group with the same standing.
+    /// Number of connections of the same class in its bucket.
     crowd: u32,
-    /// Of several connections, the oldest is closed first.
+    /// Among equals, the oldest is evicted first.
     newest: std::cmp::Reverse<u64>,
 }
 
-/// What can be done for a new connection.
+/// The admission decision for a new connection.
 enum Room {
-    /// There is room.
+    /// A slot is free.
     Enough,
-    /// This connection can be closed for it.
+    /// This connection is evicted for it.
     Closing(ConnectionId),
-    /// All others are logged in, so the new one is refused.
+    /// All other connections are logged in, so the new one is refused.
     Refusing(ConnectionId),
-    /// Unknown until the helper has checked the logins that it was given.
+    /// Undecided until the cache worker has looked up the pending logins.
     Awaited,
 }
 
 impl<S: StreamSource> Gateway<S> {
-    /// Closes connections that have not logged in while there are more than `connections_max`.
+    /// Evicts unauthenticated connections while there are more than `connections_max`.
     #[cold]
     pub(super) fn make_room(&mut self, out: &mut impl Out) {
         let is_awaited = loop {
@@ -94,8 +95,8 @@ impl<S: StreamSource> Gateway<S> {
             return Room::Enough;
         }
         let is_newest = |c: &Connection| c.number == self.accepted && c.closing == Closing::No;
-        // A connection with a correct password keeps its place, also while its login is on the way to the log or it
-        // reads an earlier day.
+        // A connection with a verified password is never evicted, even while its login is in flight
+        // or it reads an earlier day.
         let may_go = |c: &&Connection| {
             c.closing != Closing::No || c.verified == SessionId::NONE || is_newest(c)
         };
@@ -130,7 +131,8 @@ impl<S: StreamSource> Gateway<S> {
     }
 
     fn standing(&self, connection: &Connection) -> Standing {
-        // If the venue itself stood still, it has not read yet what the client sent meanwhile.
+        // Use `read_ns`: if the venue itself stalled, it has not yet read what the client sent
+        // meanwhile.
         let age_ns = self.read_ns.saturating_sub(connection.accepted_ns);
         match (connection.closing, &connection.login) {
             (Closing::AfterFlush | Closing::Now, _) => Standing::Closing,

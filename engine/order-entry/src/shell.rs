@@ -1,4 +1,5 @@
-//! The agent that runs the gateway. It owns the network driver, which must be created on the thread that uses it.
+//! The agent that runs order entry. It owns the network driver, which must be created on the thread
+//! that uses it.
 
 use super::{Gateway, Network, Out, StreamSource};
 use lockstep_net::{
@@ -13,22 +14,23 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-/// How long a stopping gateway waits until clients have read their last messages.
+/// How long a shutdown waits for clients to read their last messages.
 const STOP_FLUSH_NS_MAX: u64 = 1_000_000_000;
-/// Smallest number of connections that the kernel may queue until they are accepted.
+/// Minimum listen backlog.
 const BACKLOG_MIN: u32 = 1_024;
 
-/// What the agent needs in addition to the gateway.
+/// What the agent needs besides [`OrderEntry`].
 #[derive(Debug)]
 pub struct GatewaySetup<N> {
     pub network: N,
     pub limits: Limits,
     pub listen: SocketAddr,
-    /// The gateway listens when this record has been applied (the last definition, or the opening of the day).
+    /// The agent starts listening once this record is applied (the last definition, or the opening
+    /// of the day).
     pub ready: Sequence,
     pub status: Arc<Status>,
-    /// Wakes the gateway when the engine has messages. Needed only if the gateway's thread parks and the engine is on
-    /// another thread.
+    /// Wakes the agent when the engine has messages. Needed only if its thread parks and the engine
+    /// is on another thread.
     pub waker: Option<Waker>,
 }
 
@@ -42,7 +44,7 @@ pub struct GatewayAgent<S, N: Network> {
 
 impl<S, N: Network> Debug for GatewayAgent<S, N> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("GatewayAgent")
+        f.debug_struct("OrderEntryAgent")
             .field("setup", &self.setup)
             .finish_non_exhaustive()
     }
@@ -72,7 +74,7 @@ impl<S: StreamSource, N: Network> GatewayAgent<S, N> {
         if status.applied_sequence() < self.setup.ready || !status.are_logins_settled() {
             return Ok(());
         }
-        // After a start, all members may connect at once.
+        // After a start, all participants may connect at once.
         let backlog = self.setup.limits.connections_max.max(BACKLOG_MIN);
         let (_, bound) = self
             .driver
@@ -94,8 +96,8 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
         if !self.listening {
             self.listen_when_ready()?;
         }
-        // Answers are sent before requests are read, so that a client which waits for an answer does not also wait for
-        // new requests of others.
+        // Send responses before reading requests, so that a waiting client is not delayed by other
+        // clients' new requests.
         let connections = self.driver.connections();
         let term_tag = self.setup.status.client_tag();
         self.gateway.set_term_tag(term_tag, connections);
@@ -116,7 +118,7 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
             return true;
         };
         waker.announce();
-        // Messages that came after the last check, but before the gateway announced that it will park, wake nobody. So
+        // Messages that arrived between the last check and the announcement caused no wake-up, so
         // check again.
         if self.gateway.is_calm() {
             self.driver.wait(timeout);
@@ -129,7 +131,8 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
         self.gateway.close_intake();
     }
 
-    /// The gateway stops last. Everything is in the egress ring; clients get a short time to read it.
+    /// Order entry stops last. All output is in the egress ring by then, and clients get a short
+    /// time to read it.
     fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         let began = *self.stop_began_ns.get_or_insert(now.monotonic_ns);
         let is_done = now.monotonic_ns - began > STOP_FLUSH_NS_MAX
@@ -142,7 +145,7 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
     }
 
     fn awaits(&self) -> String {
-        "clients to take their last messages".to_owned()
+        "clients to read their last messages".to_owned()
     }
 }
 
@@ -167,7 +170,7 @@ impl<S: StreamSource> Handler for Callbacks<'_, S> {
         _: ConnectionId,
         _: Result<(), std::io::ErrorKind>,
     ) {
-        unreachable!("the gateway connects to nobody");
+        unreachable!("order entry opens no outbound connections");
     }
 
     fn received(&mut self, connections: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {

@@ -1,5 +1,5 @@
-//! Tests the gateway with a fake driver: every answer that it gives by itself, and that nothing is lost when rings are
-//! full or clients are slow.
+//! Tests order entry with a fake driver: every response that it originates, and that nothing is
+//! lost when rings are full or clients are slow.
 
 mod pressure;
 mod strangers;
@@ -31,7 +31,7 @@ struct FakeOut {
     bypassed: Vec<(ConnectionId, SessionId)>,
     awaited: Vec<ConnectionId>,
     holds_newcomers: bool,
-    /// How often the gateway asked for room.
+    /// Number of queries for the send capacity.
     looks: std::cell::Cell<usize>,
 }
 
@@ -145,7 +145,7 @@ impl Bed {
         Self::paced(0, make_verifier)
     }
 
-    /// With a bound on the requests of one connection in a second.
+    /// With a limit on one connection's requests per second.
     fn paced(requests_max: u32, make_verifier: impl FnOnce(VerifierParts) -> Verifier) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let counters = Counters::create(&folder.path().join("counters")).unwrap();
@@ -222,7 +222,7 @@ impl Bed {
     }
 
     fn work(&mut self) {
-        // Like the driver: a connection that waits for room is told when there is some.
+        // Like the driver, notify waiting connections that have send capacity again.
         let room = &self.out.room;
         let has_room = |c: &ConnectionId| room.get(&c.0).is_none_or(|room| *room >= 5_000);
         for id in self.out.awaited.extract_if(.., |c| has_room(c)) {
@@ -260,7 +260,7 @@ impl Bed {
         self.work();
     }
 
-    /// Emits a numbered message as the engine does. `stored` says whether the stream store has it, too.
+    /// Emits a sequenced message as the engine does. `stored`: the stream store has it too.
     fn emit(&mut self, length: usize, stored: bool) -> Vec<u8> {
         let mut packet = vec![0, (length - 2) as u8, b'S'];
         packet.resize(length, self.next_number as u8);
@@ -311,7 +311,7 @@ fn login_packet(user: &str, password: &str, number: u64) -> Vec<u8> {
 const QUERY: &[u8] = b"\0\x02UQ";
 
 #[test]
-fn a_login_is_verified_sequenced_and_then_answered() {
+fn a_login_is_verified_sequenced_and_then_accepted() {
     let mut bed = Bed::new();
     bed.accept(0);
     let packet = login_packet("alice", "secret", 1);
@@ -326,27 +326,27 @@ fn a_login_is_verified_sequenced_and_then_answered() {
     assert_eq!(bed.wait_record(), (Kind::LOGIN, SESSION.0, 0));
     assert!(
         bed.sent(0).is_empty(),
-        "nothing is said before the login is committed"
+        "nothing is sent before the login is committed"
     );
     assert_eq!(bed.feed(0, QUERY), 0, "nothing is read meanwhile");
     assert_eq!(bed.out.welcomed, 0);
     assert!(
         bed.out.bypassed.is_empty(),
-        "strangers stay with the kernel"
+        "unauthenticated clients are not bypassed"
     );
     bed.control(&accepted(0, 5, 1, 1));
     assert_eq!(bed.out.bypassed, [(id(0), SESSION)]);
     assert_eq!(bed.sent(0), b"\0\x1fA  20261121                   1");
     assert_eq!(
         bed.out.welcomed, 1,
-        "the pace of connections is for strangers"
+        "a login is exempt from the accept rate limit"
     );
     assert_eq!(bed.feed(0, QUERY), QUERY.len());
     assert_eq!(bed.next_record(), Some((Kind::ACCOUNT_QUERY, SESSION.0, 5)));
 }
 
 #[test]
-fn a_wrong_password_and_an_unknown_user_get_j_a() {
+fn wrong_password_and_unknown_user_are_not_authorized() {
     for (user, password) in [("alice", "wrong"), ("bob", "secret")] {
         let mut bed = Bed::new();
         bed.accept(0);
@@ -360,13 +360,13 @@ fn a_wrong_password_and_an_unknown_user_get_j_a() {
         assert_eq!(
             bed.next_record(),
             None,
-            "a failed password is not put in order"
+            "a failed password is not sequenced"
         );
     }
 }
 
 #[test]
-fn a_login_that_the_state_machine_refuses_gets_j_s() {
+fn state_machine_rejection_is_session_not_available() {
     let mut bed = Bed::new();
     bed.accept(0);
     bed.feed(0, &login_packet("alice", "secret", 99));
@@ -382,7 +382,7 @@ fn a_login_that_the_state_machine_refuses_gets_j_s() {
 }
 
 #[test]
-fn violations_end_the_connection_and_are_put_in_order() {
+fn violation_closes_connection_and_sequences_disconnect() {
     let mut bed = Bed::new();
     bed.accept(1);
     bed.feed(1, QUERY);
@@ -402,7 +402,7 @@ fn violations_end_the_connection_and_are_put_in_order() {
         let answer = bed.sent(0);
         assert_eq!(
             answer[2], b'+',
-            "{garbage:?} is named before the close: {answer:?}"
+            "{garbage:?} is reported before the close: {answer:?}"
         );
         assert_eq!(bed.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
         bed.gateway.handle_closed(id(0), false);
@@ -412,7 +412,7 @@ fn violations_end_the_connection_and_are_put_in_order() {
 }
 
 #[test]
-fn a_full_ring_holds_the_client_back_and_loses_nothing() {
+fn full_ring_applies_backpressure_without_loss() {
     let mut bed = Bed::new();
     bed.log_in(0, 1, 1);
     let packets: Vec<u8> = QUERY.repeat(5000);
@@ -435,10 +435,11 @@ fn a_full_ring_holds_the_client_back_and_loses_nothing() {
     assert_eq!(taken, 5000);
 }
 
-/// Story: a member whose orders an operator had stopped sent account queries instead. They are never rejected, so half a
-/// million records a second filled the disk, and no setting could prevent it.
+/// Regression: a participant whose orders an operator had blocked sent account queries instead.
+/// These are never rejected, so half a million records a second filled the disk, and no setting
+/// could prevent it.
 #[test]
-fn a_member_who_floods_is_read_more_slowly_and_loses_nothing() {
+fn flooding_client_is_rate_limited_without_loss() {
     let mut bed = Bed::paced(1000, on_threads);
     bed.log_in(0, 1, 1);
     let packets: Vec<u8> = QUERY.repeat(1000);
@@ -461,7 +462,7 @@ fn a_member_who_floods_is_read_more_slowly_and_loses_nothing() {
 }
 
 #[test]
-fn a_slow_client_is_served_from_its_stream_without_gap_or_double() {
+fn slow_client_is_replayed_without_gap_or_duplicate() {
     let mut bed = Bed::new();
     bed.log_in(0, 1, 1);
     bed.sent(0);
@@ -469,7 +470,7 @@ fn a_slow_client_is_served_from_its_stream_without_gap_or_double() {
     bed.out.room.insert(id(0).0, 70);
     expected.extend(bed.emit(60, true)); // fits into the last free bytes
     for i in 0..500 {
-        // The stream store is later than the ring: some messages are stored only afterwards.
+        // The stream store lags the ring: some messages are stored only afterwards.
         expected.extend(bed.emit(60, i % 2 == 0 || i > 300));
     }
     // Now everything is stored, in order.
@@ -491,7 +492,7 @@ fn a_slow_client_is_served_from_its_stream_without_gap_or_double() {
 }
 
 #[test]
-fn a_late_login_gets_what_it_lacks() {
+fn late_login_replays_missed_messages() {
     let mut bed = Bed::new();
     let mut expected = Vec::new();
     for i in 1..=10 {
@@ -510,8 +511,8 @@ fn a_late_login_gets_what_it_lacks() {
     assert_eq!(sent, expected);
 }
 
-/// Story: a user is removed while its verified login is on the way to the log. The record that disconnects the session
-/// comes first, so without this check the user would stay connected.
+/// Regression: a user is removed while its verified login is in flight. The record that disconnects
+/// the session comes first, so without this check the user would stay connected.
 #[test]
 fn a_login_in_progress_is_rejected_if_its_user_is_removed() {
     for is_removed in [true, false] {
@@ -537,7 +538,7 @@ fn a_login_in_progress_is_rejected_if_its_user_is_removed() {
     }
 }
 
-/// Story: only a login to the current session was checked again, so a removed user could still read an earlier one.
+/// Regression: only a login to the current session was checked again, so a removed user could still read an earlier one.
 #[test]
 fn a_login_to_an_earlier_session_is_rejected_if_its_user_is_removed() {
     let mut bed = Bed::new();
@@ -573,7 +574,7 @@ fn the_newest_login_wins() {
     assert_eq!(
         bed.next_record(),
         None,
-        "the superseded connection's end is nobody's disconnect"
+        "closing a superseded connection writes no disconnect"
     );
     let packet = bed.emit(50, true);
     assert_eq!(bed.sent(1), packet);
@@ -591,7 +592,7 @@ fn a_connection_lost_before_its_login_was_committed_is_disconnected_again() {
 }
 
 #[test]
-fn silence_is_broken_by_heartbeats_and_ended_by_the_time_out() {
+fn idle_connection_gets_heartbeats_then_times_out() {
     const S: u64 = 1_000_000_000;
     let mut bed = Bed::new();
     bed.log_in(0, 1, 1);
@@ -609,7 +610,8 @@ fn silence_is_broken_by_heartbeats_and_ended_by_the_time_out() {
         (13..=14).contains(&heartbeats),
         "{heartbeats} heartbeats in 14 s of silence"
     );
-    // A host that stood still for so long, say while it was moved: what the client sent meanwhile is read first.
+    // The host stalled, for example during a live migration: the client's pending input is read
+    // first.
     bed.now_ns = 16 * S;
     bed.work();
     assert!(bed.out.closed.is_empty());
@@ -641,7 +643,7 @@ fn the_day_ends_with_z_once_the_client_has_everything() {
 }
 
 #[test]
-fn a_logout_is_put_in_order_before_the_close() {
+fn logout_is_sequenced_before_close() {
     let mut bed = Bed::new();
     bed.log_in(0, 1, 1);
     bed.sent(0);
@@ -658,10 +660,10 @@ fn a_logout_is_put_in_order_before_the_close() {
     assert_eq!(bed.out.closed[&id(0).0], "flush");
 }
 
-/// Story: a leader that had been cut off kept its clients. They continued to send to a node which could not acknowledge
-/// anything.
+/// Regression: a partitioned leader kept its clients, which continued to send to a node that could
+/// not acknowledge anything.
 #[test]
-fn connections_end_with_the_term_and_say_nothing_to_the_next() {
+fn term_change_closes_connections_without_records() {
     let mut bed = Bed::new();
     bed.gateway.set_term_tag(3, &mut bed.out);
     bed.log_in(1, 1, 1);

@@ -1,4 +1,5 @@
-//! Reports events of clients to the event log. The number of lines that strangers can cause is limited over time.
+//! Writes client events to the event log, with a rate limit so that unauthenticated clients cannot
+//! flood it.
 
 use super::{Gateway, StreamSource, reason};
 use lockstep_net::ConnectionId;
@@ -8,7 +9,7 @@ use std::net::SocketAddr;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-/// Limits for lines: one for strangers, one for members.
+/// Separate rate limits for lines about unauthenticated clients and about participants.
 #[derive(Debug)]
 pub(super) struct Telling {
     strangers: Bucket,
@@ -55,7 +56,7 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Logs a refused login. Call it before the client is answered.
+    /// Logs a rejected login. Call it before responding to the client.
     pub(super) fn tell_refusal(&mut self, id: ConnectionId, why: LoginRefusal) {
         let Some(connection) = self.connection(id) else {
             return;
@@ -95,7 +96,7 @@ impl<S: StreamSource> Gateway<S> {
         }
     }
 
-    /// Logs that the venue closed a connection which had not logged in.
+    /// Logs that the venue closed a connection that had not logged in.
     pub(super) fn tell_stranger(&mut self, address: SocketAddr, why: u8) {
         if ![reason::TIMED_OUT, reason::VIOLATION].contains(&why) {
             return;

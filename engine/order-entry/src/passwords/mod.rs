@@ -1,7 +1,8 @@
 //! Stores the configured passwords, and checks the passwords that clients send.
 //!
-//! An argon2id hash takes tens of milliseconds, so it must never run on an agent's thread. `verifier` has helper
-//! threads for it, `queue` decides which login is next, and `proofs` remembers passwords that were right.
+//! An argon2id hash takes tens of milliseconds, so it must never run on an agent's thread.
+//! `verifier` runs the workers, `queue` schedules the hashes, and `cache` stores verified
+//! passwords.
 
 mod proofs;
 mod queue;
@@ -47,7 +48,8 @@ pub fn credentials(config: &Config) -> Result<Vec<Credential>, Fatal> {
     config.sessions.iter().map(credential).collect()
 }
 
-/// The credentials in force. A helper thread reads them, a reload replaces them. No agent ever waits for the lock.
+/// The credentials in effect. Workers read them, and a reload replaces them. No agent ever waits
+/// for the lock.
 #[derive(Clone, Debug, Default)]
 pub struct Passwords {
     /// Sorted by user, each with the generation since which it is unchanged.
@@ -62,7 +64,8 @@ impl Passwords {
         passwords
     }
 
-    /// Replaces the credentials, also for logins in progress. Connections that are logged in stay.
+    /// Replaces the credentials, also for logins in progress. Logged-in connections are not
+    /// affected.
     pub fn replace(&self, mut credentials: Vec<Credential>) {
         credentials.sort_unstable_by_key(|c| *c.user.padded());
         let mut current = self.lock();
@@ -79,12 +82,12 @@ impl Passwords {
         self.generation.store(generation, Ordering::Release);
     }
 
-    /// The credentials in force, sorted by user.
+    /// The credentials in effect, sorted by user.
     pub fn all(&self) -> Vec<Credential> {
         self.lock().iter().map(|(c, _)| c.clone()).collect()
     }
 
-    /// A number that rises whenever the credentials change.
+    /// A number that increases whenever the credentials change.
     pub fn generation(&self) -> u64 {
         self.generation.load(Ordering::Acquire)
     }
@@ -117,8 +120,8 @@ pub struct Request {
     pub address: IpAddr,
     pub user: User,
     pub password: Zeroizing<Password>,
-    /// True if there were too many failures before. Then no hash is calculated, and only a proof from the user's usual
-    /// network is accepted.
+    /// True if there were too many failures. No hash is then calculated, and only a cache hit from
+    /// the user's usual network is accepted.
     pub is_limited: bool,
 }
 
@@ -131,7 +134,7 @@ pub fn network_of(address: IpAddr) -> u64 {
     }
 }
 
-/// Returns whether `password` belongs to this PHC string. Takes as long as one hash.
+/// Returns whether `password` matches this PHC string. Costs one hash.
 fn is_right(password: &Password, phc: &str) -> bool {
     PasswordHash::new(phc).is_ok_and(|hash| {
         Argon2::default()

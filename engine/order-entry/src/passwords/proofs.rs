@@ -1,15 +1,15 @@
-//! Remembers that a password was correct, so that the next login needs no slow hash.
+//! The login cache: stores verified passwords, so that the next login needs no slow hash.
 //!
-//! A proof is the HMAC of the user, the password and the configured hash, with a random key. Key and proofs are in a
-//! file in memory (`/dev/shm`, mode 0600), which survives the process but not a restart of the machine; they are never
-//! on a disk. A new hash in the configuration makes old proofs invalid, and a proof expires when it is not used for
-//! [`AGE_MAX_S`]. Anybody who can read the file can try passwords quickly. Only the node's own user can read it, and
-//! this user can read the process's memory, too.
+//! An entry is the HMAC of the user, the password and the configured hash, under a random key. Key
+//! and entries are in a file in shared memory (`/dev/shm`, mode 0600), which survives the process
+//! but not a reboot; they are never on disk. A new hash in the configuration invalidates the entry,
+//! and an entry expires when unused for [`AGE_MAX_S`]. Read access to the file allows fast password
+//! guessing, but only the node's own user has it, and that user can also read the process's memory.
 //!
-//! There is one proof for each session, so the size of the file is limited:
+//! There is one entry per session, so the size of the file is limited:
 //!
 //! ```text
-//! header block, 4096 bytes: magic "LKSPROOF" · u32 version 0 · 4 zeros · key, 32 bytes · u16 length · data folder
+//! header block, 4096 bytes: magic "LKSPROOF" · u32 version 0 · 4 zeros · key, 32 bytes · u16 length · data directory
 //! session N at 4096 + 64 N: HMAC-SHA-256, 32 bytes · u64 network · u64 last used, s since 1970 · zeros
 //! ```
 #![expect(
@@ -39,7 +39,7 @@ const KEY_AT: usize = 16;
 const FOLDER_AT: usize = 50;
 const ENTRY: usize = 64;
 const KEY: usize = 32;
-/// With this value, a member who logs in once a week keeps the proof.
+/// Long enough that a participant who logs in once a week stays cached.
 const AGE_MAX_S: u64 = 8 * 86_400;
 const SUFFIX: &str = ".logins";
 
@@ -51,17 +51,17 @@ struct Proof {
     used_s: u64,
 }
 
-/// The proofs of all sessions. The threads that verify passwords share them; no agent ever takes this lock.
+/// The login cache of all sessions. The password workers share it; no agent ever takes its lock.
 #[derive(Debug)]
 pub struct Proofs {
     platform: SharedPlatform,
     key: SealKey,
-    /// By session.
+    /// Indexed by session.
     table: Mutex<Table>,
     group: Option<OfGroup>,
 }
 
-/// What the nodes of a group know together.
+/// The cache that is replicated in a cluster, and its key.
 #[derive(Debug)]
 struct OfGroup {
     key: SealKey,
@@ -74,7 +74,7 @@ struct Table {
     file: Option<File>,
 }
 
-/// The result of looking for a proof.
+/// The result of a cache lookup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(super) enum Proven {
     No,
@@ -85,7 +85,7 @@ pub(super) enum Proven {
 }
 
 impl Proofs {
-    /// Creates proofs that end with the process.
+    /// Creates a cache that ends with the process.
     pub fn of_process(sessions_max: u32, platform: SharedPlatform) -> io::Result<Self> {
         Ok(Self::new(
             &*new_key(&platform)?,
@@ -95,9 +95,10 @@ impl Proofs {
         ))
     }
 
-    /// Opens the proofs of the data folder `folder`, as the last process since the machine's start left them.
+    /// Opens the cache of the data directory `folder`, as the previous process in this boot left
+    /// it.
     ///
-    /// `journal` is the journal's id as text. Because of it, a copy of the folder has its own proofs.
+    /// `journal` is the journal's id as text. A copy of the directory has its own cache.
     pub fn of_folder(
         folder: &Path,
         journal: &str,
@@ -144,7 +145,7 @@ impl Proofs {
         }
     }
 
-    /// Shares the proofs with the other nodes of a group. `key` is the group's.
+    /// Replicates the cache to the other nodes of a cluster. `key` is the cluster key.
     pub fn share(mut self, key: &SealKey, logins: Arc<SharedLogins>) -> Self {
         let key = SealKey::new(&key.mac(b"logins that were right"));
         let key = key.unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}"));
@@ -165,7 +166,7 @@ impl Proofs {
         mac(&self.key, credential, password)
     }
 
-    /// Whether another node of the group has found this password to be right.
+    /// Looks the password up among those that peers have verified.
     fn check_group(&self, credential: &Credential, password: &Password, network: u64) -> Proven {
         let known = self.group.as_ref().and_then(|group| {
             let proof = group.logins.get(credential.session)?;
@@ -184,7 +185,7 @@ impl Proofs {
         }
     }
 
-    /// Returns whether this password was correct before. Using a proof prevents its expiry.
+    /// Looks the password up. An entry expires unless each hit is stored again.
     pub(super) fn check(
         &self,
         credential: &Credential,
@@ -209,7 +210,7 @@ impl Proofs {
         }
     }
 
-    /// Stores that the password was correct, by a hash or by a proof.
+    /// Stores a password that a hash or a cache hit has verified.
     pub(super) fn keep(&self, credential: &Credential, password: &Password, address: IpAddr) {
         let proof = Proof {
             mac: self.mac(credential, password),
@@ -236,7 +237,7 @@ impl Proofs {
             .as_ref()
             .map(|file| file.write_all_at(&encode(&proof), at));
         if let Some(Err(error)) = written {
-            tracing::warn!(%error, "proofs of logins end with this process: their memory cannot be written");
+            tracing::warn!(%error, "cannot write the login cache file; the cache ends with this process");
             *file = None;
         }
     }
@@ -296,7 +297,7 @@ fn decode(entry: &[u8]) -> Option<Proof> {
     })
 }
 
-/// Opens or creates a file which only this user can read. It must be on a file system in memory.
+/// Opens or creates a file that only this user can read. It must be on a memory-backed file system.
 fn open_private(path: &Path) -> io::Result<File> {
     let refused = |why: &str| io::Error::other(format!("{}: {why}", path.display()));
     let folder = path.parent().unwrap_or(path);
@@ -316,7 +317,7 @@ fn open_private(path: &Path) -> io::Result<File> {
     if !status.is_file() || status.uid() != own || status.mode() & 0o077 != 0 || status.nlink() != 1
     {
         return Err(refused(
-            "is not a file of this user's alone (mode 0600); remove it",
+            "is not a private file of this user (mode 0600); remove it",
         ));
     }
     Ok(file)
@@ -335,7 +336,7 @@ fn read_up_to(file: &File, target: &mut [u8]) -> io::Result<usize> {
     Ok(length)
 }
 
-/// Removes the proofs of data folders that do not exist any more. If a file is removed by mistake, this costs only
+/// Removes the caches of data directories that no longer exist. Removing one by mistake only costs
 /// hashes.
 fn remove_orphans(memory: &Path) {
     for file in ProofsFile::list(memory) {
@@ -345,16 +346,16 @@ fn remove_orphans(memory: &Path) {
     }
 }
 
-/// A file of proofs, described by its name and header.
+/// A login cache file, described by its name and header.
 #[derive(Clone, Debug)]
 pub struct ProofsFile {
     pub path: PathBuf,
-    /// The data folder to which it belongs.
+    /// The data directory to which it belongs.
     pub folder: PathBuf,
 }
 
 impl ProofsFile {
-    /// All files of proofs in a folder, by name.
+    /// All login cache files in a directory, sorted by name.
     pub fn list(memory: &Path) -> Vec<Self> {
         let entries = std::fs::read_dir(memory).into_iter().flatten().flatten();
         let proofs = entries.filter_map(|entry| {
@@ -370,7 +371,8 @@ impl ProofsFile {
         proofs
     }
 
-    /// Returns whether its data folder exists. It must be the same folder, not another one at the same path.
+    /// Returns whether its data directory exists. It must be the same inode, not only the same
+    /// path.
     pub fn is_wanted(&self) -> bool {
         let name = self.path.to_string_lossy();
         let status = self.folder.metadata();
@@ -378,7 +380,7 @@ impl ProofsFile {
     }
 }
 
-/// The end of the file name for a data folder.
+/// The file name suffix for a data directory.
 fn ending(status: &Metadata) -> String {
     format!("-{:x}-{:x}{SUFFIX}", status.dev(), status.ino())
 }
@@ -425,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_of_one_user_one_password_and_one_configured_hash() {
+    fn entry_matches_only_its_user_password_and_hash() {
         let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
         let alice = credential("ALICE", 3, "hash 1");
         assert_eq!(proofs.check(&alice, &password("secret"), HOME), Proven::No);
@@ -442,15 +444,16 @@ mod tests {
             check(&credential("BOB", 3, "hash 1"), "secret", HOME),
             Proven::No
         );
-        // A session beyond the table has no proof, and gets none.
+        // A session beyond the table is never cached.
         let beyond = credential("ZOE", 11, "hash");
         proofs.keep(&beyond, &password("secret"), HOME);
         assert_eq!(check(&beyond, "secret", HOME), Proven::No);
     }
 
-    /// D8: after a failover a thousand members logged in at a node that had hashed nobody's password, 50 ms each.
+    /// Regression: after a failover, a thousand participants logged in to a node with a cold cache,
+    /// at 50 ms each.
     #[test]
-    fn what_one_node_of_a_group_has_hashed_the_others_need_not() {
+    fn peer_verified_password_is_a_cache_hit() {
         let key = SealKey::new(b"the key of the group").unwrap();
         let logins = [(); 2].map(|()| Arc::new(SharedLogins::new(10)));
         let [one, two] = logins.each_ref().map(|logins| {
@@ -465,16 +468,16 @@ mod tests {
         assert_eq!(check("secret", HOME), Proven::RightAtHome);
         assert_eq!(check("secret", ELSEWHERE), Proven::Right);
         assert_eq!(check("wrong", HOME), Proven::No);
-        // It is of no use to somebody who has only seen it pass.
+        // A replicated entry is useless without the cluster key.
         let other = SealKey::new(b"the key of another group").unwrap();
         let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
         let other = proofs.share(&other, Arc::clone(&logins[1]));
         assert_eq!(other.check(&alice, &password("secret"), HOME), Proven::No);
     }
 
-    /// Story: after a restart every member needed a hash again, which took minutes.
+    /// Regression: after a restart every participant needed a hash again, which took minutes.
     #[test]
-    fn proofs_outlive_the_process_and_are_not_a_copied_folder_s() {
+    fn cache_survives_process_and_is_per_directory() {
         let folder = tempfile::tempdir().unwrap();
         let other = tempfile::tempdir().unwrap();
         let journal = format!("test-{}", std::process::id());
@@ -500,12 +503,12 @@ mod tests {
         assert_eq!(
             files(),
             0,
-            "the proofs of folders that are gone are removed"
+            "orphaned caches are removed"
         );
     }
 
     #[test]
-    fn a_file_that_others_can_read_is_refused() {
+    fn rejects_world_readable_file() {
         use std::os::unix::fs::PermissionsExt;
         let path = Path::new(FOLDER_OF_FILES).join(format!("lockstep-open-{}", std::process::id()));
         std::fs::write(&path, "").unwrap();
@@ -517,7 +520,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_that_was_not_used_for_long_counts_no_longer() {
+    fn unused_entry_expires() {
         let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
         let alice = credential("ALICE", 3, "hash");
         proofs.keep(&alice, &password("secret"), HOME);

@@ -1,15 +1,16 @@
-//! Decides which password is hashed next. A plain state machine; `verifier` runs the helpers.
+//! Schedules password hashes. A plain state machine; `verifier` runs the workers.
 //!
-//! A hash takes about 50 ms of a core, so none is wasted: a login whose connection is closed is skipped, and two logins
-//! of one user never run at the same time. Logins of users and networks without wrong passwords come first, oldest
-//! first. So clients with wrong passwords wait for clients with right ones.
+//! A hash takes about 50 ms of a core, so none is wasted: a login whose connection is closed is
+//! skipped, and two logins of one user never run at the same time. Logins of users and networks
+//! without wrong passwords come first, oldest first, so clients with wrong passwords do not delay
+//! those with correct ones.
 
 use super::{Request, network_of};
 use std::collections::BTreeMap;
 
-/// Stands for all user names that do not exist.
+/// Placeholder for all unknown user names.
 const NOBODY: [u8; 6] = [0; 6];
-/// Number of users or networks for which wasted hashes are remembered. If there are more, all are forgotten.
+/// Most users or networks for which wasted hashes are counted. Beyond that, all counts are cleared.
 const WASTED_MAX: usize = 4_096;
 
 #[derive(Debug)]
@@ -30,7 +31,7 @@ pub(super) struct HashQueue {
     wasted_by_network: BTreeMap<u64, u32>,
 }
 
-/// A login which is being hashed. Return it to [`HashQueue::finish`].
+/// A login that is being hashed. Return it to [`HashQueue::finish`].
 #[derive(Debug)]
 pub(super) struct Taken {
     pub request: Request,
@@ -87,8 +88,8 @@ impl HashQueue {
         by_user.unwrap_or(0) + by_network.unwrap_or(0)
     }
 
-    /// Ends a hash. After a correct password, returns the other logins of the user, because a proof can answer them
-    /// now.
+    /// Completes a hash. After a correct password, returns the user's other logins, which the cache
+    /// can now serve.
     pub fn finish(&mut self, taken: &Taken, is_right: bool) -> Vec<Request> {
         self.at_work.retain(|user| *user != taken.user);
         if is_right {
@@ -99,7 +100,7 @@ impl HashQueue {
         if self.waiting.is_empty()
             || self.wasted_by_user.len().max(self.wasted_by_network.len()) >= WASTED_MAX
         {
-            // Nobody is waiting, so all users and networks start again without a record of wasted hashes.
+            // The queue is empty or the tables are full, so the counts of wasted hashes start over.
             self.wasted_by_user.clear();
             self.wasted_by_network.clear();
         }
@@ -135,8 +136,8 @@ mod tests {
         order
     }
 
-    /// Story: when many members logged in at once, this never ended, because each hash was for a client which had given
-    /// up long before.
+    /// Regression: a login storm never ended, because each hash was for a client that had timed out
+    /// long before.
     #[test]
     fn logins_of_closed_connections_are_skipped() {
         let mut queue = HashQueue::default();
@@ -147,9 +148,9 @@ mod tests {
         assert!(queue.waiting.is_empty());
     }
 
-    /// A stranger comes first, with a hundred logins at once, for users that exist and users that do not.
+    /// An attacker arrives first, with a hundred logins at once for known and unknown users.
     #[test]
-    fn a_stranger_who_fills_the_queue_costs_the_members_two_hashes() {
+    fn login_flood_delays_participants_by_two_hashes() {
         let mut queue = HashQueue::default();
         for connection in 0..50 {
             queue.push(request(connection, &format!("X{connection}"), 66), false);
@@ -158,7 +159,7 @@ mod tests {
                 true,
             );
         }
-        // One member has the stranger's address.
+        // One participant shares the attacker's address.
         for (connection, host) in [(200, 1), (201, 66), (202, 2)] {
             queue.push(request(connection, &format!("M{connection}"), host), true);
         }
@@ -166,11 +167,11 @@ mod tests {
         let place = |connection| order.iter().position(|c| *c == connection).unwrap();
         assert!(place(200) <= 2 && place(202) <= 2, "{order:?}");
         assert!(place(201) <= 55, "{order:?}");
-        assert_eq!(order.len(), 103, "everybody is answered in the end");
+        assert_eq!(order.len(), 103, "every login is served eventually");
     }
 
     #[test]
-    fn one_user_has_one_hash_at_a_time_and_the_rest_is_answered_with_it() {
+    fn one_hash_serves_all_logins_of_a_user() {
         let mut queue = HashQueue::default();
         for connection in 1..=3 {
             queue.push(request(connection, "M", 1), true);
@@ -186,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_remembered_of_strangers_is_bounded() {
+    fn wasted_hash_table_is_bounded() {
         let mut queue = HashQueue::default();
         queue.push(request(0, "LAST", 250), true);
         for n in 0..10_000_u64 {

@@ -1,10 +1,10 @@
-//! Tests of password networks, and helpers on threads for other tests.
+//! Tests of `network_of`, and a threaded verifier for other tests.
 
 use super::*;
 use lockstep_runtime::helper::start_helper;
 use lockstep_runtime::platform::ThisMachine;
 
-/// Runs a verifier's helpers on threads, as in a venue. The threads end with the verifier.
+/// Runs a verifier's workers on threads, as in a venue. The threads end with the verifier.
 pub(crate) fn on_threads(parts: VerifierParts) -> Verifier {
     let (verifier, proving, hashing) = Verifier::new(parts);
     let platform = ThisMachine::shared();
@@ -16,7 +16,7 @@ pub(crate) fn on_threads(parts: VerifierParts) -> Verifier {
 }
 
 #[test]
-fn an_ipv6_network_is_one_and_a_mapped_address_is_ipv4() {
+fn groups_ipv6_by_prefix_and_unmaps_ipv4() {
     use std::net::{Ipv4Addr, Ipv6Addr};
     let v6 = |low: u16| IpAddr::from(Ipv6Addr::new(0x2001, 0xdb8, 1, 2, 0, 0, 0, low));
     let v4 = |last: u8| Ipv4Addr::new(10, 0, 0, last);

@@ -1,6 +1,8 @@
-//! The helpers that check passwords: one looks for proofs and answers at once, the others calculate hashes.
+//! The workers that verify passwords: one serves hits in the login cache at once, and the rest
+//! calculate hashes.
 //!
-//! The gateway never blocks and takes no lock. If the queue to the helpers is full, only new logins wait.
+//! Order entry never blocks and takes no lock. If the queue to the workers is full, only new logins
+//! wait.
 
 use super::queue::{HashQueue, Taken};
 use super::{Passwords, Proofs, Request, is_right};
@@ -17,11 +19,11 @@ use std::sync::mpsc::{Receiver, Sender, SyncSender, TryRecvError, channel, sync_
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::time::Duration;
 
-/// Highest number of logins on the way to the helper that looks for proofs. Logins that wait for a hash are bounded by
-/// the number of connections.
+/// Capacity of the queue to the cache worker. Logins waiting for a hash are limited by the number
+/// of connections.
 const ON_THE_WAY_MAX: usize = 256;
 
-/// The answer to one request.
+/// The response to one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Verdict {
     pub connection: u64,
@@ -34,13 +36,13 @@ pub struct Verdict {
 
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Finding {
-    /// The password is correct according to a proof. Has the user's session.
+    /// The login cache confirmed the password. Holds the user's session.
     Proven(u32),
-    /// The password is correct according to a hash. Has the user's session.
+    /// A hash confirmed the password. Holds the user's session.
     Right(u32),
     /// The password is wrong, or the user does not exist. A hash was calculated in both cases.
     Wrong,
-    /// There were too many failures and there is no proof, so no hash was calculated.
+    /// There were too many failures and no cache hit, so no hash was calculated.
     Unseen,
 }
 
@@ -50,19 +52,19 @@ pub struct VerifierParts {
     pub passwords: Passwords,
     pub proofs: Proofs,
     pub connections_max: usize,
-    /// Number of helpers that hash, at least one.
+    /// Number of hash workers, at least one.
     pub hash_threads: usize,
-    /// Wakes the gateway's thread, if it may sleep.
+    /// Wakes the order entry thread, if it may park.
     pub waker: Option<Waker>,
 }
 
-/// The data that the helpers share.
+/// The state that the workers share.
 #[derive(Debug)]
 struct Shared {
     passwords: Passwords,
     proofs: Proofs,
     unhashed: Mutex<Unhashed>,
-    /// Signals that there is something to hash, or that the helpers must end.
+    /// Signals that there is something to hash, or that the workers must stop.
     changed: Condvar,
     live: Arc<[AtomicU32]>,
     unproven: Arc<[AtomicU32]>,
@@ -74,12 +76,12 @@ struct Shared {
 #[derive(Debug, Default)]
 struct Unhashed {
     queue: HashQueue,
-    /// Other logins of a user whose password was just found correct. A proof answers them.
+    /// Other logins of a user whose password was just verified. The cache serves them.
     proven: VecDeque<Request>,
     is_closed: bool,
 }
 
-/// The gateway's access to the helpers. Dropping it ends them.
+/// Order entry's handle to the workers. Dropping it stops them.
 #[derive(Debug)]
 pub struct Verifier {
     passwords: Passwords,
@@ -87,32 +89,31 @@ pub struct Verifier {
     verdicts: Receiver<Verdict>,
     /// By slot: generation of the connection whose login is being verified; 0 = none.
     live: Arc<[AtomicU32]>,
-    /// By slot: generation of the last connection whose login had no proof.
+    /// By slot: generation of the last connection whose login missed the cache.
     unproven: Arc<[AtomicU32]>,
-    /// Number of verdicts that the gateway has not read yet.
+    /// Number of verdicts that order entry has not read yet.
     unread: Arc<AtomicUsize>,
 }
 
-/// The helper that looks for proofs.
+/// The worker that looks logins up in the cache.
 #[derive(Debug)]
 pub struct ProofHelper {
     shared: Arc<Shared>,
     incoming: Receiver<Request>,
-    /// A login that arrived while the helper slept.
+    /// A login that arrived while the worker slept.
     next: Option<Request>,
 }
 
-/// A helper that hashes passwords, which takes about 50 ms each.
+/// A worker that hashes passwords, at about 50 ms each.
 #[derive(Debug)]
 pub struct HashHelper {
     shared: Arc<Shared>,
-    /// Hash for users that do not exist, so that they take the same time as a wrong password. Created when it is first
-    /// needed.
+    /// Decoy hash, so that an unknown user takes as long as a wrong password. Created on first use.
     decoy: Option<String>,
 }
 
 impl Verifier {
-    /// Creates the gateway's part and the helpers that do the work.
+    /// Creates the handle and its workers.
     pub fn new(parts: VerifierParts) -> (Self, ProofHelper, Vec<HashHelper>) {
         let by_slot = || -> Arc<[AtomicU32]> {
             let slots = 0..parts.connections_max;
@@ -122,8 +123,8 @@ impl Verifier {
         let unread = Arc::default();
         let (requests, incoming) = sync_channel(ON_THE_WAY_MAX);
         let hash_threads = parts.hash_threads.max(1);
-        // This channel needs no bound: there is at most one answer for each login, and the gateway reads all of them in
-        // each duty cycle.
+        // This channel can be unbounded: there is at most one verdict per login, and order entry
+        // drains it in every duty cycle.
         let (answers, verdicts) = channel();
         let shared = Arc::new(Shared {
             passwords: parts.passwords.clone(),
@@ -161,7 +162,7 @@ impl Verifier {
         &self.passwords
     }
 
-    /// Asks for a verdict. Returns false if there is no room; then ask again later.
+    /// Requests a verdict. Returns false if the queue is full; retry later.
     pub fn request(&mut self, request: Request) -> bool {
         let id = ConnectionId(request.connection);
         if let Some(live) = self.live.get(id.slot() as usize) {
@@ -177,7 +178,7 @@ impl Verifier {
         }
     }
 
-    /// Returns whether the connection's login has no proof, so that it waits or has waited for a hash.
+    /// Returns whether the connection's login missed the cache, and so needs or needed a hash.
     pub fn is_unproven(&self, connection: ConnectionId) -> bool {
         let unproven = self.unproven.get(connection.slot() as usize);
         unproven.is_some_and(|u| u.load(Ordering::Acquire) == connection.generation())
@@ -211,7 +212,7 @@ impl Shared {
         live.is_some_and(|live| live.load(Ordering::Acquire) == id.generation())
     }
 
-    /// Answers a login that has a proof. Others are queued for a hash.
+    /// Serves a login from the cache, or queues it for a hash.
     fn receive(&self, request: Request) {
         let credential = self.passwords.find(&request.user);
         if let Some(credential) = &credential {
@@ -241,8 +242,8 @@ impl Shared {
             is_known,
             finding,
         };
-        // The count must rise first, because the gateway reads no more verdicts than it counts. Sending fails only when
-        // the gateway has ended.
+        // Increment the count first, because order entry reads no more verdicts than it counts.
+        // Sending fails only after order entry has stopped.
         self.unread.fetch_add(1, Ordering::AcqRel);
         let _ = self.answers.send(verdict);
         if let Some(waker) = &self.waker {
@@ -260,7 +261,8 @@ impl Shared {
         let is_right = is_right(&request.password, phc);
         let right = known.as_ref().filter(|_| is_right);
         if let Some(credential) = right {
-            // Stored before the answer, even if the connection is closed: the next login then needs no hash.
+            // Cache it before responding, even if the connection is closed: the next login then
+            // needs no hash.
             self.proofs
                 .keep(credential, &request.password, request.address);
         }
@@ -279,7 +281,8 @@ fn decoy_hash() -> String {
     hash.unwrap_or_default()
 }
 
-/// Ends the helpers that hash, however this one ends. Story: a stop waited for them for ever.
+/// Stops the hash workers however this worker ends. Otherwise a shutdown would wait for them
+/// forever.
 impl Drop for ProofHelper {
     fn drop(&mut self) {
         self.shared.unhashed().is_closed = true;
@@ -419,7 +422,7 @@ mod tests {
 
     /// A reload can replace passwords while the node runs.
     #[test]
-    fn replaced_passwords_count_at_once() {
+    fn replaced_passwords_take_effect_at_once() {
         let passwords = Passwords::new(vec![credential("ALICE", "first", 1)]);
         let mut verifier = start(&passwords);
         let mut find = |password: &str| finding(&mut verifier, "alice", password);
@@ -429,10 +432,10 @@ mod tests {
         assert_eq!(find("second"), Finding::Right(2));
     }
 
-    /// Many members log in at once, without sockets. Each client gives up before its turn and tries again. Every hash
-    /// must let one member in.
+    /// Many participants log in at once, without sockets. Each client times out before it is served
+    /// and retries. Every hash must admit one participant.
     #[test]
-    fn no_hash_is_wasted_on_clients_who_give_up() {
+    fn no_hash_is_wasted_on_timed_out_clients() {
         const CLIENTS: u64 = 60;
         let user = |client: u64| format!("M{client}");
         let all = (0..CLIENTS).map(|c| credential(&user(c), "x", c as u32 + 1));
@@ -451,8 +454,9 @@ mod tests {
                 }
                 waiting.push(request.connection);
             }
-            // One login is answered, and all other clients give up. If that answer was for a client of the last round, the others wait a
-            // little longer: on a busy machine, the helper that knows the password by then may not have run yet.
+            // One login is served, and all other clients time out. If that verdict was for a client
+            // of the previous round, wait a little longer: on a busy machine, the cache worker may
+            // not have run yet.
             let mut next = Some(verdict(&mut verifier));
             let mut may_wait = true;
             while let Some(verdict) = next {
@@ -473,10 +477,10 @@ mod tests {
         }
     }
 
-    /// Story: a venue that was stopped at the wrong moment did not end, because the sleeping helper that hashes was not
-    /// told.
+    /// Regression: a shutdown at the wrong moment hung, because a sleeping hash worker was not
+    /// woken.
     #[test]
-    fn the_hashing_helper_ends_with_the_proving_helper() {
+    fn hash_worker_stops_with_cache_worker() {
         let parts = VerifierParts {
             passwords: Passwords::new(Vec::new()),
             proofs: Proofs::of_process(1, ThisMachine::shared()).unwrap(),
@@ -496,9 +500,9 @@ mod tests {
         assert_eq!(sleeping.join().unwrap(), Turn::Over);
     }
 
-    /// Story: a stranger's wrong passwords locked out a member with the same address.
+    /// Regression: an attacker's wrong passwords locked out a participant with the same address.
     #[test]
-    fn a_limited_login_needs_a_proof_at_its_usual_network() {
+    fn limited_login_needs_cache_hit_from_usual_network() {
         let mut verifier = start(&Passwords::new(vec![credential("ALICE", "right", 5)]));
         let limited = |verifier: &mut Verifier, password: &str, address| {
             let mut request = request(3, "ALICE", password);

@@ -1,4 +1,5 @@
-//! Clients that send or ask for too much must not hold up the others or take all places. The tests count steps, not time.
+//! Clients that send or request too much must not delay other clients or occupy all slots. The
+//! tests count steps, not time.
 
 use super::*;
 use lockstep_runtime::counters::read_counter;
@@ -21,8 +22,8 @@ impl Bed {
     }
 }
 
-/// Story: two clients which sent as fast as possible used the ring each time it had room, because the driver asked them
-/// first. The others were never read again. Now the connection that has waited longest continues first.
+/// Regression: two flooding clients took all ring space as it freed up, because the driver polled
+/// them first, and starved the rest. The connection that has waited longest must resume first.
 #[test]
 fn no_session_starves_while_others_flood_the_ring() {
     const FLOODERS: [u64; 2] = [0, 1];
@@ -38,7 +39,7 @@ fn no_session_starves_while_others_flood_the_ring() {
     let (mut drained, mut longest_wait) = (0usize, 0);
     let mut served = [0usize; 5];
     for _ in 0..CYCLES {
-        // Like the driver: each connection that is not paused gets one turn, in the order of slots.
+        // Like the driver, read one budget from each connection that is not paused, in slot order.
         for slot in FLOODERS {
             if !bed.is_paused(slot) {
                 bed.feed(slot, &flood);
@@ -63,7 +64,7 @@ fn no_session_starves_while_others_flood_the_ring() {
         }
         bed.work();
     }
-    // A ring full of others' records, and one turn of each of the others.
+    // A ring full of other clients' records, plus one budget for each of those clients.
     let bound = (64 << 10) / 40 + 4 * (2048 / QUERY.len());
     assert!(
         longest_wait <= bound,
@@ -78,7 +79,8 @@ fn no_session_starves_while_others_flood_the_ring() {
     assert_eq!(drained, CYCLES * DRAINED, "the ring was never empty");
 }
 
-/// Story: a logout which found the ring full became a disconnect, which means something else in the log.
+/// Regression: a logout that found the ring full became a disconnect, which has a different meaning
+/// in the log.
 #[test]
 fn a_logout_that_finds_the_ring_full_stays_a_logout() {
     let mut bed = Bed::new();
@@ -91,7 +93,7 @@ fn a_logout_that_finds_the_ring_full_stays_a_logout() {
     bed.work();
     assert!(
         !bed.out.closed.contains_key(&id(0).0),
-        "not before it is in order"
+        "not closed before the logout is sequenced"
     );
     let mut of_session_1 = Vec::new();
     for _ in 0..10 {
@@ -103,7 +105,7 @@ fn a_logout_that_finds_the_ring_full_stays_a_logout() {
         bed.work();
     }
     assert_eq!(of_session_1, [(Kind::LOGOUT, 1)]);
-    // The logout has ended the connection in the log, so its end there needs no second record.
+    // The logout has ended the connection in the log, so the close needs no second record.
     bed.gateway.handle_finished(id(0), &mut bed.out);
     bed.gateway.handle_closed(id(0), false);
     bed.work();
@@ -111,7 +113,7 @@ fn a_logout_that_finds_the_ring_full_stays_a_logout() {
 }
 
 #[test]
-fn too_many_wrong_passwords_are_refused_without_a_look() {
+fn limited_login_is_rejected_without_hashing() {
     let mut bed = Bed::new();
     let max = LoginsConfig::default().user_failures_max;
     let counters = bed._folder.path().join("counters");
@@ -132,7 +134,7 @@ fn too_many_wrong_passwords_are_refused_without_a_look() {
         rejected(&mut bed, 0, "wrong");
     }
     assert_eq!(limited(), 0);
-    // Even the correct password is refused, so that a stranger cannot learn that a guess was right.
+    // Even the correct password is rejected, so that an attacker cannot confirm a guess.
     rejected(&mut bed, 0, "secret");
     assert_eq!(limited(), 1);
     bed.now_ns += 3_600_000_000_000;
@@ -141,8 +143,8 @@ fn too_many_wrong_passwords_are_refused_without_a_look() {
     assert_eq!(bed.sent(0)[2], b'A');
 }
 
-/// After the end of the day a client can read its stream. It is told that the day is over, and nothing that it sends
-/// becomes a record.
+/// After the end of the day a client can read its stream. It gets End of Session, and nothing that
+/// it sends becomes a record.
 #[test]
 fn a_closed_day_is_read_to_its_end() {
     let mut bed = Bed::new();
@@ -167,8 +169,8 @@ fn a_closed_day_is_read_to_its_end() {
     assert_eq!(bed.sent(1)[33..], *b"\0\x01Z");
 }
 
-/// Story: a member who asked for the closed day again and again, and read nothing, used one place for each connection
-/// until the next day opened, and in the end all places.
+/// Regression: a participant repeatedly requested the closed day and read nothing. Each connection
+/// held a slot until the next day opened, and eventually all slots were in use.
 #[test]
 fn a_session_has_one_connection_that_reads_the_closed_day() {
     let mut bed = Bed::new();
@@ -182,7 +184,7 @@ fn a_session_has_one_connection_that_reads_the_closed_day() {
     assert!(!bed.out.closed.contains_key(&id(2).0), "the newest stays");
 }
 
-/// Story: a connection which lacked messages ended, and the next one in its slot lacked messages, too. The counter
+/// Regression: a lagging connection closed, and the next one in its slot also lagged. The counter
 /// never returned to 0.
 #[test]
 fn a_slot_that_is_behind_twice_is_counted_once() {
@@ -191,7 +193,7 @@ fn a_slot_that_is_behind_twice_is_counted_once() {
         bed.accept(0);
         bed.feed(0, &login_packet("alice", "secret", 1));
         while bed.wait_record().0 != Kind::LOGIN {}
-        // One message which the stream store has not written yet.
+        // One message that the stream store has not written yet.
         bed.control(&accepted(0, epoch, 1, 2));
         if epoch == 1 {
             bed.gateway.handle_closed(id(0), false);
@@ -212,7 +214,8 @@ fn a_slot_that_is_behind_twice_is_counted_once() {
     assert_eq!(behind.unwrap(), 0);
 }
 
-/// Many logins at once delay nothing else: requests of other clients are taken however many verifications wait.
+/// A login flood delays nothing else: other clients' requests are read however many verifications
+/// are pending.
 #[test]
 fn a_flood_of_logins_does_not_delay_other_clients() {
     let mut bed = Bed::new();

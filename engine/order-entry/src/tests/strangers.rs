@@ -1,5 +1,5 @@
-//! How much room strangers can take, and which connections are closed for others; proxies; clients that leave or do not
-//! read.
+//! Admission and eviction of unauthenticated connections; proxies; clients that disconnect or do
+//! not read.
 
 use super::*;
 use lockstep_record::command::Login;
@@ -8,7 +8,7 @@ use lockstep_runtime::counters::read_counter;
 use lockstep_runtime::helper::{Helper, Turn};
 
 const STRANGER: &str = "192.0.2.66:9";
-/// This address is in `network.proxies` of the test bed.
+/// This address is in the harness's `network.proxies`.
 const PROXY: &str = "10.9.0.1:9";
 
 impl Bed {
@@ -38,28 +38,29 @@ impl Bed {
     }
 }
 
-/// Story: a stranger with as many silent connections as there are places kept everybody out for half a minute.
+/// Regression: an attacker filled all slots with idle connections and locked every client out for
+/// half a minute.
 #[test]
-fn silent_connections_are_closed_for_new_ones_and_sessions_are_not() {
+fn evicts_idle_connections_but_not_sessions() {
     let mut bed = Bed::new();
     bed.log_in(0, 1, 1);
     bed.accept_from(1, "192.0.2.1:1");
     for slot in 2..8 {
         bed.accept_from(slot, STRANGER);
     }
-    assert!(bed.closed().is_empty(), "there are eight places");
+    assert!(bed.closed().is_empty(), "there are eight slots");
     bed.accept_from(8, "192.0.2.2:1");
-    assert_eq!(bed.closed(), [2], "the oldest of whoever has most");
-    // It is as silent as the others, but comes from a network with few connections.
+    assert_eq!(bed.closed(), [2], "the largest network's oldest");
+    // Connection 8 is equally idle, but its network has few connections.
     bed.accept_from(9, STRANGER);
     assert_eq!(bed.closed(), [2, 3]);
     assert_eq!(bed.counter(CounterId::ConnectionsMadeWay), 2);
-    assert_eq!(bed.feed(0, QUERY), QUERY.len(), "the session goes on");
+    assert_eq!(bed.feed(0, QUERY), QUERY.len(), "the session survives");
 }
 
-/// Logins that wait for a hash keep their places only while others do not need them more.
+/// Logins that wait for a hash can be evicted.
 #[test]
-fn a_stranger_who_fills_all_places_with_logins_keeps_no_member_out() {
+fn login_flood_does_not_lock_out_participant() {
     let mut bed = Bed::new();
     for slot in 0..8 {
         bed.accept_from(slot, STRANGER);
@@ -74,7 +75,7 @@ fn a_stranger_who_fills_all_places_with_logins_keeps_no_member_out() {
     assert_eq!(bed.closed(), [0]);
     bed.feed(8, &login_packet("alice", "secret", 1));
     assert_eq!(bed.wait_record().0, Kind::LOGIN);
-    // A connection with a correct password keeps its place while its login is on the way to the log.
+    // A connection with a verified password is not evicted while its login is in flight.
     bed.accept_from(9, "192.0.2.3:1");
     assert!(!bed.closed().contains(&8), "{:?}", bed.closed());
 }
@@ -92,11 +93,11 @@ impl Bed {
     }
 }
 
-/// Story: a stranger sent 200 logins a second for users that do not exist, from many addresses. Each took the place of
-/// a member who had connected some milliseconds before and whose login was still on its way. Only 1 of 46 members could
-/// log in.
+/// Regression: an attacker sent 200 logins a second for unknown users, from many addresses. Each
+/// evicted a participant that had connected milliseconds before and whose login had not arrived
+/// yet. Only 1 of 46 participants could log in.
 #[test]
-fn logins_without_a_proof_do_not_replace_a_member_whose_login_is_on_its_way() {
+fn cache_misses_are_evicted_before_new_connections() {
     let mut bed = Bed::new();
     for slot in 0..8 {
         bed.accept_unproven(slot);
@@ -111,17 +112,18 @@ fn logins_without_a_proof_do_not_replace_a_member_whose_login_is_on_its_way() {
     assert_eq!(bed.wait_record().0, Kind::LOGIN);
 }
 
-/// On a busy host the helper that looks for proofs had no core for some milliseconds. Until it had looked, strangers'
-/// logins counted as members', and the next stranger took the place of a member whose login was still on its way.
+/// Regression: on a busy host the cache worker was descheduled for a few milliseconds. Meanwhile an
+/// attacker's logins counted as valid, and its next connection evicted a participant whose login
+/// had not arrived yet.
 #[test]
-fn a_newcomer_waits_until_the_logins_before_it_were_looked_at() {
+fn new_connection_waits_for_pending_cache_lookups() {
     let mut helpers = None;
     let mut bed = Bed::with(|parts| {
         let (verifier, proving, hashing) = Verifier::new(parts);
         helpers = Some((proving, hashing));
         verifier
     });
-    let (mut proving, _hashing) = helpers.expect("made with the bed");
+    let (mut proving, _hashing) = helpers.expect("created with the harness");
     bed.accept_from(0, "198.51.100.1:1");
     for slot in 1..8 {
         bed.accept_from(slot, STRANGER);
@@ -139,13 +141,14 @@ fn a_newcomer_waits_until_the_logins_before_it_were_looked_at() {
     assert_eq!(proving.do_work(now), Turn::AtOnce);
     bed.now_ns += 1_000_000;
     bed.work();
-    assert_eq!(bed.closed(), [1], "the login without a proof");
+    assert_eq!(bed.closed(), [1], "the login that missed the cache");
     assert!(!bed.out.holds_newcomers);
 }
 
-/// The same with a venue that had no core itself: it closed a member for his silence whose login it had not read yet.
+/// Regression: the venue itself was descheduled, and evicted as idle a participant whose login it
+/// had not read yet.
 #[test]
-fn a_venue_that_stood_still_reads_before_it_calls_anybody_silent() {
+fn stalled_venue_reads_before_evicting_as_idle() {
     let mut bed = Bed::new();
     bed.accept_from(0, "198.51.100.1:1");
     bed.now_ns = 2_000_000_000;
@@ -156,13 +159,13 @@ fn a_venue_that_stood_still_reads_before_it_calls_anybody_silent() {
     assert_eq!(bed.closed(), [1]);
     bed.work();
     bed.accept_from(9, STRANGER);
-    assert_eq!(bed.closed(), [0, 1], "by now it would have been heard");
+    assert_eq!(bed.closed(), [0, 1], "its input would have been read by now");
 }
 
-/// Members who share an address have just connected, and a stranger has been silent for two seconds. The stranger's
-/// connection is closed first.
+/// Participants who share an address have just connected, and another connection has been idle for
+/// two seconds. The idle one is evicted first.
 #[test]
-fn a_silent_connection_is_closed_before_those_that_have_just_connected() {
+fn idle_connection_is_evicted_before_new_ones() {
     let mut bed = Bed::new();
     bed.accept_from(0, "198.51.100.1:1");
     bed.now_ns = 2_000_000_000;
@@ -176,7 +179,7 @@ fn a_silent_connection_is_closed_before_those_that_have_just_connected() {
 }
 
 #[test]
-fn with_every_place_logged_in_a_newcomer_is_refused() {
+fn refuses_connection_when_all_slots_are_logged_in() {
     let mut bed = Bed::new();
     for slot in 0..8 {
         bed.log_in_as(slot, 1 + slot as u32 % 7);
@@ -186,9 +189,9 @@ fn with_every_place_logged_in_a_newcomer_is_refused() {
     assert_eq!(bed.counter(CounterId::ConnectionsRefused), 1);
 }
 
-/// C5a. Story: the password was hashed although the client had given up.
+/// Regression: the password was hashed although the client had disconnected.
 #[test]
-fn a_client_who_leaves_before_the_answer_is_not_logged_in() {
+fn disconnect_cancels_pending_login() {
     let mut bed = Bed::new();
     bed.accept(0);
     bed.feed(0, &login_packet("alice", "secret", 1));
@@ -199,7 +202,7 @@ fn a_client_who_leaves_before_the_answer_is_not_logged_in() {
     bed.feed(1, &login_packet("alice", "secret", 1));
     assert_eq!(bed.wait_record().0, Kind::LOGIN);
     bed.work();
-    assert_eq!(bed.next_record(), None, "one login, of the one who waits");
+    assert_eq!(bed.next_record(), None, "only the live client logs in");
 }
 
 fn proxy_header(rest: &[u8]) -> Vec<u8> {
@@ -209,9 +212,9 @@ fn proxy_header(rest: &[u8]) -> Vec<u8> {
 
 const CLIENT: [u8; 12] = [192, 0, 2, 7, 10, 0, 0, 1, 0x30, 0x39, 0, 80];
 
-/// X1 and X2, with the bytes split in any way.
+/// The header may be split at any byte.
 #[test]
-fn a_proxy_says_where_its_client_is() {
+fn proxy_header_sets_client_address() {
     let login = login_packet("alice", "secret", 1);
     let mapped = |v4: [u8; 4]| std::net::Ipv4Addr::from(v4).to_ipv6_mapped().octets();
     let header = proxy_header(&[&CLIENT[..], &[0x04, 0, 200], &[7; 200]].concat());
@@ -231,7 +234,7 @@ fn a_proxy_says_where_its_client_is() {
     }
 }
 
-/// X3 and X4: a client that is no proxy cannot choose its address, and a proxy must send a header.
+/// A client that is not a proxy cannot choose its address, and a proxy must send a header.
 #[test]
 fn headers_are_required_from_proxies_and_refused_from_others() {
     let login = login_packet("alice", "secret", 1);
@@ -248,7 +251,7 @@ fn headers_are_required_from_proxies_and_refused_from_others() {
     }
 }
 
-/// Story: each client that had stopped reading was checked in every duty cycle.
+/// Regression: each client that had stopped reading was checked in every duty cycle.
 #[test]
 fn a_client_who_does_not_read_costs_nothing() {
     let mut bed = Bed::new();
@@ -267,7 +270,8 @@ fn a_client_who_does_not_read_costs_nothing() {
     assert!(bed.sent(0).len() >= 60, "it is served when it reads");
 }
 
-/// Story: after a restart a thousand members lacked messages, and one duty cycle read all their files.
+/// Regression: after a restart a thousand participants lagged, and one duty cycle read all their
+/// files.
 #[test]
 fn few_stream_files_are_read_in_one_duty_cycle() {
     let mut bed = Bed::new();

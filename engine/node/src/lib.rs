@@ -218,7 +218,7 @@ impl Node {
         let sleeper = Sleeper::new().map_err(setup_fatal("descriptor of a sleeping thread"))?;
         let helper_parts = HelperParts {
             admin: bind_admin(config, report)?,
-            keeper: ArchiverParts::open(config)?,
+            archiver: ArchiverParts::open(config)?,
             segments_nice: segments_nice(config, are_helpers_apart),
         };
         let bypass = parts.network.bypass();

@@ -105,9 +105,9 @@ impl<S: Storage> Pipeline<S> {
             counters,
         )?;
         let mut node = Builder::new(config, counters, &platform, path.ends.status);
-        let mut keeper = helper_parts.keeper;
-        keeper.archive = usable_archive(&path.log.storage, keeper.archive)?;
-        path.log.archive.clone_from(&keeper.archive);
+        let mut archiver = helper_parts.archiver;
+        archiver.archive = usable_archive(&path.log.storage, archiver.archive)?;
+        path.log.archive.clone_from(&archiver.archive);
         path.log.streams = Some(streams.root().clone());
         path.consensus.waker = wakers.engine();
 
@@ -142,7 +142,7 @@ impl<S: Storage> Pipeline<S> {
             }
         };
         node.add_snapshots(&path.log, Arc::clone(path.engine.pages()));
-        node.add_archiver(&path.log, keeper, streams.root().clone())?;
+        node.add_archiver(&path.log, archiver, streams.root().clone())?;
         node.add_backup(&path.log);
         node.add_helper(SegmentWorker::new(
             path.log.preparer,

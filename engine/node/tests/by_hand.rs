@@ -97,7 +97,7 @@ impl Place<'_> {
         let mut recovered = parts.recover(self.config, self.disk).unwrap();
         recovered.machine = change(recovered.machine);
         let mut helpers = HelperParts::none();
-        helpers.keeper.archive.clone_from(&self.archive);
+        helpers.archiver.archive.clone_from(&self.archive);
         let pipeline = Pipeline::new(self.config, recovered, parts, helpers, &counters).unwrap();
         NodeByHand::new(pipeline).unwrap()
     }

@@ -19,8 +19,8 @@ pub struct Difference {
 
 /// The differences if every credential in the file took effect: changes in file order, then
 /// removals.
-pub fn differences(counting: &[Credential], wanted: &[Credential]) -> Vec<Difference> {
-    let before: HashMap<User, &Credential> = counting.iter().map(|c| (c.user, c)).collect();
+pub fn differences(current: &[Credential], wanted: &[Credential]) -> Vec<Difference> {
+    let before: HashMap<User, &Credential> = current.iter().map(|c| (c.user, c)).collect();
     let users: HashSet<User> = wanted.iter().map(|c| c.user).collect();
     let difference = |credential: &Credential, change| Difference {
         user: credential.user,
@@ -38,7 +38,7 @@ pub fn differences(counting: &[Credential], wanted: &[Credential]) -> Vec<Differ
         };
         Some(difference(credential, change))
     });
-    let removed = counting.iter().filter(|c| !users.contains(&c.user));
+    let removed = current.iter().filter(|c| !users.contains(&c.user));
     let removed = removed.map(|credential| difference(credential, LoginChange::Removed));
     changed.chain(removed).collect()
 }
@@ -48,12 +48,12 @@ pub fn differences(counting: &[Credential], wanted: &[Credential]) -> Vec<Differ
 ///
 /// A user or session that appears only in refused entries keeps its credential. One that appears in
 /// no entry loses it.
-pub fn taken_over(
-    counting: &[Credential],
+pub fn after_reload(
+    current: &[Credential],
     wanted: &[Credential],
     refused: &HashSet<u32>,
 ) -> Vec<Credential> {
-    let (kept_back, mut taken): (Vec<_>, Vec<_>) = wanted
+    let (rejected, mut taken): (Vec<_>, Vec<_>) = wanted
         .iter()
         .cloned()
         .partition(|credential| refused.contains(&credential.session));
@@ -61,9 +61,9 @@ pub fn taken_over(
     let taken_sessions: HashSet<u32> = taken.iter().map(|c| c.session).collect();
     let is_free =
         |c: &Credential| !taken_users.contains(&c.user) && !taken_sessions.contains(&c.session);
-    let users: HashSet<User> = kept_back.iter().map(|c| c.user).collect();
+    let users: HashSet<User> = rejected.iter().map(|c| c.user).collect();
     let is_named = |c: &Credential| users.contains(&c.user) || refused.contains(&c.session);
-    let stays = counting.iter().filter(|c| is_free(c) && is_named(c));
+    let stays = current.iter().filter(|c| is_free(c) && is_named(c));
     taken.extend(stays.cloned());
     taken
 }
@@ -71,7 +71,7 @@ pub fn taken_over(
 /// The credentials at startup, before the log has accepted the file's definitions. Sessions and
 /// users come from the state, and each user's password from the file. A user who is not in the file
 /// gets the password of the session's entry, because the log may reject the new name.
-pub fn of_start(state: &[(u32, User)], wanted: &[Credential]) -> Vec<Credential> {
+pub fn at_startup(state: &[(u32, User)], wanted: &[Credential]) -> Vec<Credential> {
     let by_user: HashMap<User, &Credential> = wanted.iter().map(|c| (c.user, c)).collect();
     let by_session: HashMap<u32, &Credential> = wanted.iter().map(|c| (c.session, c)).collect();
     let credential = |(session, user): &(u32, User)| {
@@ -87,8 +87,8 @@ pub fn of_start(state: &[(u32, User)], wanted: &[Credential]) -> Vec<Credential>
 
 /// The credentials after an operator has renamed a session's user. The new user keeps the session's
 /// password.
-pub fn renamed(counting: &[Credential], session: u32, user: User) -> Vec<Credential> {
-    let mut credentials = counting.to_vec();
+pub fn renamed(current: &[Credential], session: u32, user: User) -> Vec<Credential> {
+    let mut credentials = current.to_vec();
     for credential in credentials.iter_mut().filter(|c| c.session == session) {
         credential.user = user;
     }
@@ -148,7 +148,7 @@ mod tests {
         ];
         for (file, refused, after) in cases {
             let refused = refused.iter().copied().collect();
-            let taken = taken_over(&credentials(before), &credentials(file), &refused);
+            let taken = after_reload(&credentials(before), &credentials(file), &refused);
             assert_eq!(text(&taken), after, "file {file}, refused {refused:?}");
         }
     }
@@ -182,7 +182,7 @@ mod tests {
         ];
         for (file, begins) in cases {
             assert_eq!(
-                text(&of_start(&state, &credentials(file))),
+                text(&at_startup(&state, &credentials(file))),
                 begins,
                 "{file}"
             );

@@ -2,7 +2,7 @@
 //! clients are served from their stream file.
 
 use super::login::AcceptedLogin;
-use super::{Connection, Gateway, Out, StreamSource};
+use super::{Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_record::SessionId;
@@ -14,7 +14,7 @@ use std::collections::VecDeque;
 use std::sync::atomic::Ordering;
 
 /// Free send buffer space needed for a replay: the longest packet that a stream can have.
-const REPLAY_ROOM_MIN: usize = 4096;
+const REPLAY_CAPACITY_MIN: usize = 4096;
 /// Most stream files read in one duty cycle. After a restart every client lags, and each may need
 /// two files opened. Without this limit one cycle took a tenth of a second.
 const REPLAYS_MAX: usize = 4;
@@ -22,7 +22,7 @@ const REPLAYS_MAX: usize = 4;
 /// starved.
 const EGRESS_FRAMES_MAX: usize = 512;
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     pub(super) fn take_egress(&mut self, out: &mut impl Out) -> usize {
         let mut work = 0;
         while work < EGRESS_FRAMES_MAX {
@@ -35,7 +35,7 @@ impl<S: StreamSource> Gateway<S> {
                         let sent = deliver(
                             &mut self.sessions,
                             &mut self.connections,
-                            &mut self.behind,
+                            &mut self.lagging,
                             self.now_ns,
                             &message,
                             out,
@@ -89,7 +89,7 @@ impl<S: StreamSource> Gateway<S> {
                     LoginRejectReason::EarlierTimeline => self.find_earlier_day(id, true, out),
                     LoginRejectReason::LostSession => self.end_lost_session(id, out),
                     LoginRejectReason::NotAuthorized | LoginRejectReason::SessionNotAvailable => {
-                        self.tell_refusal(id, LoginRefusal::Session(reason));
+                        self.log_rejection(id, LoginRefusal::Session(reason));
                         self.reject_login(id, reason, out);
                     }
                 }
@@ -108,11 +108,11 @@ impl<S: StreamSource> Gateway<S> {
                         ConnectionEnd::Operator => Parting::Operator,
                         ConnectionEnd::Logout => ended.leaving.unwrap_or(Parting::LoggedOut),
                     };
-                    self.tell_parting(session, peer, why);
+                    self.log_session_end(session, peer, why);
                     if let Some(slow) = self.connection(id)
                         && why != Parting::Operator
                         && slow.leaving == Some(Parting::ClientClosed)
-                        && slow.behind
+                        && slow.lagging
                     {
                         // The client is still reading. Close the connection once it has caught up.
                         slow.ending = true;
@@ -129,20 +129,20 @@ impl<S: StreamSource> Gateway<S> {
     }
 
     /// Closes a connection that the state machine has ended, so no Disconnect record is needed.
-    /// Sends End of Session (`Z`) first if `say_goodbye`.
+    /// Sends End of Session (`Z`) first if `send_end_of_session`.
     pub(super) fn end_connection(
         &mut self,
         id: ConnectionId,
-        say_goodbye: bool,
+        send_end_of_session: bool,
         out: &mut impl Out,
     ) {
         let Some(connection) = self.connection(id) else {
             return;
         };
         let session = std::mem::replace(&mut connection.session, SessionId::NONE);
-        let mut goodbye = [0; soup::END_OF_SESSION.len()];
-        if say_goodbye && connection.soup.end_of_session(&mut goodbye).is_some() {
-            out.send_all(id, &goodbye);
+        let mut end_packet = [0; soup::END_OF_SESSION.len()];
+        if send_end_of_session && connection.soup.end_of_session(&mut end_packet).is_some() {
+            out.send_all(id, &end_packet);
         }
         connection.soup.end();
         if let Some(entry) = self.sessions.get_mut(session.0 as usize)
@@ -186,55 +186,55 @@ impl<S: StreamSource> Gateway<S> {
                 continue;
             }
             connection.ending = true;
-            let (id, behind) = (connection.id, connection.behind);
+            let (id, lagging) = (connection.id, connection.lagging);
             self.pause(id, out);
-            if !behind {
+            if !lagging {
                 self.end_connection(id, true, out);
             }
         }
     }
 
     /// Sends stored messages to lagging connections, as far as their send buffers allow.
-    pub(super) fn serve_behind(&mut self, out: &mut impl Out) -> Result<usize, Fatal> {
-        if self.behind.is_empty() {
+    pub(super) fn serve_lagging(&mut self, out: &mut impl Out) -> Result<usize, Fatal> {
+        if self.lagging.is_empty() {
             return Ok(0);
         }
         let mut work = 0;
-        for _ in 0..REPLAYS_MAX.min(self.behind.len()) {
-            let Some(slot) = self.behind.pop_front() else {
+        for _ in 0..REPLAYS_MAX.min(self.lagging.len()) {
+            let Some(slot) = self.lagging.pop_front() else {
                 break;
             };
             match self.replay_to(slot as usize, out)? {
                 Replay::Done => work += 1,
                 Replay::Sent => {
                     work += 1;
-                    self.behind.push_back(slot);
+                    self.lagging.push_back(slot);
                 }
-                Replay::NotWritten => self.behind.push_back(slot),
-                Replay::NoRoom => self.behind_without_room += 1,
+                Replay::NotWritten => self.lagging.push_back(slot),
+                Replay::SendBlocked => self.lagging_blocked += 1,
             }
         }
-        let behind = self.behind.len() + self.behind_without_room;
-        self.counters.behind.set(behind as u64);
+        let lagging = self.lagging.len() + self.lagging_blocked;
+        self.counters.lagging.set(lagging as u64);
         Ok(work)
     }
 
     /// Called when half of a connection's send buffer is free again.
     pub fn handle_sendable(&mut self, id: ConnectionId) {
         if let Some(connection) = self.connection(id)
-            && connection.awaits_room
+            && connection.is_send_blocked
         {
-            connection.awaits_room = false;
-            self.behind_without_room -= 1;
-            self.behind.push_back(id.slot());
+            connection.is_send_blocked = false;
+            self.lagging_blocked -= 1;
+            self.lagging.push_back(id.slot());
         }
     }
 
     fn replay_to(&mut self, slot: usize, out: &mut impl Out) -> Result<Replay, Fatal> {
         let now_ns = self.now_ns;
         // A slot is queued twice if its previous connection also lagged.
-        let has_turn = |c: &&mut Connection| c.behind && !c.awaits_room;
-        let Some(connection) = self.connections[slot].as_mut().filter(has_turn) else {
+        let is_ready = |c: &&mut Connection| c.lagging && !c.is_send_blocked;
+        let Some(connection) = self.connections[slot].as_mut().filter(is_ready) else {
             return Ok(Replay::Done);
         };
         let (id, session) = (connection.id, connection.session);
@@ -245,30 +245,33 @@ impl<S: StreamSource> Gateway<S> {
             return Ok(Replay::Done);
         }
         if connection.next_to_send >= entry.next_number {
-            connection.behind = false;
+            connection.lagging = false;
             if connection.ending {
                 self.end_connection(id, true, out);
             }
             return Ok(Replay::Done);
         }
-        let room = out.send_room(id).min(self.scratch.len());
-        if room < REPLAY_ROOM_MIN {
+        let capacity = out.send_room(id).min(self.scratch.len());
+        if capacity < REPLAY_CAPACITY_MIN {
             // The connection costs nothing until its client reads again, so many such clients do no
             // harm.
-            connection.awaits_room = true;
+            connection.is_send_blocked = true;
             out.await_room(id);
-            return Ok(Replay::NoRoom);
+            return Ok(Replay::SendBlocked);
         }
         let from = connection.next_to_send;
         let (bytes, packets) = self
             .streams
-            .read(session, from, &mut self.scratch[..room])?;
+            .read(session, from, &mut self.scratch[..capacity])?;
         if packets == 0 {
             self.flush_wanted.store(true, Ordering::Release);
             return Ok(Replay::NotWritten);
         }
         let sent = out.send_all(id, &self.scratch[..bytes]);
-        assert!(sent, "the driver accepted less than its stated send capacity");
+        assert!(
+            sent,
+            "the driver accepted less than its stated send capacity"
+        );
         connection.next_to_send += packets;
         connection.soup.handle_sent(now_ns);
         self.counters.replayed.add(bytes as u64);
@@ -284,7 +287,7 @@ enum Replay {
     /// The stream store has not written the messages yet.
     NotWritten,
     /// The send buffer is full.
-    NoRoom,
+    SendBlocked,
 }
 
 /// Sends a new message to its session's connection. Returns whether it was sent.
@@ -292,7 +295,7 @@ enum Replay {
 fn deliver(
     sessions: &mut [super::SessionEntry],
     connections: &mut [Option<Connection>],
-    behind: &mut VecDeque<u32>,
+    lagging: &mut VecDeque<u32>,
     now_ns: u64,
     message: &Message<'_>,
     out: &mut impl Out,
@@ -305,7 +308,7 @@ fn deliver(
     let Some(connection) = connections[slot as usize].as_mut() else {
         return false;
     };
-    if connection.behind || connection.next_to_send != message.number.0 {
+    if connection.lagging || connection.next_to_send != message.number.0 {
         return false;
     }
     if out.send_all(connection.id, message.packet) {
@@ -313,7 +316,7 @@ fn deliver(
         connection.soup.handle_sent(now_ns);
         return true;
     }
-    connection.behind = true;
-    behind.push_back(slot);
+    connection.lagging = true;
+    lagging.push_back(slot);
     false
 }

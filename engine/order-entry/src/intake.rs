@@ -1,7 +1,7 @@
 //! Turns the bytes of a connection into command records.
 
 use super::proxy::Prelude;
-use super::{Connection, Gateway, Out, StreamSource, Waiting, reason};
+use super::{Connection, OrderEntry, Out, StreamSource, Waiting, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
 use lockstep_record::{ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source};
@@ -12,9 +12,9 @@ use lockstep_wire::soup::{self, Input, State};
 /// Ingress ring space needed to resume one stalled connection. It is half of the smallest
 /// configurable ring, and more than the records from one read budget of the driver (2 KiB of the
 /// shortest messages).
-pub(super) const TURN_ROOM_BYTES: u64 = 32 << 10;
+pub(super) const RESUME_BUDGET_BYTES: u64 = 32 << 10;
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     /// Consumes whole packets from the front of `bytes`, and returns the number of bytes consumed.
     /// The driver offers the rest again: a partial packet, or everything while the connection is
     /// paused.
@@ -30,7 +30,7 @@ impl<S: StreamSource> Gateway<S> {
         }
         let consumed = passed + self.take_packets(id, &bytes[passed..], out);
         if let Some(connection) = self.connection(id) {
-            connection.has_turn = false;
+            connection.has_priority = false;
         }
         consumed
     }
@@ -51,9 +51,9 @@ impl<S: StreamSource> Gateway<S> {
             let taken = match connection.soup.handle_bytes(&bytes[consumed..], now_ns) {
                 Ok(taken) => taken,
                 Err(violation) => {
-                    let mut answer = [0; soup::DEBUG_PACKET_LENGTH_MAX];
-                    let length = violation.encode_answer(&mut answer);
-                    self.violate(id, &answer[..length], out);
+                    let mut response = [0; soup::DEBUG_PACKET_LENGTH_MAX];
+                    let length = violation.encode_answer(&mut response);
+                    self.violate(id, &response[..length], out);
                     return bytes.len();
                 }
             };
@@ -94,9 +94,9 @@ impl<S: StreamSource> Gateway<S> {
         let message = match Inbound::parse(payload) {
             Ok(message) => message,
             Err(error) => {
-                let mut answer = [0; soup::DEBUG_PACKET_LENGTH_MAX];
-                let length = soup::encode_debug(&error, &mut answer);
-                self.violate(id, &answer[..length], out);
+                let mut response = [0; soup::DEBUG_PACKET_LENGTH_MAX];
+                let length = soup::encode_debug(&error, &mut response);
+                self.violate(id, &response[..length], out);
                 return None;
             }
         };
@@ -111,12 +111,12 @@ impl<S: StreamSource> Gateway<S> {
             epoch: connection.epoch,
             gateway: self.id,
         };
-        if self.pace.is_exceeded(connection, now_ns) {
+        if self.rate_limiter.is_exceeded(connection, now_ns) {
             self.slow_down(id, out);
             return Some(false);
         }
         // Freed ring space goes to the connection that has waited longest.
-        let must_wait = !self.stalled.is_empty() && !connection.has_turn;
+        let must_wait = !self.stalled.is_empty() && !connection.has_priority;
         let space = if must_wait {
             None
         } else {
@@ -128,7 +128,7 @@ impl<S: StreamSource> Gateway<S> {
             self.pause(id, out);
             return Some(false);
         };
-        self.pace.count(connection, now_ns);
+        self.rate_limiter.count(connection, now_ns);
         let length = message.write_record(source, space);
         self.ingress.commit(self.term_tag, length);
         self.counters.messages_in.add(1);
@@ -138,10 +138,10 @@ impl<S: StreamSource> Gateway<S> {
     /// Handles a protocol violation: sends the reason, writes the disconnect to the log, and closes
     /// the connection.
     #[cold]
-    pub(super) fn violate(&mut self, id: ConnectionId, answer: &[u8], out: &mut impl Out) {
+    pub(super) fn violate(&mut self, id: ConnectionId, response: &[u8], out: &mut impl Out) {
         self.counters.violations.add(1);
-        if !answer.is_empty() {
-            out.send_all(id, answer);
+        if !response.is_empty() {
+            out.send_all(id, response);
         }
         self.drop_connection(id, reason::VIOLATION, true, out);
     }
@@ -237,13 +237,13 @@ impl<S: StreamSource> Gateway<S> {
         if self.stalled.is_empty() {
             return;
         }
-        let mut room = self.ingress.room_bytes();
-        while room >= TURN_ROOM_BYTES
+        let mut capacity = self.ingress.room_bytes();
+        while capacity >= RESUME_BUDGET_BYTES
             && let Some(id) = self.stalled.pop_front()
         {
             if let Some(connection) = self.connection(id).filter(|c| !c.ending) {
-                room -= TURN_ROOM_BYTES;
-                connection.has_turn = true;
+                capacity -= RESUME_BUDGET_BYTES;
+                connection.has_priority = true;
                 self.resume(id, out);
             }
         }

@@ -7,32 +7,32 @@
 //! driver.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
+mod agent;
+mod client_log;
 pub mod credentials;
 mod delivery;
-mod earlier;
-mod elsewhere;
+mod eviction;
+mod history;
 mod intake;
-mod limits;
 mod login;
+mod login_limits;
 mod network;
-mod pace;
 pub mod passwords;
 mod proxy;
-mod room;
-mod shell;
+mod rate_limit;
+mod redirect;
 #[cfg(test)]
 mod tests;
-mod told;
 
-pub use elsewhere::Elsewhere;
+pub use agent::{OrderEntryAgent, OrderEntrySetup};
 use lockstep_api::config::{LoginsConfig, SPARE_CONNECTIONS};
 use lockstep_storage::streams::StreamSource;
 pub use network::{MemoryHost, Network, Sockets};
-pub use shell::{GatewayAgent, GatewaySetup};
+pub use redirect::Redirector;
 
 use crate::passwords::Verifier;
-use earlier::Readers;
-use limits::LoginLimits;
+use client_log::ClientLog;
+use history::Readers;
 use lockstep_api::config::AddressRange;
 use lockstep_net::ConnectionId;
 use lockstep_record::command::{Disconnect, Login};
@@ -44,11 +44,11 @@ use lockstep_runtime::keyed_hash::KeyedHash;
 use lockstep_runtime::ring;
 use lockstep_storage::streams::StreamHistory;
 use lockstep_wire::soup::{Password, ServerSession, TimerAction, Timing, User};
-use pace::Pace;
+use login_limits::LoginLimits;
 use proxy::Prelude;
+use rate_limit::RateLimiter;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use told::Telling;
 use zeroize::Zeroizing;
 
 /// The operations that order entry performs on connections. The driver implements them.
@@ -59,11 +59,11 @@ pub trait Out {
     /// Number of bytes in the send buffer that the kernel has not accepted yet.
     fn send_pending(&self, connection: ConnectionId) -> usize;
     fn pause(&mut self, connection: ConnectionId);
-    /// Stops reading, but calls [`Gateway::handle_left`] if the client disconnects.
+    /// Stops reading, but calls [`OrderEntry::handle_left`] if the client disconnects.
     fn hold(&mut self, connection: ConnectionId);
     /// Resumes reading. Unconsumed bytes are offered again.
     fn resume(&mut self, connection: ConnectionId);
-    /// Requests a call of [`Gateway::handle_sendable`] when half of the send buffer is free.
+    /// Requests a call of [`OrderEntry::handle_sendable`] when half of the send buffer is free.
     fn await_room(&mut self, connection: ConnectionId);
     /// Closes the connection when everything in the send buffer has been sent.
     fn close_after_flush(&mut self, connection: ConnectionId);
@@ -98,9 +98,9 @@ struct Connection {
     next_to_send: u64,
     /// True if `next_to_send` is older than the messages in the egress ring. The client is then
     /// served from the stream file.
-    behind: bool,
+    lagging: bool,
     /// True if the connection lags and its send buffer is full. It is retried when space frees up.
-    awaits_room: bool,
+    is_send_blocked: bool,
     /// True if the day is over. The client gets `Z` when everything has been sent.
     ending: bool,
     closing: Closing,
@@ -112,7 +112,7 @@ struct Connection {
     paid_until_ns: u64,
     /// True if the connection was just resumed. It may write although other connections are
     /// stalled.
-    has_turn: bool,
+    has_priority: bool,
     /// The login while it is being verified and committed.
     login: Option<PendingLogin>,
     /// The user's session, set once the password is verified.
@@ -166,7 +166,7 @@ mod reason {
 }
 
 #[derive(Debug)]
-struct GatewayCounters {
+struct OrderEntryCounters {
     accepted: Counter,
     open: Counter,
     logins_accepted: Counter,
@@ -178,16 +178,16 @@ struct GatewayCounters {
     messages_out: Counter,
     replayed: Counter,
     ingress_full: Counter,
-    behind: Counter,
+    lagging: Counter,
     heartbeats: Counter,
     timed_out: Counter,
     earlier: Counter,
-    made_way: Counter,
+    evicted: Counter,
     refused: Counter,
     slowed: Counter,
 }
 
-impl GatewayCounters {
+impl OrderEntryCounters {
     fn new(counters: &Counters) -> Self {
         Self {
             accepted: counters.counter(CounterId::ConnectionsAccepted),
@@ -201,11 +201,11 @@ impl GatewayCounters {
             messages_out: counters.counter(CounterId::MessagesOut),
             replayed: counters.counter(CounterId::MessagesReplayed),
             ingress_full: counters.counter(CounterId::IngressFull),
-            behind: counters.counter(CounterId::SessionsBehind),
+            lagging: counters.counter(CounterId::SessionsBehind),
             heartbeats: counters.counter(CounterId::HeartbeatsOut),
             timed_out: counters.counter(CounterId::PeersTimedOut),
             earlier: counters.counter(CounterId::EarlierDayReaders),
-            made_way: counters.counter(CounterId::ConnectionsMadeWay),
+            evicted: counters.counter(CounterId::ConnectionsMadeWay),
             refused: counters.counter(CounterId::ConnectionsRefused),
             slowed: counters.counter(CounterId::ConnectionsSlowed),
         }
@@ -221,7 +221,7 @@ const TIMER_PERIOD_NS: u64 = 100_000_000;
 
 /// The state of all client connections. It performs no network I/O itself.
 #[derive(Debug)]
-pub struct Gateway<S> {
+pub struct OrderEntry<S> {
     id: GatewayId,
     timing: Timing,
     now_ns: u64,
@@ -235,7 +235,7 @@ pub struct Gateway<S> {
     /// Above this number, unauthenticated connections are evicted, or new ones are refused.
     connections_max: usize,
     /// When to retry eviction, if a new connection is waiting for a slot.
-    room_due_ns: Option<u64>,
+    eviction_due_ns: Option<u64>,
     open: usize,
     accepted: u64,
     proxies: Vec<AddressRange>,
@@ -246,21 +246,21 @@ pub struct Gateway<S> {
     egress: ring::Consumer,
     verifier: Verifier,
     limits: LoginLimits,
-    telling: Telling,
+    client_log: ClientLog,
     waiting: VecDeque<Waiting>,
     /// Logins not yet passed to the password workers. They have their own queue, so that a flood of
     /// them delays nothing else.
     unverified: VecDeque<ConnectionId>,
     /// Logins waiting for the cluster to have a leader, with their deadlines (monotonic ns).
-    undecided: VecDeque<(ConnectionId, u64)>,
+    awaiting_leader: VecDeque<(ConnectionId, u64)>,
     /// Connections paused because the ingress ring was full, or because earlier ones were waiting
     /// for it. They resume in this order.
     stalled: VecDeque<ConnectionId>,
-    pace: Pace,
+    rate_limiter: RateLimiter,
     /// Slots of lagging connections that have send buffer space, in round-robin order.
-    behind: VecDeque<u32>,
+    lagging: VecDeque<u32>,
     /// Number of lagging connections whose send buffer is full.
-    behind_without_room: usize,
+    lagging_blocked: usize,
     streams: S,
     earlier: Readers,
     /// Set if a session needs messages that the stream store has not flushed yet.
@@ -272,13 +272,13 @@ pub struct Gateway<S> {
     /// True if the day's streams have had their last message.
     day_over: bool,
     /// Redirects clients while another node leads; `None` on a standalone node.
-    elsewhere: Option<Elsewhere>,
-    counters: GatewayCounters,
+    redirector: Option<Redirector>,
+    counters: OrderEntryCounters,
 }
 
 /// The parts from which [`OrderEntry`] is built.
 #[derive(Debug)]
-pub struct GatewayParts<S> {
+pub struct OrderEntryParts<S> {
     pub timing: Timing,
     /// The driver accepts [`SPARE_CONNECTIONS`] more.
     pub connections_max: usize,
@@ -302,7 +302,7 @@ pub struct GatewayParts<S> {
     /// Keyed hash for addresses and networks in tables of fixed size.
     pub hash: KeyedHash,
     /// `None` on a standalone node.
-    pub elsewhere: Option<Elsewhere>,
+    pub redirector: Option<Redirector>,
 }
 
 /// The id that order entry puts in its records. It is derived from the leader's term, so that no
@@ -314,8 +314,8 @@ fn gateway_id(term_tag: u32) -> GatewayId {
     }
 }
 
-impl<S: StreamSource> Gateway<S> {
-    pub fn new(parts: GatewayParts<S>, counters: &Counters) -> Self {
+impl<S: StreamSource> OrderEntry<S> {
+    pub fn new(parts: OrderEntryParts<S>, counters: &Counters) -> Self {
         let entry = |&next_number: &u64| SessionEntry {
             slot: None,
             next_number,
@@ -330,7 +330,7 @@ impl<S: StreamSource> Gateway<S> {
             term_tag: 0,
             connections: (0..slots).map(|_| None).collect(),
             connections_max: parts.connections_max,
-            room_due_ns: None,
+            eviction_due_ns: None,
             open: 0,
             accepted: 0,
             proxies: parts.proxies,
@@ -340,17 +340,17 @@ impl<S: StreamSource> Gateway<S> {
             egress: parts.egress,
             verifier: parts.verifier,
             limits: LoginLimits::new(parts.logins, users_max, parts.hash),
-            telling: Telling::new(),
+            client_log: ClientLog::new(),
             waiting: VecDeque::with_capacity(3 * slots),
             unverified: VecDeque::with_capacity(2 * slots),
-            undecided: VecDeque::with_capacity(match parts.elsewhere {
+            awaiting_leader: VecDeque::with_capacity(match parts.redirector {
                 Some(_) => 2 * slots,
                 None => 0,
             }),
             stalled: VecDeque::with_capacity(2 * slots),
-            pace: Pace::new(parts.requests_max, slots),
-            behind: VecDeque::with_capacity(2 * slots),
-            behind_without_room: 0,
+            rate_limiter: RateLimiter::new(parts.requests_max, slots),
+            lagging: VecDeque::with_capacity(2 * slots),
+            lagging_blocked: 0,
             streams: parts.streams,
             earlier: Readers::new(parts.history, parts.earlier_readers_max),
             flush_wanted: parts.flush_wanted,
@@ -359,8 +359,8 @@ impl<S: StreamSource> Gateway<S> {
             timer_due_ns: 0,
             accepting: true,
             day_over: parts.day_over,
-            elsewhere: parts.elsewhere,
-            counters: GatewayCounters::new(counters),
+            redirector: parts.redirector,
+            counters: OrderEntryCounters::new(counters),
         }
     }
 
@@ -369,12 +369,12 @@ impl<S: StreamSource> Gateway<S> {
     pub fn do_work(&mut self, now_ns: u64, out: &mut impl Out) -> Result<usize, Fatal> {
         self.read_ns = std::mem::replace(&mut self.now_ns, now_ns);
         let mut work = self.poll_verdicts(out) + self.decide_logins(out);
-        if self.room_due_ns.is_some_and(|due_ns| now_ns >= due_ns) {
-            self.make_room(out);
+        if self.eviction_due_ns.is_some_and(|due_ns| now_ns >= due_ns) {
+            self.evict_excess(out);
         }
         work += self.retry_waiting();
         work += self.take_egress(out);
-        work += self.serve_behind(out)?;
+        work += self.serve_lagging(out)?;
         work += self.serve_earlier_days(out);
         self.resume_stalled(out);
         self.resume_slowed(out);
@@ -422,7 +422,7 @@ impl<S: StreamSource> Gateway<S> {
     }
 
     /// Returns whether no work from other threads is pending.
-    pub fn is_calm(&mut self) -> bool {
+    pub fn is_idle(&mut self) -> bool {
         self.egress_is_drained() && !self.verifier.has_verdict()
     }
 
@@ -466,19 +466,19 @@ impl<S: StreamSource> Gateway<S> {
             session: SessionId::NONE,
             epoch: ConnectionEpoch(0),
             next_to_send: 0,
-            behind: false,
-            awaits_room: false,
+            lagging: false,
+            is_send_blocked: false,
             ending: false,
             closing: Closing::No,
             leaving: None,
             paused: false,
             paid_until_ns: 0,
-            has_turn: false,
+            has_priority: false,
             login: None,
             verified: SessionId::NONE,
         });
         if self.open > self.connections_max {
-            self.make_room(out);
+            self.evict_excess(out);
         }
     }
 
@@ -491,8 +491,8 @@ impl<S: StreamSource> Gateway<S> {
         else {
             return;
         };
-        self.verifier.forget(id);
-        self.behind_without_room -= usize::from(connection.awaits_room);
+        self.verifier.cancel(id);
+        self.lagging_blocked -= usize::from(connection.is_send_blocked);
         self.open -= 1;
         self.counters.open.set(self.open as u64);
         let why = if by_error {
@@ -515,10 +515,10 @@ impl<S: StreamSource> Gateway<S> {
             entry.slot = None;
             if let Some(leaving) = connection.leaving {
                 // Its Logout record already ends the connection in the log.
-                self.tell_parting(connection.session, connection.peer, leaving);
+                self.log_session_end(connection.session, connection.peer, leaving);
                 return;
             }
-            self.tell_disconnect(connection.session, connection.peer, why);
+            self.log_disconnect(connection.session, connection.peer, why);
             self.waiting.push_back(Waiting::Disconnect(
                 connection.id,
                 connection.session,
@@ -540,15 +540,15 @@ impl<S: StreamSource> Gateway<S> {
         connection.session = SessionId::NONE;
         connection.login = None;
         if session == SessionId::NONE {
-            self.tell_stranger(peer, why);
+            self.log_unauthenticated_close(peer, why);
         }
-        self.verifier.forget(id);
+        self.verifier.cancel(id);
         if session != SessionId::NONE
             && let Some(entry) = self.sessions.get_mut(session.0 as usize)
             && entry.slot == Some(id.slot())
         {
             entry.slot = None;
-            self.tell_disconnect(session, peer, why);
+            self.log_disconnect(session, peer, why);
             self.waiting
                 .push_back(Waiting::Disconnect(id, session, epoch, why));
         }

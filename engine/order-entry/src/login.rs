@@ -1,9 +1,9 @@
 //! Login handling: a worker verifies the password, a record goes to the log, and the client gets
 //! its response after the commit.
 
-use super::elsewhere::Taker;
-use super::limits::Allowance;
-use super::{Connection, Gateway, Out, PendingLogin, StreamSource, Waiting, reason};
+use super::login_limits::Allowance;
+use super::redirect::LoginTarget;
+use super::{Connection, OrderEntry, Out, PendingLogin, StreamSource, Waiting, reason};
 use crate::passwords;
 use crate::passwords::{Finding, Verdict};
 use lockstep_net::ConnectionId;
@@ -15,16 +15,16 @@ use lockstep_record::{
 use lockstep_runtime::event_log::LoginRefusal;
 use lockstep_wire::soup::{self, LoginRequest};
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     pub(super) fn begin_login(
         &mut self,
         id: ConnectionId,
         request: &LoginRequest<'_>,
         out: &mut impl Out,
     ) {
-        let taker = self.taker();
-        if taker == Taker::Another {
-            return self.send_elsewhere(id, out);
+        let login_target = self.login_target();
+        if login_target == LoginTarget::Another {
+            return self.redirect_login(id, out);
         }
         let Some(connection) = self.connection(id) else {
             return;
@@ -38,7 +38,7 @@ impl<S: StreamSource> Gateway<S> {
             body: request.to_command(id.0, peer),
             user,
             password: request.password().into(),
-            is_limited: allowance == Allowance::ProofOnly,
+            is_limited: allowance == Allowance::CacheOnly,
             generation: 0,
         });
         // Keep watching for a disconnect: hashing for a client that is gone would delay other
@@ -47,9 +47,9 @@ impl<S: StreamSource> Gateway<S> {
         out.hold(id);
         if allowance == Allowance::Nothing {
             self.counters.logins_limited.add(1);
-            self.tell_refusal(id, LoginRefusal::TooMany);
+            self.log_rejection(id, LoginRefusal::TooMany);
             self.reject_login(id, LoginRejectReason::NotAuthorized, out);
-        } else if taker == Taker::Undecided {
+        } else if login_target == LoginTarget::Undecided {
             self.await_leader(id);
         } else {
             self.unverified.push_back(id);
@@ -88,16 +88,16 @@ impl<S: StreamSource> Gateway<S> {
         while let Some(verdict) = self.verifier.poll() {
             work += 1;
             let id = ConnectionId(verdict.connection);
-            self.note_verdict(&verdict);
+            self.record_verdict(&verdict);
             match verdict.finding {
-                Finding::Right(session) | Finding::Proven(session) => {
+                Finding::Right(session) | Finding::Cached(session) => {
                     if let Some(connection) = self.connection(id) {
                         connection.verified = SessionId(session);
                     }
                     self.wait(Waiting::Login(id, SessionId(session)));
                 }
-                Finding::Wrong | Finding::Unseen => {
-                    self.tell_refusal(id, refusal(&verdict));
+                Finding::Wrong | Finding::Limited => {
+                    self.log_rejection(id, refusal(&verdict));
                     self.reject_login(id, LoginRejectReason::NotAuthorized, out);
                 }
             }
@@ -105,13 +105,13 @@ impl<S: StreamSource> Gateway<S> {
         work
     }
 
-    fn note_verdict(&mut self, verdict: &Verdict) {
+    fn record_verdict(&mut self, verdict: &Verdict) {
         let now_ns = self.now_ns;
         let (user, ip) = (verdict.user.padded(), verdict.address);
         match verdict.finding {
-            Finding::Right(_) | Finding::Proven(_) => self.limits.note_success(user, ip, now_ns),
-            Finding::Wrong => (self.limits).note_failure(user, verdict.is_known, ip, now_ns),
-            Finding::Unseen => self.counters.logins_limited.add(1),
+            Finding::Right(_) | Finding::Cached(_) => self.limits.record_success(user, ip, now_ns),
+            Finding::Wrong => (self.limits).record_failure(user, verdict.is_known, ip, now_ns),
+            Finding::Limited => self.counters.logins_limited.add(1),
         }
         let is_hashed = matches!(verdict.finding, Finding::Right(_) | Finding::Wrong);
         self.counters.hashed.add(u64::from(is_hashed));
@@ -149,9 +149,9 @@ impl<S: StreamSource> Gateway<S> {
         let Some(connection) = self.connection(id) else {
             return;
         };
-        let mut answer = [0; soup::LOGIN_REJECTED_FRAME_LENGTH];
-        if connection.soup.login_rejected(why, &mut answer).is_some() {
-            out.send_all(id, &answer);
+        let mut response = [0; soup::LOGIN_REJECTED_FRAME_LENGTH];
+        if connection.soup.login_rejected(why, &mut response).is_some() {
+            out.send_all(id, &response);
         }
         self.drop_connection(id, reason::PEER_CLOSED, true, out);
     }
@@ -166,7 +166,7 @@ impl<S: StreamSource> Gateway<S> {
         let is_revoked =
             login.is_some_and(|(user, generation)| passwords.is_revoked(&user, generation));
         if is_revoked {
-            self.tell_refusal(id, LoginRefusal::WrongPassword);
+            self.log_rejection(id, LoginRefusal::WrongPassword);
             self.reject_login(id, LoginRejectReason::NotAuthorized, out);
         }
         is_revoked
@@ -196,10 +196,10 @@ impl<S: StreamSource> Gateway<S> {
             self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
             return;
         };
-        let mut answer = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
+        let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
         if connection
             .soup
-            .login_accepted(session_name, first, now_ns, &mut answer)
+            .login_accepted(session_name, first, now_ns, &mut response)
             .is_none()
         {
             self.wait(Waiting::Disconnect(id, session, epoch, reason::PEER_CLOSED));
@@ -210,29 +210,29 @@ impl<S: StreamSource> Gateway<S> {
         connection.epoch = epoch;
         let (peer, login) = (connection.peer, connection.login.take());
         connection.next_to_send = first.0;
-        connection.behind = first < next;
-        let behind = connection.behind;
+        connection.lagging = first < next;
+        let lagging = connection.lagging;
         if let Some(login) = login {
-            self.tell_login(*login.user.padded(), session, peer, first.0, None);
+            self.log_login(*login.user.padded(), session, peer, first.0, None);
         }
-        if behind {
-            self.behind.push_back(id.slot());
+        if lagging {
+            self.lagging.push_back(id.slot());
         }
         if self.day_over {
-            self.read_closed_day(id, behind, &answer, out);
+            self.read_closed_day(id, lagging, &response, out);
             return;
         }
         if let Some(entry) = self.sessions.get_mut(session.0 as usize) {
             entry.slot = Some(id.slot());
         }
         self.counters.logins_accepted.add(1);
-        out.send_all(id, &answer);
+        out.send_all(id, &response);
         self.resume(id, out);
         out.let_bypass(id, session);
     }
 }
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     /// Handles a login after the end of the day: sends the rest of the stream, then `Z`. The state
     /// machine does not track this connection, so nothing is read from it, and its end is not
     /// written to the log. Only a session's newest such connection is kept; otherwise a client that
@@ -240,12 +240,12 @@ impl<S: StreamSource> Gateway<S> {
     fn read_closed_day(
         &mut self,
         id: ConnectionId,
-        behind: bool,
-        answer: &[u8],
+        lagging: bool,
+        response: &[u8],
         out: &mut impl Out,
     ) {
         self.counters.logins_accepted.add(1);
-        out.send_all(id, answer);
+        out.send_all(id, response);
         let session = self.connection(id).map(|connection| {
             connection.ending = true;
             connection.session
@@ -254,7 +254,7 @@ impl<S: StreamSource> Gateway<S> {
         if let Some(older) = self.connections.iter().flatten().find(is_older) {
             self.drop_connection(older.id, reason::PEER_CLOSED, false, out);
         }
-        if !behind {
+        if !lagging {
             self.end_connection(id, true, out);
         }
     }
@@ -263,7 +263,7 @@ impl<S: StreamSource> Gateway<S> {
 /// The reason for the event log. The client's rejection does not reveal it.
 fn refusal(verdict: &Verdict) -> LoginRefusal {
     match (verdict.finding, verdict.is_known) {
-        (Finding::Unseen, _) => LoginRefusal::TooMany,
+        (Finding::Limited, _) => LoginRefusal::TooMany,
         (_, true) => LoginRefusal::WrongPassword,
         (_, false) => LoginRefusal::UnknownUser,
     }

@@ -4,7 +4,7 @@
 //! other address a header is a SoupBinTCP violation. The login timeout starts at the accept and
 //! includes the header.
 
-use super::{Gateway, Out, StreamSource};
+use super::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use lockstep_wire::proxy::{PROXY_HEADER_DECIDED, ProxyHeader};
 use lockstep_wire::soup::CLIENT_FRAME_LENGTH_MAX;
@@ -22,7 +22,7 @@ pub(super) enum Prelude {
 // The driver can keep this much of an incomplete message (`node::limits`).
 const _: () = assert!(PROXY_HEADER_DECIDED <= 2 * CLIENT_FRAME_LENGTH_MAX);
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     /// Skips what comes before the first packet. Returns the number of skipped bytes, and whether packets follow.
     #[cold]
     pub(super) fn take_prelude(

@@ -1,12 +1,12 @@
 //! Tests order entry with a fake driver: every response that it originates, and that nothing is
 //! lost when rings are full or clients are slow.
 
-mod pressure;
-mod strangers;
+mod admission;
+mod overload;
 
 use super::*;
 use crate::passwords::tests::on_threads;
-use crate::passwords::{Credential, Passwords, Proofs, VerifierParts};
+use crate::passwords::{Credential, LoginCache, Passwords, VerifierParts};
 use lockstep_api::config::{HashCost, StreamsConfig, hash_password};
 use lockstep_pipeline::egress;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
@@ -23,7 +23,7 @@ const NAME: [u8; 10] = *b"  20261121";
 #[derive(Default)]
 struct FakeOut {
     sent: HashMap<u64, Vec<u8>>,
-    room: HashMap<u64, usize>,
+    capacity: HashMap<u64, usize>,
     paused: HashMap<u64, bool>,
     closed: HashMap<u64, &'static str>,
     welcomed: usize,
@@ -32,7 +32,7 @@ struct FakeOut {
     awaited: Vec<ConnectionId>,
     holds_newcomers: bool,
     /// Number of queries for the send capacity.
-    looks: std::cell::Cell<usize>,
+    capacity_queries: std::cell::Cell<usize>,
 }
 
 impl Out for FakeOut {
@@ -40,15 +40,15 @@ impl Out for FakeOut {
         if self.send_room(c) < bytes.len() {
             return false;
         }
-        if let Some(room) = self.room.get_mut(&c.0) {
-            *room -= bytes.len();
+        if let Some(capacity) = self.capacity.get_mut(&c.0) {
+            *capacity -= bytes.len();
         }
         self.sent.entry(c.0).or_default().extend_from_slice(bytes);
         true
     }
     fn send_room(&self, c: ConnectionId) -> usize {
-        self.looks.set(self.looks.get() + 1);
-        self.room.get(&c.0).copied().unwrap_or(1 << 20)
+        self.capacity_queries.set(self.capacity_queries.get() + 1);
+        self.capacity.get(&c.0).copied().unwrap_or(1 << 20)
     }
     fn send_pending(&self, _: ConnectionId) -> usize {
         0
@@ -119,8 +119,8 @@ impl StreamSource for FakeStreams {
     }
 }
 
-struct Bed {
-    gateway: Gateway<FakeStreams>,
+struct Harness {
+    order_entry: OrderEntry<FakeStreams>,
     out: FakeOut,
     records: ring::Consumer,
     engine: ring::Producer,
@@ -128,25 +128,28 @@ struct Bed {
     other_reads: Arc<AtomicUsize>,
     now_ns: u64,
     next_number: u64,
-    _folder: tempfile::TempDir,
+    _directory: tempfile::TempDir,
 }
 
 fn id(slot: u64) -> ConnectionId {
     ConnectionId(1 << 32 | slot)
 }
 
-impl Bed {
+impl Harness {
     fn new() -> Self {
         Self::with(on_threads)
     }
 
     /// With a verifier made by `make_verifier`.
     fn with(make_verifier: impl FnOnce(VerifierParts) -> Verifier) -> Self {
-        Self::paced(0, make_verifier)
+        Self::rate_limited(0, make_verifier)
     }
 
     /// With a limit on one connection's requests per second.
-    fn paced(requests_max: u32, make_verifier: impl FnOnce(VerifierParts) -> Verifier) -> Self {
+    fn rate_limited(
+        requests_max: u32,
+        make_verifier: impl FnOnce(VerifierParts) -> Verifier,
+    ) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let counters = Counters::create(&folder.path().join("counters")).unwrap();
         let (ingress, mut records) = ring::create(64 << 10, 1).unwrap();
@@ -162,7 +165,7 @@ impl Bed {
         let other_reads = Arc::clone(&streams.reads);
         let verifier = VerifierParts {
             passwords: Passwords::new(vec![credential]),
-            proofs: Proofs::of_process(8, ThisMachine::shared()).unwrap(),
+            cache: LoginCache::ephemeral(8, ThisMachine::shared()).unwrap(),
             connections_max: 24,
             hash_threads: 1,
             waker: None,
@@ -172,7 +175,7 @@ impl Bed {
             &StreamsConfig::default(),
         );
         start_helper(worker, &ThisMachine::shared(), &Arc::default()).unwrap();
-        let parts = GatewayParts {
+        let parts = OrderEntryParts {
             timing: Timing::default(),
             connections_max: 8,
             requests_max,
@@ -188,15 +191,15 @@ impl Bed {
             earlier_readers_max: 2,
             flush_wanted: Arc::new(AtomicBool::new(false)),
             hash: KeyedHash([7; 16]),
-            elsewhere: None,
+            redirector: None,
         };
-        let mut gateway = Gateway::new(parts, &counters);
+        let mut order_entry = OrderEntry::new(parts, &counters);
         let records = records.pop().unwrap();
         let mut out = FakeOut::default();
-        gateway.set_term_tag(1, &mut out);
+        order_entry.set_term_tag(1, &mut out);
         let (now_ns, next_number) = (1, 1);
         Self {
-            gateway,
+            order_entry,
             out,
             records,
             engine,
@@ -204,7 +207,7 @@ impl Bed {
             other_reads,
             now_ns,
             next_number,
-            _folder: folder,
+            _directory: folder,
         }
     }
 
@@ -213,22 +216,26 @@ impl Bed {
     }
 
     fn accept_from(&mut self, slot: u64, peer: &str) {
-        self.gateway
+        self.order_entry
             .handle_accepted(id(slot), peer.parse().unwrap(), &mut self.out);
     }
 
     fn feed(&mut self, slot: u64, bytes: &[u8]) -> usize {
-        self.gateway.handle_received(id(slot), bytes, &mut self.out)
+        self.order_entry
+            .handle_received(id(slot), bytes, &mut self.out)
     }
 
     fn work(&mut self) {
         // Like the driver, notify waiting connections that have send capacity again.
-        let room = &self.out.room;
-        let has_room = |c: &ConnectionId| room.get(&c.0).is_none_or(|room| *room >= 5_000);
-        for id in self.out.awaited.extract_if(.., |c| has_room(c)) {
-            self.gateway.handle_sendable(id);
+        let capacity = &self.out.capacity;
+        let has_capacity =
+            |c: &ConnectionId| capacity.get(&c.0).is_none_or(|capacity| *capacity >= 5_000);
+        for id in self.out.awaited.extract_if(.., |c| has_capacity(c)) {
+            self.order_entry.handle_sendable(id);
         }
-        self.gateway.do_work(self.now_ns, &mut self.out).unwrap();
+        self.order_entry
+            .do_work(self.now_ns, &mut self.out)
+            .unwrap();
     }
 
     fn next_record(&mut self) -> Option<(Kind, u32, u32)> {
@@ -282,7 +289,7 @@ impl Bed {
         assert_eq!(self.wait_record(), (Kind::LOGIN, SESSION.0, 0));
         let mut accepted = accepted(slot, epoch, first, self.next_number);
         if let Control::LoginAccepted { gateway, .. } = &mut accepted {
-            *gateway = self.gateway.id;
+            *gateway = self.order_entry.id;
         }
         self.control(&accepted);
     }
@@ -312,53 +319,56 @@ const QUERY: &[u8] = b"\0\x02UQ";
 
 #[test]
 fn a_login_is_verified_sequenced_and_then_accepted() {
-    let mut bed = Bed::new();
-    bed.accept(0);
+    let mut harness = Harness::new();
+    harness.accept(0);
     let packet = login_packet("alice", "secret", 1);
     for split in 1..packet.len() {
         assert_eq!(
-            bed.feed(0, &packet[..split]),
+            harness.feed(0, &packet[..split]),
             0,
             "half a packet stays with the driver"
         );
     }
-    assert_eq!(bed.feed(0, &packet), packet.len());
-    assert_eq!(bed.wait_record(), (Kind::LOGIN, SESSION.0, 0));
+    assert_eq!(harness.feed(0, &packet), packet.len());
+    assert_eq!(harness.wait_record(), (Kind::LOGIN, SESSION.0, 0));
     assert!(
-        bed.sent(0).is_empty(),
+        harness.sent(0).is_empty(),
         "nothing is sent before the login is committed"
     );
-    assert_eq!(bed.feed(0, QUERY), 0, "nothing is read meanwhile");
-    assert_eq!(bed.out.welcomed, 0);
+    assert_eq!(harness.feed(0, QUERY), 0, "nothing is read meanwhile");
+    assert_eq!(harness.out.welcomed, 0);
     assert!(
-        bed.out.bypassed.is_empty(),
+        harness.out.bypassed.is_empty(),
         "unauthenticated clients are not bypassed"
     );
-    bed.control(&accepted(0, 5, 1, 1));
-    assert_eq!(bed.out.bypassed, [(id(0), SESSION)]);
-    assert_eq!(bed.sent(0), b"\0\x1fA  20261121                   1");
+    harness.control(&accepted(0, 5, 1, 1));
+    assert_eq!(harness.out.bypassed, [(id(0), SESSION)]);
+    assert_eq!(harness.sent(0), b"\0\x1fA  20261121                   1");
     assert_eq!(
-        bed.out.welcomed, 1,
+        harness.out.welcomed, 1,
         "a login is exempt from the accept rate limit"
     );
-    assert_eq!(bed.feed(0, QUERY), QUERY.len());
-    assert_eq!(bed.next_record(), Some((Kind::ACCOUNT_QUERY, SESSION.0, 5)));
+    assert_eq!(harness.feed(0, QUERY), QUERY.len());
+    assert_eq!(
+        harness.next_record(),
+        Some((Kind::ACCOUNT_QUERY, SESSION.0, 5))
+    );
 }
 
 #[test]
 fn wrong_password_and_unknown_user_are_not_authorized() {
     for (user, password) in [("alice", "wrong"), ("bob", "secret")] {
-        let mut bed = Bed::new();
-        bed.accept(0);
-        bed.feed(0, &login_packet(user, password, 1));
-        while bed.out.closed.is_empty() {
-            bed.work();
+        let mut harness = Harness::new();
+        harness.accept(0);
+        harness.feed(0, &login_packet(user, password, 1));
+        while harness.out.closed.is_empty() {
+            harness.work();
             std::thread::yield_now();
         }
-        assert_eq!(bed.sent(0), b"\0\x02JA");
-        assert_eq!(bed.out.closed[&id(0).0], "flush");
+        assert_eq!(harness.sent(0), b"\0\x02JA");
+        assert_eq!(harness.out.closed[&id(0).0], "flush");
         assert_eq!(
-            bed.next_record(),
+            harness.next_record(),
             None,
             "a failed password is not sequenced"
         );
@@ -367,27 +377,27 @@ fn wrong_password_and_unknown_user_are_not_authorized() {
 
 #[test]
 fn state_machine_rejection_is_session_not_available() {
-    let mut bed = Bed::new();
-    bed.accept(0);
-    bed.feed(0, &login_packet("alice", "secret", 99));
-    bed.wait_record();
+    let mut harness = Harness::new();
+    harness.accept(0);
+    harness.feed(0, &login_packet("alice", "secret", 99));
+    harness.wait_record();
     let reason = LoginRejectReason::SessionNotAvailable;
-    bed.control(&Control::LoginRejected {
+    harness.control(&Control::LoginRejected {
         gateway: GatewayId(1),
         connection: id(0).0,
         reason,
     });
-    assert_eq!(bed.sent(0), b"\0\x02JS");
-    assert_eq!(bed.out.closed[&id(0).0], "flush");
+    assert_eq!(harness.sent(0), b"\0\x02JS");
+    assert_eq!(harness.out.closed[&id(0).0], "flush");
 }
 
 #[test]
 fn violation_closes_connection_and_sequences_disconnect() {
-    let mut bed = Bed::new();
-    bed.accept(1);
-    bed.feed(1, QUERY);
-    assert_eq!(bed.out.closed[&id(1).0], "flush", "data before login");
-    assert!(bed.sent(1).is_empty());
+    let mut harness = Harness::new();
+    harness.accept(1);
+    harness.feed(1, QUERY);
+    assert_eq!(harness.out.closed[&id(1).0], "flush", "data before login");
+    assert!(harness.sent(1).is_empty());
     for garbage in [
         &b"\0\x02UY"[..],
         b"\0\x03UQQ",
@@ -395,41 +405,49 @@ fn violation_closes_connection_and_sequences_disconnect() {
         b"\0\0",
         b"\0\x01A",
     ] {
-        let mut bed = Bed::new();
-        bed.log_in(0, 1, 1);
-        bed.sent(0);
-        assert_eq!(bed.feed(0, garbage), garbage.len());
-        let answer = bed.sent(0);
+        let mut harness = Harness::new();
+        harness.log_in(0, 1, 1);
+        harness.sent(0);
+        assert_eq!(harness.feed(0, garbage), garbage.len());
+        let response = harness.sent(0);
         assert_eq!(
-            answer[2], b'+',
-            "{garbage:?} is reported before the close: {answer:?}"
+            response[2], b'+',
+            "{garbage:?} is reported before the close: {response:?}"
         );
-        assert_eq!(bed.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
-        bed.gateway.handle_closed(id(0), false);
-        bed.work();
-        assert_eq!(bed.next_record(), None, "one disconnect, not two");
+        assert_eq!(harness.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
+        harness.order_entry.handle_closed(id(0), false);
+        harness.work();
+        assert_eq!(harness.next_record(), None, "one disconnect, not two");
     }
 }
 
 #[test]
 fn full_ring_applies_backpressure_without_loss() {
-    let mut bed = Bed::new();
-    bed.log_in(0, 1, 1);
+    let mut harness = Harness::new();
+    harness.log_in(0, 1, 1);
     let packets: Vec<u8> = QUERY.repeat(5000);
     let (mut offered, mut taken) = (0, 0);
     loop {
-        offered += bed.feed(0, &packets[offered..]);
+        offered += harness.feed(0, &packets[offered..]);
         if offered == packets.len() {
             break;
         }
-        assert_eq!(bed.out.paused.get(&id(0).0), Some(&true), "stopped reading");
-        while bed.next_record().is_some() {
+        assert_eq!(
+            harness.out.paused.get(&id(0).0),
+            Some(&true),
+            "stopped reading"
+        );
+        while harness.next_record().is_some() {
             taken += 1;
         }
-        bed.work();
-        assert_eq!(bed.out.paused.get(&id(0).0), Some(&false), "reads again");
+        harness.work();
+        assert_eq!(
+            harness.out.paused.get(&id(0).0),
+            Some(&false),
+            "reads again"
+        );
     }
-    while bed.next_record().is_some() {
+    while harness.next_record().is_some() {
         taken += 1;
     }
     assert_eq!(taken, 5000);
@@ -440,70 +458,70 @@ fn full_ring_applies_backpressure_without_loss() {
 /// could prevent it.
 #[test]
 fn flooding_client_is_rate_limited_without_loss() {
-    let mut bed = Bed::paced(1000, on_threads);
-    bed.log_in(0, 1, 1);
+    let mut harness = Harness::rate_limited(1000, on_threads);
+    harness.log_in(0, 1, 1);
     let packets: Vec<u8> = QUERY.repeat(1000);
-    let (began_ns, mut offered, mut taken) = (bed.now_ns, 0, 0);
+    let (began_ns, mut offered, mut taken) = (harness.now_ns, 0, 0);
     while offered < packets.len() {
-        if bed.out.paused.get(&id(0).0) != Some(&true) {
-            offered += bed.feed(0, &packets[offered..]);
+        if harness.out.paused.get(&id(0).0) != Some(&true) {
+            offered += harness.feed(0, &packets[offered..]);
         }
-        while bed.next_record().is_some() {
+        while harness.next_record().is_some() {
             taken += 1;
         }
-        let elapsed_ms = (bed.now_ns - began_ns) / 1_000_000;
+        let elapsed_ms = (harness.now_ns - began_ns) / 1_000_000;
         assert!(taken <= 102 + elapsed_ms, "{taken} after {elapsed_ms} ms");
-        bed.now_ns += 10_000_000;
-        bed.work();
+        harness.now_ns += 10_000_000;
+        harness.work();
     }
     assert_eq!(taken, 1000, "all requests arrive, in the end");
-    let elapsed_ms = (bed.now_ns - began_ns) / 1_000_000;
+    let elapsed_ms = (harness.now_ns - began_ns) / 1_000_000;
     assert!(elapsed_ms <= 1200, "{elapsed_ms} ms for 1000 requests");
 }
 
 #[test]
 fn slow_client_is_replayed_without_gap_or_duplicate() {
-    let mut bed = Bed::new();
-    bed.log_in(0, 1, 1);
-    bed.sent(0);
-    let mut expected = bed.emit(60, true);
-    bed.out.room.insert(id(0).0, 70);
-    expected.extend(bed.emit(60, true)); // fits into the last free bytes
+    let mut harness = Harness::new();
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
+    let mut expected = harness.emit(60, true);
+    harness.out.capacity.insert(id(0).0, 70);
+    expected.extend(harness.emit(60, true)); // fits into the last free bytes
     for i in 0..500 {
         // The stream store lags the ring: some messages are stored only afterwards.
-        expected.extend(bed.emit(60, i % 2 == 0 || i > 300));
+        expected.extend(harness.emit(60, i % 2 == 0 || i > 300));
     }
     // Now everything is stored, in order.
     let mut all = Vec::new();
     for chunk in expected.chunks(60) {
         all.push(chunk.to_vec());
     }
-    *bed.stored.lock().unwrap() = all;
-    let mut got = bed.sent(0);
+    *harness.stored.lock().unwrap() = all;
+    let mut got = harness.sent(0);
     for _ in 0..100 {
-        bed.out.room.insert(id(0).0, 5000);
-        bed.work();
-        got.extend(bed.sent(0));
+        harness.out.capacity.insert(id(0).0, 5000);
+        harness.work();
+        got.extend(harness.sent(0));
     }
     assert_eq!(got, expected);
-    bed.out.room.remove(&id(0).0);
-    let live = bed.emit(60, false);
-    assert_eq!(bed.sent(0), live, "caught up: live again");
+    harness.out.capacity.remove(&id(0).0);
+    let live = harness.emit(60, false);
+    assert_eq!(harness.sent(0), live, "caught up: live again");
 }
 
 #[test]
 fn late_login_replays_missed_messages() {
-    let mut bed = Bed::new();
+    let mut harness = Harness::new();
     let mut expected = Vec::new();
     for i in 1..=10 {
-        let packet = bed.emit(40, true);
+        let packet = harness.emit(40, true);
         if i >= 4 {
             expected.extend(packet);
         }
     }
-    bed.log_in(0, 1, 4);
-    bed.work();
-    let mut sent = bed.sent(0);
+    harness.log_in(0, 1, 4);
+    harness.work();
+    let mut sent = harness.sent(0);
     assert_eq!(
         sent.drain(..33).as_slice(),
         b"\0\x1fA  20261121                   4"
@@ -516,11 +534,11 @@ fn late_login_replays_missed_messages() {
 #[test]
 fn a_login_in_progress_is_rejected_if_its_user_is_removed() {
     for is_removed in [true, false] {
-        let mut bed = Bed::new();
-        bed.accept(0);
-        bed.feed(0, &login_packet("alice", "secret", 1));
-        assert_eq!(bed.wait_record(), (Kind::LOGIN, SESSION.0, 0));
-        let passwords = bed.gateway.verifier.passwords();
+        let mut harness = Harness::new();
+        harness.accept(0);
+        harness.feed(0, &login_packet("alice", "secret", 1));
+        assert_eq!(harness.wait_record(), (Kind::LOGIN, SESSION.0, 0));
+        let passwords = harness.order_entry.verifier.passwords();
         let mut credentials = passwords.all();
         credentials.push(Credential {
             user: User::new("BOB").unwrap(),
@@ -528,12 +546,12 @@ fn a_login_in_progress_is_rejected_if_its_user_is_removed() {
             password_argon2id: String::new(),
         });
         passwords.replace(credentials.split_off(usize::from(is_removed)));
-        bed.control(&accepted(0, 1, 1, 1));
+        harness.control(&accepted(0, 1, 1, 1));
         if is_removed {
-            assert_eq!(bed.sent(0), b"\0\x02JA");
-            assert_eq!(bed.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
+            assert_eq!(harness.sent(0), b"\0\x02JA");
+            assert_eq!(harness.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
         } else {
-            assert_eq!(bed.sent(0)[2], b'A');
+            assert_eq!(harness.sent(0)[2], b'A');
         }
     }
 }
@@ -541,70 +559,70 @@ fn a_login_in_progress_is_rejected_if_its_user_is_removed() {
 /// Regression: only a login to the current session was checked again, so a removed user could still read an earlier one.
 #[test]
 fn a_login_to_an_earlier_session_is_rejected_if_its_user_is_removed() {
-    let mut bed = Bed::new();
-    bed.accept(0);
-    bed.feed(0, &login_packet("alice", "secret", 1));
-    assert_eq!(bed.wait_record(), (Kind::LOGIN, SESSION.0, 0));
-    bed.gateway.verifier.passwords().replace(Vec::new());
-    bed.control(&Control::LoginRejected {
+    let mut harness = Harness::new();
+    harness.accept(0);
+    harness.feed(0, &login_packet("alice", "secret", 1));
+    assert_eq!(harness.wait_record(), (Kind::LOGIN, SESSION.0, 0));
+    harness.order_entry.verifier.passwords().replace(Vec::new());
+    harness.control(&Control::LoginRejected {
         gateway: GatewayId(1),
         connection: id(0).0,
         reason: LoginRejectReason::LostSession,
     });
-    assert_eq!(bed.sent(0), b"\0\x02JA");
+    assert_eq!(harness.sent(0), b"\0\x02JA");
 }
 
 #[test]
 fn the_newest_login_wins() {
-    let mut bed = Bed::new();
-    bed.log_in(0, 1, 1);
-    bed.sent(0);
-    bed.control(&Control::ConnectionEnded {
+    let mut harness = Harness::new();
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
+    harness.control(&Control::ConnectionEnded {
         gateway: GatewayId(1),
         connection: id(0).0,
         session: SESSION,
         epoch: ConnectionEpoch(1),
         why: ConnectionEnd::Superseded,
     });
-    assert_eq!(bed.sent(0), b"\0\x01Z");
-    bed.log_in(1, 2, 1);
-    bed.sent(1);
-    bed.gateway.handle_closed(id(0), false);
-    bed.work();
+    assert_eq!(harness.sent(0), b"\0\x01Z");
+    harness.log_in(1, 2, 1);
+    harness.sent(1);
+    harness.order_entry.handle_closed(id(0), false);
+    harness.work();
     assert_eq!(
-        bed.next_record(),
+        harness.next_record(),
         None,
         "closing a superseded connection writes no disconnect"
     );
-    let packet = bed.emit(50, true);
-    assert_eq!(bed.sent(1), packet);
+    let packet = harness.emit(50, true);
+    assert_eq!(harness.sent(1), packet);
 }
 
 #[test]
 fn a_connection_lost_before_its_login_was_committed_is_disconnected_again() {
-    let mut bed = Bed::new();
-    bed.accept(0);
-    bed.feed(0, &login_packet("alice", "secret", 1));
-    bed.wait_record();
-    bed.gateway.handle_closed(id(0), false);
-    bed.control(&accepted(0, 7, 1, 1));
-    assert_eq!(bed.wait_record(), (Kind::DISCONNECT, SESSION.0, 7));
+    let mut harness = Harness::new();
+    harness.accept(0);
+    harness.feed(0, &login_packet("alice", "secret", 1));
+    harness.wait_record();
+    harness.order_entry.handle_closed(id(0), false);
+    harness.control(&accepted(0, 7, 1, 1));
+    assert_eq!(harness.wait_record(), (Kind::DISCONNECT, SESSION.0, 7));
 }
 
 #[test]
 fn idle_connection_gets_heartbeats_then_times_out() {
     const S: u64 = 1_000_000_000;
-    let mut bed = Bed::new();
-    bed.log_in(0, 1, 1);
-    bed.sent(0);
+    let mut harness = Harness::new();
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
     let mut heartbeats = 0;
     for second in 1..=14 {
-        bed.now_ns = second * S + S / 2;
+        harness.now_ns = second * S + S / 2;
         for _ in 0..10 {
-            bed.now_ns += S / 100;
-            bed.work();
+            harness.now_ns += S / 100;
+            harness.work();
         }
-        heartbeats += bed.sent(0).len() / 3;
+        heartbeats += harness.sent(0).len() / 3;
     }
     assert!(
         (13..=14).contains(&heartbeats),
@@ -612,74 +630,74 @@ fn idle_connection_gets_heartbeats_then_times_out() {
     );
     // The host stalled, for example during a live migration: the client's pending input is read
     // first.
-    bed.now_ns = 16 * S;
-    bed.work();
-    assert!(bed.out.closed.is_empty());
-    bed.now_ns += S / 10;
-    bed.work();
-    assert_eq!(bed.out.closed[&id(0).0], "now");
-    assert_eq!(bed.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
+    harness.now_ns = 16 * S;
+    harness.work();
+    assert!(harness.out.closed.is_empty());
+    harness.now_ns += S / 10;
+    harness.work();
+    assert_eq!(harness.out.closed[&id(0).0], "now");
+    assert_eq!(harness.wait_record(), (Kind::DISCONNECT, SESSION.0, 1));
 }
 
 #[test]
 fn the_day_ends_with_z_once_the_client_has_everything() {
-    let mut bed = Bed::new();
-    bed.log_in(0, 1, 1);
-    bed.sent(0);
-    bed.out.room.insert(id(0).0, 10);
-    let last = bed.emit(60, true);
-    bed.control(&Control::DayClosed { session_name: NAME });
+    let mut harness = Harness::new();
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
+    harness.out.capacity.insert(id(0).0, 10);
+    let last = harness.emit(60, true);
+    harness.control(&Control::DayClosed { session_name: NAME });
     assert!(
-        bed.out.closed.is_empty(),
+        harness.out.closed.is_empty(),
         "the last message has not been sent yet"
     );
-    bed.out.room.remove(&id(0).0);
-    bed.work();
-    bed.work();
+    harness.out.capacity.remove(&id(0).0);
+    harness.work();
+    harness.work();
     let mut expected = last;
     expected.extend(b"\0\x01Z");
-    assert_eq!(bed.sent(0), expected);
-    assert_eq!(bed.out.closed[&id(0).0], "flush");
+    assert_eq!(harness.sent(0), expected);
+    assert_eq!(harness.out.closed[&id(0).0], "flush");
 }
 
 #[test]
 fn logout_is_sequenced_before_close() {
-    let mut bed = Bed::new();
-    bed.log_in(0, 1, 1);
-    bed.sent(0);
-    bed.feed(0, b"\0\x01O");
-    assert_eq!(bed.next_record(), Some((Kind::LOGOUT, SESSION.0, 1)));
-    bed.control(&Control::ConnectionEnded {
+    let mut harness = Harness::new();
+    harness.log_in(0, 1, 1);
+    harness.sent(0);
+    harness.feed(0, b"\0\x01O");
+    assert_eq!(harness.next_record(), Some((Kind::LOGOUT, SESSION.0, 1)));
+    harness.control(&Control::ConnectionEnded {
         gateway: GatewayId(1),
         connection: id(0).0,
         session: SESSION,
         epoch: ConnectionEpoch(1),
         why: ConnectionEnd::Logout,
     });
-    assert!(bed.sent(0).is_empty());
-    assert_eq!(bed.out.closed[&id(0).0], "flush");
+    assert!(harness.sent(0).is_empty());
+    assert_eq!(harness.out.closed[&id(0).0], "flush");
 }
 
 /// Regression: a partitioned leader kept its clients, which continued to send to a node that could
 /// not acknowledge anything.
 #[test]
 fn term_change_closes_connections_without_records() {
-    let mut bed = Bed::new();
-    bed.gateway.set_term_tag(3, &mut bed.out);
-    bed.log_in(1, 1, 1);
-    bed.accept(2);
-    assert!(bed.out.closed.is_empty());
-    bed.gateway.set_term_tag(0, &mut bed.out);
+    let mut harness = Harness::new();
+    harness.order_entry.set_term_tag(3, &mut harness.out);
+    harness.log_in(1, 1, 1);
+    harness.accept(2);
+    assert!(harness.out.closed.is_empty());
+    harness.order_entry.set_term_tag(0, &mut harness.out);
     for slot in [1, 2] {
-        assert_eq!(bed.out.closed.get(&id(slot).0), Some(&"now"));
-        bed.gateway.handle_closed(id(slot), false);
+        assert_eq!(harness.out.closed.get(&id(slot).0), Some(&"now"));
+        harness.order_entry.handle_closed(id(slot), false);
     }
-    bed.gateway.set_term_tag(5, &mut bed.out);
-    bed.work();
+    harness.order_entry.set_term_tag(5, &mut harness.out);
+    harness.work();
     assert!(
-        bed.records.peek().is_none(),
+        harness.records.peek().is_none(),
         "a disconnect of an earlier term"
     );
-    bed.log_in(1, 2, 1);
-    assert!(bed.records.peek().is_none());
+    harness.log_in(1, 2, 1);
+    assert!(harness.records.peek().is_none());
 }

@@ -93,7 +93,7 @@ impl Replayer {
     }
 
     /// Continues after a snapshot. The log may contain the snapshot's digest.
-    pub fn behind_snapshot(machine: StateMachine) -> Self {
+    pub fn after_snapshot(machine: StateMachine) -> Self {
         let mut replayer = Self::new(machine);
         replayer.keep_digest();
         replayer

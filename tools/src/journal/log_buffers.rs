@@ -11,7 +11,7 @@ use lockstep_journal::folder::{HardStateLoad, read_meta};
 use lockstep_journal::log_buffer::{DEFAULT_FOLDER, ObservedLogBuffer, PreviousLogBuffer, list};
 use lockstep_journal::storage::DirectStorage;
 use lockstep_journal::{LogBufferError, LogBufferId};
-use lockstep_order_entry::passwords::ProofsFile;
+use lockstep_order_entry::passwords::LoginCacheFile;
 use lockstep_runtime::fatal::ExitCode;
 use serde_json::{Value, json};
 use std::io::Write;
@@ -122,7 +122,7 @@ fn remove_file(path: &Path) -> Result<(), Failure> {
 /// member.
 fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Value>, Failure> {
     let mut rows = Vec::new();
-    for file in ProofsFile::list(&arguments.dir) {
+    for file in LoginCacheFile::list(&arguments.dir) {
         let is_wanted = file.is_wanted();
         let remove = arguments.remove_unneeded && !is_wanted;
         if remove {

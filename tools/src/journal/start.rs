@@ -92,6 +92,6 @@ fn behind(opened: &Opened, index: u64) -> Result<Begin, Unusable> {
     let loaded = load(&file, Capacity::default())?;
     Ok(Begin {
         tail: loaded.header.facts.tail,
-        replayer: Replayer::behind_snapshot(loaded.machine),
+        replayer: Replayer::after_snapshot(loaded.machine),
     })
 }

@@ -159,7 +159,7 @@ impl CommandContext {
         let refused: HashSet<u32> = refused
             .filter_map(|(proposal, _)| proposal.session)
             .collect();
-        let counting = credentials::taken_over(in_force, wanted, &refused);
+        let counting = credentials::after_reload(in_force, wanted, &refused);
         let left = credentials::differences(&counting, wanted);
         let result = |difference: &Difference| {
             let is_left = match difference.change {
@@ -185,7 +185,7 @@ impl CommandContext {
     pub fn settle_logins(&mut self, refused: &HashSet<u32>) {
         // The node started with this configuration, so its credentials are valid.
         let wanted = passwords::credentials(&self.config).unwrap_or_default();
-        let counting = credentials::taken_over(&self.passwords.all(), &wanted, refused);
+        let counting = credentials::after_reload(&self.passwords.all(), &wanted, refused);
         for difference in credentials::differences(&counting, &wanted) {
             let (user, session) = (difference.user, difference.session);
             tracing::warn!(

@@ -218,7 +218,7 @@ impl CommandContext {
         let users: Vec<_> = users.collect();
         // The file was checked when it was read.
         let wanted = passwords::credentials(&self.config).unwrap_or_default();
-        let counting = credentials::of_start(&users, &wanted);
+        let counting = credentials::at_startup(&users, &wanted);
         if counting.len() < users.len() {
             let without = users
                 .iter()

@@ -19,7 +19,9 @@ use lockstep_control::run::{Commands, OperatorHelper, OperatorParts, Skips};
 use lockstep_journal::storage::Storage;
 use lockstep_net::{Limits, Waker};
 use lockstep_order_entry::passwords::Verifier;
-use lockstep_order_entry::{Elsewhere, Gateway, GatewayAgent, GatewayParts, GatewaySetup, Network};
+use lockstep_order_entry::{
+    Network, OrderEntry, OrderEntryAgent, OrderEntryParts, OrderEntrySetup, Redirector,
+};
 use lockstep_pipeline::pages::StatePages;
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_pipeline::queries::{QuerySlot, RecordResultReceiver};
@@ -200,8 +202,8 @@ impl<'a> Builder<'a> {
             .platform
             .random_id()
             .map_err(setup_fatal("random numbers"))?;
-        let redirect = || Elsewhere::new(config.cluster.node, Arc::clone(&self.status));
-        let gateway = GatewayParts {
+        let redirect = || Redirector::new(config.cluster.node, Arc::clone(&self.status));
+        let order_entry = OrderEntryParts {
             timing: timing(config),
             connections_max: parts.connections_max as usize,
             requests_max: config.network.requests_per_second_max,
@@ -217,13 +219,13 @@ impl<'a> Builder<'a> {
             earlier_readers_max: config.streams.readers_max as usize,
             flush_wanted,
             hash: KeyedHash(hash_key),
-            elsewhere: config.cluster.is_enabled().then(redirect),
+            redirector: config.cluster.is_enabled().then(redirect),
         };
-        let gateway = Gateway::new(gateway, self.counters);
+        let order_entry = OrderEntry::new(order_entry, self.counters);
         if let Some(waker) = &ends.waker {
             self.status.set_order_entry_waker(waker.clone());
         }
-        let setup = GatewaySetup {
+        let setup = OrderEntrySetup {
             network: parts.network,
             limits: limits(config, parts.connections_max),
             listen: config.network.listen,
@@ -231,7 +233,8 @@ impl<'a> Builder<'a> {
             status: Arc::clone(&self.status),
             waker: ends.waker,
         };
-        let make: MakeAgent = Box::new(move || Ok(Box::new(GatewayAgent::new(gateway, setup)?)));
+        let make: MakeAgent =
+            Box::new(move || Ok(Box::new(OrderEntryAgent::new(order_entry, setup)?)));
         self.agents.push((AgentName::Gateway, make));
         Ok(())
     }

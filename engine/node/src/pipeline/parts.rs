@@ -93,7 +93,7 @@ impl<N: Network> Parts<N> {
 /// What the helpers get from outside.
 #[derive(Debug)]
 pub struct HelperParts<S: Storage> {
-    pub keeper: ArchiverParts<S>,
+    pub archiver: ArchiverParts<S>,
     /// `None`: the admin socket is not served.
     pub admin: Option<AdminServer>,
     /// Nice value of the helper that creates segments.
@@ -104,7 +104,7 @@ impl<S: Storage> HelperParts<S> {
     /// Without archive, key for seals and admin socket.
     pub fn none() -> Self {
         Self {
-            keeper: ArchiverParts {
+            archiver: ArchiverParts {
                 key: None,
                 archive: None,
             },

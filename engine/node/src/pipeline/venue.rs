@@ -10,7 +10,7 @@ use lockstep_core::inspect::SessionView;
 use lockstep_journal::storage::Storage;
 use lockstep_net::Waker;
 use lockstep_order_entry::credentials;
-use lockstep_order_entry::passwords::{self, Passwords, Proofs, VerifierParts};
+use lockstep_order_entry::passwords::{self, LoginCache, Passwords, VerifierParts};
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_record::{LogIndex, Sequence, Timestamp};
 use lockstep_runtime::agent::Now;
@@ -58,18 +58,18 @@ impl Venue {
         counters: &Counters,
     ) -> Result<Self, Fatal> {
         let (machine, log) = (&recovered.machine, &recovered.log);
-        let passwords = Passwords::new(credentials::of_start(
+        let passwords = Passwords::new(credentials::at_startup(
             &users(machine),
             &passwords::credentials(config)?,
         ));
         let sessions_max = sessions_max(config, machine);
         let logins = Arc::new(SharedLogins::new(sessions_max));
-        let proofs = proofs(config, recovered, parts, sessions_max)?;
+        let cache = cache(config, recovered, parts, sessions_max)?;
         let verifier = VerifierParts {
             passwords: passwords.clone(),
-            proofs: match &parts.cluster_key {
-                Some(key) => proofs.share(key, Arc::clone(&logins)),
-                None => proofs,
+            cache: match &parts.cluster_key {
+                Some(key) => cache.share(key, Arc::clone(&logins)),
+                None => cache,
             },
             connections_max: (parts.connections_max + SPARE_CONNECTIONS) as usize,
             hash_threads: config.logins.hash_threads as usize,
@@ -135,18 +135,19 @@ impl Venue {
 
 /// Opens the proofs of passwords from earlier processes since the machine's start. Without them, every member's next
 /// login costs a hash.
-fn proofs<S: Storage, N>(
+fn cache<S: Storage, N>(
     config: &Config,
     recovered: &Recovered<S>,
     parts: &Parts<N>,
     sessions_max: u32,
-) -> Result<Proofs, Fatal> {
+) -> Result<LoginCache, Fatal> {
     let journal = recovered.log.meta.journal_id.to_string();
     let platform = || Arc::clone(&parts.platform);
-    let kept = Proofs::of_folder(&config.data.directory, &journal, sessions_max, platform());
+    let kept =
+        LoginCache::open_for_directory(&config.data.directory, &journal, sessions_max, platform());
     kept.or_else(|error| {
         (parts.report)(&format!("logins: no proofs outlive this process: {error}"));
-        let made = Proofs::of_process(sessions_max, platform());
+        let made = LoginCache::ephemeral(sessions_max, platform());
         made.map_err(setup_fatal("key of login proofs"))
     })
 }

@@ -4,12 +4,12 @@
 //! `verifier` runs the workers, `queue` schedules the hashes, and `cache` stores verified
 //! passwords.
 
-mod proofs;
+mod cache;
 mod queue;
 mod verifier;
 
-pub use proofs::{Proofs, ProofsFile};
-pub use verifier::{Finding, HashHelper, ProofHelper, Verdict, Verifier, VerifierParts};
+pub use cache::{LoginCache, LoginCacheFile};
+pub use verifier::{CacheWorker, Finding, HashWorker, Verdict, Verifier, VerifierParts};
 
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;

@@ -9,7 +9,7 @@ use super::{Request, network_of};
 use std::collections::BTreeMap;
 
 /// Placeholder for all unknown user names.
-const NOBODY: [u8; 6] = [0; 6];
+const UNKNOWN_USER: [u8; 6] = [0; 6];
 /// Most users or networks for which wasted hashes are counted. Beyond that, all counts are cleared.
 const WASTED_MAX: usize = 4_096;
 
@@ -26,7 +26,7 @@ pub(super) struct HashQueue {
     /// Oldest first.
     waiting: Vec<Waiting>,
     /// Users whose password is being hashed now.
-    at_work: Vec<[u8; 6]>,
+    in_progress: Vec<[u8; 6]>,
     wasted_by_user: BTreeMap<[u8; 6], u32>,
     wasted_by_network: BTreeMap<u64, u32>,
 }
@@ -45,7 +45,7 @@ impl HashQueue {
         let user = if is_known {
             *request.user.padded()
         } else {
-            NOBODY
+            UNKNOWN_USER
         };
         let network = network_of(request.address);
         self.waiting.push(Waiting {
@@ -59,7 +59,7 @@ impl HashQueue {
     pub fn take(&mut self, is_live: impl Fn(u64) -> bool) -> Option<Taken> {
         self.waiting
             .retain(|waiting| is_live(waiting.request.connection));
-        let free = |(_, waiting): &(usize, &Waiting)| !self.at_work.contains(&waiting.user);
+        let free = |(_, waiting): &(usize, &Waiting)| !self.in_progress.contains(&waiting.user);
         let (index, _) = (self.waiting.iter().enumerate())
             .filter(free)
             .min_by_key(|(_, waiting)| self.wasted(waiting))?;
@@ -68,7 +68,7 @@ impl HashQueue {
             user,
             network,
         } = self.waiting.remove(index);
-        self.at_work.push(user);
+        self.in_progress.push(user);
         Some(Taken {
             request,
             user,
@@ -79,7 +79,7 @@ impl HashQueue {
     /// Returns whether [`Self::take`] would find a login.
     pub fn has_free(&self, is_live: impl Fn(u64) -> bool) -> bool {
         let mut waiting = self.waiting.iter();
-        waiting.any(|w| is_live(w.request.connection) && !self.at_work.contains(&w.user))
+        waiting.any(|w| is_live(w.request.connection) && !self.in_progress.contains(&w.user))
     }
 
     fn wasted(&self, waiting: &Waiting) -> u32 {
@@ -91,7 +91,7 @@ impl HashQueue {
     /// Completes a hash. After a correct password, returns the user's other logins, which the cache
     /// can now serve.
     pub fn finish(&mut self, taken: &Taken, is_right: bool) -> Vec<Request> {
-        self.at_work.retain(|user| *user != taken.user);
+        self.in_progress.retain(|user| *user != taken.user);
         if is_right {
             self.wasted_by_user.remove(&taken.user);
             let of_user = self.waiting.extract_if(.., |w| w.user == taken.user);
@@ -164,9 +164,9 @@ mod tests {
             queue.push(request(connection, &format!("M{connection}"), host), true);
         }
         let order = order(&mut queue, |_| true);
-        let place = |connection| order.iter().position(|c| *c == connection).unwrap();
-        assert!(place(200) <= 2 && place(202) <= 2, "{order:?}");
-        assert!(place(201) <= 55, "{order:?}");
+        let position = |connection| order.iter().position(|c| *c == connection).unwrap();
+        assert!(position(200) <= 2 && position(202) <= 2, "{order:?}");
+        assert!(position(201) <= 55, "{order:?}");
         assert_eq!(order.len(), 103, "every login is served eventually");
     }
 
@@ -191,9 +191,9 @@ mod tests {
         let mut queue = HashQueue::default();
         queue.push(request(0, "LAST", 250), true);
         for n in 0..10_000_u64 {
-            let mut stranger = request(n + 1, "X", 1);
-            stranger.address = Ipv4Addr::from_bits(n as u32 + 1).into();
-            queue.push(stranger, false);
+            let mut attacker = request(n + 1, "X", 1);
+            attacker.address = Ipv4Addr::from_bits(n as u32 + 1).into();
+            queue.push(attacker, false);
             let taken = queue.take(|c| c != 0 || n > 0).unwrap();
             queue.finish(&taken, false);
             assert!(queue.wasted_by_network.len() <= WASTED_MAX);

@@ -6,10 +6,10 @@ use lockstep_runtime::platform::ThisMachine;
 
 /// Runs a verifier's workers on threads, as in a venue. The threads end with the verifier.
 pub(crate) fn on_threads(parts: VerifierParts) -> Verifier {
-    let (verifier, proving, hashing) = Verifier::new(parts);
+    let (verifier, cache_worker, hash_workers) = Verifier::new(parts);
     let platform = ThisMachine::shared();
-    start_helper(proving, &platform, &Arc::default()).unwrap();
-    for helper in hashing {
+    start_helper(cache_worker, &platform, &Arc::default()).unwrap();
+    for helper in hash_workers {
         start_helper(helper, &platform, &Arc::default()).unwrap();
     }
     verifier

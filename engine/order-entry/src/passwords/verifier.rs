@@ -5,8 +5,8 @@
 //! wait.
 
 use super::queue::{HashQueue, Taken};
-use super::{Passwords, Proofs, Request, is_right};
-use crate::passwords::proofs::Proven;
+use super::{LoginCache, Passwords, Request, is_right};
+use crate::passwords::cache::Lookup;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_net::{ConnectionId, Waker};
 use lockstep_runtime::agent::Now;
@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// Capacity of the queue to the cache worker. Logins waiting for a hash are limited by the number
 /// of connections.
-const ON_THE_WAY_MAX: usize = 256;
+const REQUESTS_MAX: usize = 256;
 
 /// The response to one request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -37,20 +37,20 @@ pub struct Verdict {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub enum Finding {
     /// The login cache confirmed the password. Holds the user's session.
-    Proven(u32),
+    Cached(u32),
     /// A hash confirmed the password. Holds the user's session.
     Right(u32),
     /// The password is wrong, or the user does not exist. A hash was calculated in both cases.
     Wrong,
     /// There were too many failures and no cache hit, so no hash was calculated.
-    Unseen,
+    Limited,
 }
 
 /// The parts from which a verifier is built.
 #[derive(Debug)]
 pub struct VerifierParts {
     pub passwords: Passwords,
-    pub proofs: Proofs,
+    pub cache: LoginCache,
     pub connections_max: usize,
     /// Number of hash workers, at least one.
     pub hash_threads: usize,
@@ -62,14 +62,14 @@ pub struct VerifierParts {
 #[derive(Debug)]
 struct Shared {
     passwords: Passwords,
-    proofs: Proofs,
+    cache: LoginCache,
     unhashed: Mutex<Unhashed>,
     /// Signals that there is something to hash, or that the workers must stop.
     changed: Condvar,
     live: Arc<[AtomicU32]>,
-    unproven: Arc<[AtomicU32]>,
+    cache_miss: Arc<[AtomicU32]>,
     unread: Arc<AtomicUsize>,
-    answers: Sender<Verdict>,
+    responses: Sender<Verdict>,
     waker: Option<Waker>,
 }
 
@@ -77,7 +77,7 @@ struct Shared {
 struct Unhashed {
     queue: HashQueue,
     /// Other logins of a user whose password was just verified. The cache serves them.
-    proven: VecDeque<Request>,
+    verified: VecDeque<Request>,
     is_closed: bool,
 }
 
@@ -90,14 +90,14 @@ pub struct Verifier {
     /// By slot: generation of the connection whose login is being verified; 0 = none.
     live: Arc<[AtomicU32]>,
     /// By slot: generation of the last connection whose login missed the cache.
-    unproven: Arc<[AtomicU32]>,
+    cache_miss: Arc<[AtomicU32]>,
     /// Number of verdicts that order entry has not read yet.
     unread: Arc<AtomicUsize>,
 }
 
 /// The worker that looks logins up in the cache.
 #[derive(Debug)]
-pub struct ProofHelper {
+pub struct CacheWorker {
     shared: Arc<Shared>,
     incoming: Receiver<Request>,
     /// A login that arrived while the worker slept.
@@ -106,7 +106,7 @@ pub struct ProofHelper {
 
 /// A worker that hashes passwords, at about 50 ms each.
 #[derive(Debug)]
-pub struct HashHelper {
+pub struct HashWorker {
     shared: Arc<Shared>,
     /// Decoy hash, so that an unknown user takes as long as a wrong password. Created on first use.
     decoy: Option<String>,
@@ -114,35 +114,35 @@ pub struct HashHelper {
 
 impl Verifier {
     /// Creates the handle and its workers.
-    pub fn new(parts: VerifierParts) -> (Self, ProofHelper, Vec<HashHelper>) {
+    pub fn new(parts: VerifierParts) -> (Self, CacheWorker, Vec<HashWorker>) {
         let by_slot = || -> Arc<[AtomicU32]> {
             let slots = 0..parts.connections_max;
             slots.map(|_| AtomicU32::new(0)).collect()
         };
-        let (live, unproven) = (by_slot(), by_slot());
+        let (live, cache_miss) = (by_slot(), by_slot());
         let unread = Arc::default();
-        let (requests, incoming) = sync_channel(ON_THE_WAY_MAX);
+        let (requests, incoming) = sync_channel(REQUESTS_MAX);
         let hash_threads = parts.hash_threads.max(1);
         // This channel can be unbounded: there is at most one verdict per login, and order entry
         // drains it in every duty cycle.
-        let (answers, verdicts) = channel();
+        let (responses, verdicts) = channel();
         let shared = Arc::new(Shared {
             passwords: parts.passwords.clone(),
-            proofs: parts.proofs,
+            cache: parts.cache,
             unhashed: Mutex::default(),
             changed: Condvar::new(),
             live: Arc::clone(&live),
-            unproven: Arc::clone(&unproven),
+            cache_miss: Arc::clone(&cache_miss),
             unread: Arc::clone(&unread),
-            answers,
+            responses,
             waker: parts.waker,
         });
-        let hashing = || HashHelper {
+        let hashing = || HashWorker {
             shared: Arc::clone(&shared),
             decoy: None,
         };
         let hashing = (0..hash_threads).map(|_| hashing()).collect();
-        let proving = ProofHelper {
+        let cache_worker = CacheWorker {
             shared,
             incoming,
             next: None,
@@ -152,10 +152,10 @@ impl Verifier {
             requests,
             verdicts,
             live,
-            unproven,
+            cache_miss,
             unread,
         };
-        (verifier, proving, hashing)
+        (verifier, cache_worker, hashing)
     }
 
     pub fn passwords(&self) -> &Passwords {
@@ -172,16 +172,16 @@ impl Verifier {
     }
 
     /// Reports that a connection is closed, so that no hash is calculated for its login.
-    pub fn forget(&self, connection: ConnectionId) {
+    pub fn cancel(&self, connection: ConnectionId) {
         if let Some(live) = self.live.get(connection.slot() as usize) {
             live.store(0, Ordering::Release);
         }
     }
 
     /// Returns whether the connection's login missed the cache, and so needs or needed a hash.
-    pub fn is_unproven(&self, connection: ConnectionId) -> bool {
-        let unproven = self.unproven.get(connection.slot() as usize);
-        unproven.is_some_and(|u| u.load(Ordering::Acquire) == connection.generation())
+    pub fn is_cache_miss(&self, connection: ConnectionId) -> bool {
+        let cache_miss = self.cache_miss.get(connection.slot() as usize);
+        cache_miss.is_some_and(|u| u.load(Ordering::Acquire) == connection.generation())
     }
 
     /// Whether [`Self::poll`] would return something.
@@ -217,24 +217,25 @@ impl Shared {
         let credential = self.passwords.find(&request.user);
         if let Some(credential) = &credential {
             let (password, address) = (&request.password, request.address);
-            let proven = self.proofs.check(credential, password, address);
-            if proven == Proven::RightAtHome || proven == Proven::Right && !request.is_limited {
-                self.proofs.keep(credential, password, address);
-                return self.answer(&request, true, Finding::Proven(credential.session));
+            let lookup = self.cache.check(credential, password, address);
+            if lookup == Lookup::HitFromUsualNetwork || lookup == Lookup::Hit && !request.is_limited
+            {
+                self.cache.insert(credential, password, address);
+                return self.respond(&request, true, Finding::Cached(credential.session));
             }
         }
         if request.is_limited {
-            return self.answer(&request, credential.is_some(), Finding::Unseen);
+            return self.respond(&request, credential.is_some(), Finding::Limited);
         }
         let id = ConnectionId(request.connection);
-        if let Some(unproven) = self.unproven.get(id.slot() as usize) {
-            unproven.store(id.generation(), Ordering::Release);
+        if let Some(cache_miss) = self.cache_miss.get(id.slot() as usize) {
+            cache_miss.store(id.generation(), Ordering::Release);
         }
         self.unhashed().queue.push(request, credential.is_some());
         self.changed.notify_one();
     }
 
-    fn answer(&self, request: &Request, is_known: bool, finding: Finding) {
+    fn respond(&self, request: &Request, is_known: bool, finding: Finding) {
         let verdict = Verdict {
             connection: request.connection,
             address: request.address,
@@ -245,7 +246,7 @@ impl Shared {
         // Increment the count first, because order entry reads no more verdicts than it counts.
         // Sending fails only after order entry has stopped.
         self.unread.fetch_add(1, Ordering::AcqRel);
-        let _ = self.answers.send(verdict);
+        let _ = self.responses.send(verdict);
         if let Some(waker) = &self.waker {
             waker.wake();
         }
@@ -263,15 +264,15 @@ impl Shared {
         if let Some(credential) = right {
             // Cache it before responding, even if the connection is closed: the next login then
             // needs no hash.
-            self.proofs
-                .keep(credential, &request.password, request.address);
+            self.cache
+                .insert(credential, &request.password, request.address);
         }
         let mut unhashed = self.unhashed();
         let others = unhashed.queue.finish(taken, right.is_some());
-        unhashed.proven.extend(others);
+        unhashed.verified.extend(others);
         drop(unhashed);
         let finding = right.map_or(Finding::Wrong, |c| Finding::Right(c.session));
-        self.answer(request, known.is_some(), finding);
+        self.respond(request, known.is_some(), finding);
     }
 }
 
@@ -283,14 +284,14 @@ fn decoy_hash() -> String {
 
 /// Stops the hash workers however this worker ends. Otherwise a shutdown would wait for them
 /// forever.
-impl Drop for ProofHelper {
+impl Drop for CacheWorker {
     fn drop(&mut self) {
         self.shared.unhashed().is_closed = true;
         self.shared.changed.notify_all();
     }
 }
 
-impl Helper for ProofHelper {
+impl Helper for CacheWorker {
     fn name(&self) -> &'static str {
         "logins"
     }
@@ -318,7 +319,7 @@ impl Helper for ProofHelper {
     }
 }
 
-impl Helper for HashHelper {
+impl Helper for HashWorker {
     fn name(&self) -> &'static str {
         "passwords"
     }
@@ -328,7 +329,7 @@ impl Helper for HashHelper {
         if unhashed.is_closed {
             return Turn::Over;
         }
-        if let Some(request) = unhashed.proven.pop_front() {
+        if let Some(request) = unhashed.verified.pop_front() {
             drop(unhashed);
             self.shared.receive(request);
             return Turn::AtOnce;
@@ -346,7 +347,7 @@ impl Helper for HashHelper {
     fn sleep(&mut self, timeout: Duration) {
         let unhashed = self.shared.unhashed();
         let has_nothing = |u: &mut Unhashed| {
-            !u.is_closed && u.proven.is_empty() && !u.queue.has_free(|c| self.shared.is_live(c))
+            !u.is_closed && u.verified.is_empty() && !u.queue.has_free(|c| self.shared.is_live(c))
         };
         let woken = (self.shared.changed).wait_timeout_while(unhashed, timeout, has_nothing);
         drop(woken);
@@ -361,7 +362,7 @@ mod tests {
     use lockstep_runtime::platform::ThisMachine;
 
     const HERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-    const ELSEWHERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const REMOTE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
     fn credential(user: &str, password: &str, session: u32) -> Credential {
         let password = Password::new(password).unwrap();
@@ -375,7 +376,7 @@ mod tests {
     fn start(passwords: &Passwords) -> Verifier {
         let parts = VerifierParts {
             passwords: passwords.clone(),
-            proofs: Proofs::of_process(100, ThisMachine::shared()).unwrap(),
+            cache: LoginCache::ephemeral(100, ThisMachine::shared()).unwrap(),
             connections_max: 100,
             hash_threads: 1,
             waker: None,
@@ -412,7 +413,7 @@ mod tests {
     #[test]
     fn right_wrong_and_unknown() {
         let mut verifier = start(&Passwords::new(vec![credential("ALICE", "Secret1", 5)]));
-        for expected in [Finding::Right(5), Finding::Proven(5)] {
+        for expected in [Finding::Right(5), Finding::Cached(5)] {
             let right = finding(&mut verifier, "alice", "sECRET1");
             assert_eq!(right, expected, "case does not matter");
             assert_eq!(finding(&mut verifier, "ALICE", "Secret2"), Finding::Wrong);
@@ -472,7 +473,7 @@ mod tests {
                 }
             }
             for connection in waiting {
-                verifier.forget(ConnectionId(connection));
+                verifier.cancel(ConnectionId(connection));
             }
         }
     }
@@ -483,12 +484,12 @@ mod tests {
     fn hash_worker_stops_with_cache_worker() {
         let parts = VerifierParts {
             passwords: Passwords::new(Vec::new()),
-            proofs: Proofs::of_process(1, ThisMachine::shared()).unwrap(),
+            cache: LoginCache::ephemeral(1, ThisMachine::shared()).unwrap(),
             connections_max: 1,
             hash_threads: 1,
             waker: None,
         };
-        let (_verifier, proving, mut hashing) = Verifier::new(parts);
+        let (_verifier, cache_worker, mut hashing) = Verifier::new(parts);
         let mut hashing = hashing.remove(0);
         let now = Now { monotonic_ns: 0 };
         assert_eq!(hashing.do_work(now), Turn::WhenCalled);
@@ -496,7 +497,7 @@ mod tests {
             hashing.sleep(Duration::from_secs(3_600));
             hashing.do_work(now)
         });
-        drop(proving);
+        drop(cache_worker);
         assert_eq!(sleeping.join().unwrap(), Turn::Over);
     }
 
@@ -510,10 +511,10 @@ mod tests {
             assert!(verifier.request(request));
             verdict(verifier).finding
         };
-        assert_eq!(limited(&mut verifier, "right", HERE), Finding::Unseen);
+        assert_eq!(limited(&mut verifier, "right", HERE), Finding::Limited);
         assert_eq!(finding(&mut verifier, "ALICE", "right"), Finding::Right(5));
-        assert_eq!(limited(&mut verifier, "right", HERE), Finding::Proven(5));
-        assert_eq!(limited(&mut verifier, "wrong", HERE), Finding::Unseen);
-        assert_eq!(limited(&mut verifier, "right", ELSEWHERE), Finding::Unseen);
+        assert_eq!(limited(&mut verifier, "right", HERE), Finding::Cached(5));
+        assert_eq!(limited(&mut verifier, "wrong", HERE), Finding::Limited);
+        assert_eq!(limited(&mut verifier, "right", REMOTE), Finding::Limited);
     }
 }

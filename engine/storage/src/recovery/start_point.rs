@@ -156,7 +156,7 @@ fn after_snapshot(loaded: LoadedSnapshot, witness_index: u64, report: &dyn Fn(&s
     ));
     StartPoint {
         from: facts.tail,
-        replayer: Replayer::behind_snapshot(loaded.machine),
+        replayer: Replayer::after_snapshot(loaded.machine),
         witness_index,
     }
 }

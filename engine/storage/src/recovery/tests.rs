@@ -653,8 +653,8 @@ fn stream_files_are_continued_after_a_clean_stop() {
         }
     };
     copy(&journal, &stopped);
-    let node = fixture.venue.folder.path().join("streams.life");
-    let lines = std::fs::read(&node).unwrap();
+    let owner_file = fixture.venue.folder.path().join("streams.life");
+    let owner = std::fs::read(&owner_file).unwrap();
     // The files are continued: their content is not read, and only the missing part is written.
     std::fs::write(&stream, &marked).unwrap();
     assert_eq!(fixture.venue.start().stop().1, end.1);
@@ -671,9 +671,9 @@ fn stream_files_are_continued_after_a_clean_stop() {
     // differs only in the last.
     for other in [false, true] {
         copy(&stopped, &journal);
-        std::fs::write(&node, &lines).unwrap();
+        std::fs::write(&owner_file, &owner).unwrap();
         if other {
-            let text = String::from_utf8(lines.clone()).unwrap();
+            let text = String::from_utf8(owner.clone()).unwrap();
             let at = text.find("crc32c:").unwrap() + "crc32c:".len();
             let first = if text.as_bytes()[at] == b'0' {
                 "1"
@@ -681,7 +681,7 @@ fn stream_files_are_continued_after_a_clean_stop() {
                 "0"
             };
             let changed = format!("{}{first}{}", &text[..at], &text[at + 1..]);
-            std::fs::write(&node, changed).unwrap();
+            std::fs::write(&owner_file, changed).unwrap();
         }
         std::fs::write(&stream, &marked).unwrap();
         assert_eq!(fixture.venue.start().kill(), end);
@@ -690,7 +690,7 @@ fn stream_files_are_continued_after_a_clean_stop() {
     }
     // Nor are they if the previous start was killed during its replay, because the hard state then
     // belongs to that start.
-    std::fs::write(&node, &lines).unwrap();
+    std::fs::write(&owner_file, &owner).unwrap();
     std::fs::write(&stream, &marked).unwrap();
     assert_eq!(fixture.venue.start().kill(), end);
     assert_eq!(std::fs::read(&stream).unwrap(), good);
@@ -770,12 +770,12 @@ fn the_same_batch_gives_the_same_bytes() {
     let fixture = Fixture::new();
     let folder = journal_directory(&fixture.venue.config);
     let path = folder.join(snapshot_name(fixture.venue.snapshot()));
-    let behind_snapshot = std::fs::read(&path).unwrap();
+    let after_snapshot = std::fs::read(&path).unwrap();
     for index in snapshot::list(&fixture.venue.storage()).unwrap() {
         std::fs::remove_file(folder.join(snapshot_name(index))).unwrap();
     }
     fixture.venue.snapshot();
-    assert_eq!(std::fs::read(&path).unwrap(), behind_snapshot);
+    assert_eq!(std::fs::read(&path).unwrap(), after_snapshot);
 }
 
 /// Runs the snapshot agent step by step: one duty cycle every 60 ms of a simulated clock.

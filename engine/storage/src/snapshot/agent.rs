@@ -200,7 +200,7 @@ impl<S: Storage> SnapshotAgent<S> {
             by_records,
             by_time,
             retry = again,
-            requested = asked.is_some(),
+            requested = requested.is_some(),
             "snapshot due"
         );
         self.records_at_last = records;

@@ -46,7 +46,7 @@ impl<S: Storage> Shadow<S> {
         let (replayer, streams, from, lineage) = match newest {
             Some(loaded) => {
                 let facts = &loaded.header.facts;
-                let replayer = Replayer::behind_snapshot(loaded.machine);
+                let replayer = Replayer::after_snapshot(loaded.machine);
                 (replayer, loaded.streams, facts.tail, facts.lineage)
             }
             None => {

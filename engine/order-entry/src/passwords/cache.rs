@@ -44,7 +44,7 @@ const AGE_MAX_S: u64 = 8 * 86_400;
 const SUFFIX: &str = ".logins";
 
 #[derive(Clone, Copy, Debug)]
-struct Proof {
+struct CachedLogin {
     mac: [u8; 32],
     /// The network of the user's last login.
     network: u64,
@@ -53,40 +53,40 @@ struct Proof {
 
 /// The login cache of all sessions. The password workers share it; no agent ever takes its lock.
 #[derive(Debug)]
-pub struct Proofs {
+pub struct LoginCache {
     platform: SharedPlatform,
     key: SealKey,
     /// Indexed by session.
     table: Mutex<Table>,
-    group: Option<OfGroup>,
+    cluster: Option<ClusterCache>,
 }
 
 /// The cache that is replicated in a cluster, and its key.
 #[derive(Debug)]
-struct OfGroup {
+struct ClusterCache {
     key: SealKey,
     logins: Arc<SharedLogins>,
 }
 
 #[derive(Debug, Default)]
 struct Table {
-    proofs: Vec<Option<Proof>>,
+    entries: Vec<Option<CachedLogin>>,
     file: Option<File>,
 }
 
 /// The result of a cache lookup.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Proven {
-    No,
+pub(super) enum Lookup {
+    Miss,
     /// The password is correct.
-    Right,
+    Hit,
     /// The password is correct, and the user's last login was from the same network.
-    RightAtHome,
+    HitFromUsualNetwork,
 }
 
-impl Proofs {
+impl LoginCache {
     /// Creates a cache that ends with the process.
-    pub fn of_process(sessions_max: u32, platform: SharedPlatform) -> io::Result<Self> {
+    pub fn ephemeral(sessions_max: u32, platform: SharedPlatform) -> io::Result<Self> {
         Ok(Self::new(
             &*new_key(&platform)?,
             sessions_max,
@@ -99,7 +99,7 @@ impl Proofs {
     /// it.
     ///
     /// `journal` is the journal's id as text. A copy of the directory has its own cache.
-    pub fn of_folder(
+    pub fn open_for_directory(
         folder: &Path,
         journal: &str,
         sessions_max: u32,
@@ -123,11 +123,11 @@ impl Proofs {
         let length = read_up_to(&file, &mut bytes)?;
         if length >= HEADER && bytes.starts_with(MAGIC) && bytes[8..KEY_AT] == [0; 8] {
             let key = &bytes[KEY_AT..KEY_AT + KEY];
-            let proofs = Self::new(key, sessions_max, Some(file), platform);
+            let cache = Self::new(key, sessions_max, Some(file), platform);
             for (session, entry) in bytes[HEADER..length].chunks_exact(ENTRY).enumerate() {
-                proofs.table().proofs[session] = decode(entry);
+                cache.table().entries[session] = decode(entry);
             }
-            return Ok(proofs);
+            return Ok(cache);
         }
         let key = new_key(&platform)?;
         file.set_len(0)?;
@@ -136,12 +136,12 @@ impl Proofs {
     }
 
     fn new(key: &[u8], sessions_max: u32, file: Option<File>, platform: SharedPlatform) -> Self {
-        let proofs = vec![None; sessions_max as usize + 1];
+        let entries = vec![None; sessions_max as usize + 1];
         Self {
             platform,
             key: SealKey::new(key).unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}")),
-            table: Mutex::new(Table { proofs, file }),
-            group: None,
+            table: Mutex::new(Table { entries, file }),
+            cluster: None,
         }
     }
 
@@ -149,7 +149,7 @@ impl Proofs {
     pub fn share(mut self, key: &SealKey, logins: Arc<SharedLogins>) -> Self {
         let key = SealKey::new(&key.mac(b"logins that were right"));
         let key = key.unwrap_or_else(|e| unreachable!("32 bytes are enough: {e}"));
-        self.group = Some(OfGroup { key, logins });
+        self.cluster = Some(ClusterCache { key, logins });
         self
     }
 
@@ -167,21 +167,21 @@ impl Proofs {
     }
 
     /// Looks the password up among those that peers have verified.
-    fn check_group(&self, credential: &Credential, password: &Password, network: u64) -> Proven {
-        let known = self.group.as_ref().and_then(|group| {
-            let proof = group.logins.get(credential.session)?;
-            Some((proof, mac(&group.key, credential, password)))
+    fn check_cluster(&self, credential: &Credential, password: &Password, network: u64) -> Lookup {
+        let known = self.cluster.as_ref().and_then(|cluster| {
+            let cached = cluster.logins.get(credential.session)?;
+            Some((cached, mac(&cluster.key, credential, password)))
         });
         match known {
-            Some((proof, mac))
-                if equal(&proof.mac, &mac) && self.now_s().abs_diff(proof.used_s) < AGE_MAX_S =>
+            Some((cached, mac))
+                if equal(&cached.mac, &mac) && self.now_s().abs_diff(cached.used_s) < AGE_MAX_S =>
             {
-                match proof.network == network {
-                    true => Proven::RightAtHome,
-                    false => Proven::Right,
+                match cached.network == network {
+                    true => Lookup::HitFromUsualNetwork,
+                    false => Lookup::Hit,
                 }
             }
-            _ => Proven::No,
+            _ => Lookup::Miss,
         }
     }
 
@@ -191,51 +191,53 @@ impl Proofs {
         credential: &Credential,
         password: &Password,
         address: IpAddr,
-    ) -> Proven {
+    ) -> Lookup {
         let (mac, now_s) = (self.mac(credential, password), self.now_s());
-        let proof = self
+        let cached = self
             .table()
-            .proofs
+            .entries
             .get(credential.session as usize)
             .copied();
-        match proof.flatten() {
-            Some(proof) if equal(&proof.mac, &mac) && now_s.abs_diff(proof.used_s) < AGE_MAX_S => {
-                if proof.network == network_of(address) {
-                    Proven::RightAtHome
+        match cached.flatten() {
+            Some(cached)
+                if equal(&cached.mac, &mac) && now_s.abs_diff(cached.used_s) < AGE_MAX_S =>
+            {
+                if cached.network == network_of(address) {
+                    Lookup::HitFromUsualNetwork
                 } else {
-                    Proven::Right
+                    Lookup::Hit
                 }
             }
-            _ => self.check_group(credential, password, network_of(address)),
+            _ => self.check_cluster(credential, password, network_of(address)),
         }
     }
 
     /// Stores a password that a hash or a cache hit has verified.
-    pub(super) fn keep(&self, credential: &Credential, password: &Password, address: IpAddr) {
-        let proof = Proof {
+    pub(super) fn insert(&self, credential: &Credential, password: &Password, address: IpAddr) {
+        let cached = CachedLogin {
             mac: self.mac(credential, password),
             network: network_of(address),
             used_s: self.now_s(),
         };
-        if let Some(group) = &self.group {
-            group.logins.note(logins::Proof {
+        if let Some(cluster) = &self.cluster {
+            cluster.logins.note(logins::Proof {
                 session: credential.session,
-                mac: mac(&group.key, credential, password),
-                network: proof.network,
-                used_s: proof.used_s,
+                mac: mac(&cluster.key, credential, password),
+                network: cached.network,
+                used_s: cached.used_s,
             });
         }
         let mut table = self.table();
-        let Table { proofs, file } = &mut *table;
+        let Table { entries, file } = &mut *table;
         let session = credential.session as usize;
-        let Some(kept) = proofs.get_mut(session) else {
+        let Some(kept) = entries.get_mut(session) else {
             return;
         };
-        *kept = Some(proof);
+        *kept = Some(cached);
         let at = (HEADER + session * ENTRY) as u64;
         let written = file
             .as_ref()
-            .map(|file| file.write_all_at(&encode(&proof), at));
+            .map(|file| file.write_all_at(&encode(&cached), at));
         if let Some(Err(error)) = written {
             tracing::warn!(%error, "cannot write the login cache file; the cache ends with this process");
             *file = None;
@@ -278,19 +280,19 @@ fn header(key: &[u8; KEY], folder: &Path) -> Zeroizing<Vec<u8>> {
     header
 }
 
-fn encode(proof: &Proof) -> [u8; ENTRY] {
+fn encode(cached: &CachedLogin) -> [u8; ENTRY] {
     let mut entry = [0; ENTRY];
-    entry[..32].copy_from_slice(&proof.mac);
-    entry[32..40].copy_from_slice(&proof.network.to_le_bytes());
-    entry[40..48].copy_from_slice(&proof.used_s.to_le_bytes());
+    entry[..32].copy_from_slice(&cached.mac);
+    entry[32..40].copy_from_slice(&cached.network.to_le_bytes());
+    entry[40..48].copy_from_slice(&cached.used_s.to_le_bytes());
     entry
 }
 
-fn decode(entry: &[u8]) -> Option<Proof> {
+fn decode(entry: &[u8]) -> Option<CachedLogin> {
     let (mac, rest) = entry.split_first_chunk()?;
     let (network, rest) = rest.split_first_chunk()?;
     let (used_s, _) = rest.split_first_chunk()?;
-    (*mac != [0; 32]).then(|| Proof {
+    (*mac != [0; 32]).then(|| CachedLogin {
         mac: *mac,
         network: u64::from_le_bytes(*network),
         used_s: u64::from_le_bytes(*used_s),
@@ -339,7 +341,7 @@ fn read_up_to(file: &File, target: &mut [u8]) -> io::Result<usize> {
 /// Removes the caches of data directories that no longer exist. Removing one by mistake only costs
 /// hashes.
 fn remove_orphans(memory: &Path) {
-    for file in ProofsFile::list(memory) {
+    for file in LoginCacheFile::list(memory) {
         if !file.is_wanted() {
             let _ = std::fs::remove_file(&file.path);
         }
@@ -348,17 +350,17 @@ fn remove_orphans(memory: &Path) {
 
 /// A login cache file, described by its name and header.
 #[derive(Clone, Debug)]
-pub struct ProofsFile {
+pub struct LoginCacheFile {
     pub path: PathBuf,
     /// The data directory to which it belongs.
     pub folder: PathBuf,
 }
 
-impl ProofsFile {
+impl LoginCacheFile {
     /// All login cache files in a directory, sorted by name.
     pub fn list(memory: &Path) -> Vec<Self> {
         let entries = std::fs::read_dir(memory).into_iter().flatten().flatten();
-        let proofs = entries.filter_map(|entry| {
+        let files = entries.filter_map(|entry| {
             let name = entry.file_name();
             let name = name.to_string_lossy();
             let path = entry.path();
@@ -366,9 +368,9 @@ impl ProofsFile {
             let folder = named.then(|| folder_named_in(&path)).flatten()?;
             Some(Self { path, folder })
         });
-        let mut proofs: Vec<Self> = proofs.collect();
-        proofs.sort_by(|a, b| a.path.cmp(&b.path));
-        proofs
+        let mut files: Vec<Self> = files.collect();
+        files.sort_by(|a, b| a.path.cmp(&b.path));
+        files
     }
 
     /// Returns whether its data directory exists. It must be the same inode, not only the same
@@ -412,7 +414,7 @@ mod tests {
     const FOLDER_OF_FILES: &str = "/dev/shm";
 
     const HOME: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);
-    const ELSEWHERE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
+    const REMOTE: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(10, 0, 0, 1));
 
     fn credential(user: &str, session: u32, hash: &str) -> Credential {
         Credential {
@@ -428,26 +430,26 @@ mod tests {
 
     #[test]
     fn entry_matches_only_its_user_password_and_hash() {
-        let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
+        let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
         let alice = credential("ALICE", 3, "hash 1");
-        assert_eq!(proofs.check(&alice, &password("secret"), HOME), Proven::No);
-        proofs.keep(&alice, &password("secret"), HOME);
-        let check = |c: &Credential, p: &str, at| proofs.check(c, &password(p), at);
-        assert_eq!(check(&alice, "secret", HOME), Proven::RightAtHome);
-        assert_eq!(check(&alice, "secret", ELSEWHERE), Proven::Right);
-        assert_eq!(check(&alice, "secreT2", HOME), Proven::No);
+        assert_eq!(cache.check(&alice, &password("secret"), HOME), Lookup::Miss);
+        cache.insert(&alice, &password("secret"), HOME);
+        let check = |c: &Credential, p: &str, at| cache.check(c, &password(p), at);
+        assert_eq!(check(&alice, "secret", HOME), Lookup::HitFromUsualNetwork);
+        assert_eq!(check(&alice, "secret", REMOTE), Lookup::Hit);
+        assert_eq!(check(&alice, "secreT2", HOME), Lookup::Miss);
         assert_eq!(
             check(&credential("ALICE", 3, "hash 2"), "secret", HOME),
-            Proven::No
+            Lookup::Miss
         );
         assert_eq!(
             check(&credential("BOB", 3, "hash 1"), "secret", HOME),
-            Proven::No
+            Lookup::Miss
         );
         // A session beyond the table is never cached.
         let beyond = credential("ZOE", 11, "hash");
-        proofs.keep(&beyond, &password("secret"), HOME);
-        assert_eq!(check(&beyond, "secret", HOME), Proven::No);
+        cache.insert(&beyond, &password("secret"), HOME);
+        assert_eq!(check(&beyond, "secret", HOME), Lookup::Miss);
     }
 
     /// Regression: after a failover, a thousand participants logged in to a node with a cold cache,
@@ -457,22 +459,24 @@ mod tests {
         let key = SealKey::new(b"the key of the group").unwrap();
         let logins = [(); 2].map(|()| Arc::new(SharedLogins::new(10)));
         let [one, two] = logins.each_ref().map(|logins| {
-            let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
-            proofs.share(&key, Arc::clone(logins))
+            let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
+            cache.share(&key, Arc::clone(logins))
         });
         let alice = credential("ALICE", 3, "hash");
-        one.keep(&alice, &password("secret"), HOME);
-        let news = logins[0].take_news();
-        news.into_iter().for_each(|proof| logins[1].handle(proof));
+        one.insert(&alice, &password("secret"), HOME);
+        let unsent = logins[0].take_news();
+        unsent
+            .into_iter()
+            .for_each(|cached| logins[1].handle(cached));
         let check = |p: &str, at| two.check(&alice, &password(p), at);
-        assert_eq!(check("secret", HOME), Proven::RightAtHome);
-        assert_eq!(check("secret", ELSEWHERE), Proven::Right);
-        assert_eq!(check("wrong", HOME), Proven::No);
+        assert_eq!(check("secret", HOME), Lookup::HitFromUsualNetwork);
+        assert_eq!(check("secret", REMOTE), Lookup::Hit);
+        assert_eq!(check("wrong", HOME), Lookup::Miss);
         // A replicated entry is useless without the cluster key.
         let other = SealKey::new(b"the key of another group").unwrap();
-        let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
-        let other = proofs.share(&other, Arc::clone(&logins[1]));
-        assert_eq!(other.check(&alice, &password("secret"), HOME), Proven::No);
+        let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
+        let other = cache.share(&other, Arc::clone(&logins[1]));
+        assert_eq!(other.check(&alice, &password("secret"), HOME), Lookup::Miss);
     }
 
     /// Regression: after a restart every participant needed a hash again, which took minutes.
@@ -482,16 +486,17 @@ mod tests {
         let other = tempfile::tempdir().unwrap();
         let journal = format!("test-{}", std::process::id());
         let alice = credential("ALICE", 3, "hash");
-        let of =
-            |folder: &Path| Proofs::of_folder(folder, &journal, 10, ThisMachine::shared()).unwrap();
-        of(folder.path()).keep(&alice, &password("secret"), HOME);
+        let of = |folder: &Path| {
+            LoginCache::open_for_directory(folder, &journal, 10, ThisMachine::shared()).unwrap()
+        };
+        of(folder.path()).insert(&alice, &password("secret"), HOME);
         let again = of(folder.path());
         assert_eq!(
             again.check(&alice, &password("secret"), HOME),
-            Proven::RightAtHome
+            Lookup::HitFromUsualNetwork
         );
         let copy = of(other.path());
-        assert_eq!(copy.check(&alice, &password("secret"), HOME), Proven::No);
+        assert_eq!(copy.check(&alice, &password("secret"), HOME), Lookup::Miss);
         let files = || {
             let entries = std::fs::read_dir(FOLDER_OF_FILES).unwrap().flatten();
             let names = entries.map(|entry| entry.file_name().into_string().unwrap());
@@ -500,11 +505,7 @@ mod tests {
         assert_eq!(files(), 2);
         drop((folder, other));
         remove_orphans(Path::new(FOLDER_OF_FILES));
-        assert_eq!(
-            files(),
-            0,
-            "orphaned caches are removed"
-        );
+        assert_eq!(files(), 0, "orphaned caches are removed");
     }
 
     #[test]
@@ -514,19 +515,19 @@ mod tests {
         std::fs::write(&path, "").unwrap();
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o644)).unwrap();
         let refused =
-            Proofs::in_file(&path, Path::new("/"), 10, ThisMachine::shared()).unwrap_err();
+            LoginCache::in_file(&path, Path::new("/"), 10, ThisMachine::shared()).unwrap_err();
         std::fs::remove_file(&path).unwrap();
         assert!(refused.to_string().contains("mode 0600"), "{refused}");
     }
 
     #[test]
     fn unused_entry_expires() {
-        let proofs = Proofs::of_process(10, ThisMachine::shared()).unwrap();
+        let cache = LoginCache::ephemeral(10, ThisMachine::shared()).unwrap();
         let alice = credential("ALICE", 3, "hash");
-        proofs.keep(&alice, &password("secret"), HOME);
-        if let Some(proof) = &mut proofs.table().proofs[3] {
-            proof.used_s -= AGE_MAX_S;
+        cache.insert(&alice, &password("secret"), HOME);
+        if let Some(cached) = &mut cache.table().entries[3] {
+            cached.used_s -= AGE_MAX_S;
         }
-        assert_eq!(proofs.check(&alice, &password("secret"), HOME), Proven::No);
+        assert_eq!(cache.check(&alice, &password("secret"), HOME), Lookup::Miss);
     }
 }

@@ -4,15 +4,15 @@
 //! each rejected request is a record too. This limit rejects and drops nothing: the connection is
 //! read more slowly, and TCP applies backpressure.
 
-use super::{Connection, Gateway, Out, StreamSource};
+use super::{Connection, OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use std::collections::VecDeque;
 
 /// The permitted burst, as the time that it would take at the maximum rate.
-const AHEAD_NS: u64 = 100_000_000;
+const BURST_NS: u64 = 100_000_000;
 
 #[derive(Debug)]
-pub(super) struct Pace {
+pub(super) struct RateLimiter {
     /// Time that one request consumes. 0: no limit.
     interval_ns: u64,
     /// Paused connections, and when each resumes. All wait equally long, so the queue is sorted by
@@ -20,24 +20,24 @@ pub(super) struct Pace {
     slowed: VecDeque<(ConnectionId, u64)>,
 }
 
-impl Pace {
+impl RateLimiter {
     /// `requests_max` is per second and per connection. 0: no limit.
     pub fn new(requests_max: u32, slots: usize) -> Self {
-        let (interval_ns, places) = match requests_max {
+        let (interval_ns, capacity) = match requests_max {
             0 => (0, 0),
             // At least 1, because 0 means no limit.
             max => ((1_000_000_000 / u64::from(max)).max(1), 2 * slots),
         };
         Self {
             interval_ns,
-            slowed: VecDeque::with_capacity(places),
+            slowed: VecDeque::with_capacity(capacity),
         }
     }
 
     /// Returns whether the connection has exhausted its burst.
     #[inline]
     pub fn is_exceeded(&self, connection: &Connection, now_ns: u64) -> bool {
-        connection.paid_until_ns > now_ns + AHEAD_NS
+        connection.paid_until_ns > now_ns + BURST_NS
     }
 
     #[inline]
@@ -48,22 +48,22 @@ impl Pace {
     }
 }
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     /// Pauses a connection until half of its burst is available again.
     #[cold]
     pub(super) fn slow_down(&mut self, id: ConnectionId, out: &mut impl Out) {
         self.counters.slowed.add(1);
-        let due_ns = self.now_ns + AHEAD_NS / 2;
-        self.pace.slowed.push_back((id, due_ns));
+        let due_ns = self.now_ns + BURST_NS / 2;
+        self.rate_limiter.slowed.push_back((id, due_ns));
         self.pause(id, out);
     }
 
     pub(super) fn resume_slowed(&mut self, out: &mut impl Out) {
         let now_ns = self.now_ns;
-        while let Some(&(id, due_ns)) = self.pace.slowed.front()
+        while let Some(&(id, due_ns)) = self.rate_limiter.slowed.front()
             && due_ns <= now_ns
         {
-            self.pace.slowed.pop_front();
+            self.rate_limiter.slowed.pop_front();
             if self.connection(id).is_some_and(|c| !c.ending) {
                 self.resume(id, out);
             }

@@ -1,7 +1,7 @@
 //! The agent that runs order entry. It owns the network driver, which must be created on the thread
 //! that uses it.
 
-use super::{Gateway, Network, Out, StreamSource};
+use super::{Network, OrderEntry, Out, StreamSource};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId, Waker,
 };
@@ -21,7 +21,7 @@ const BACKLOG_MIN: u32 = 1_024;
 
 /// What the agent needs besides [`OrderEntry`].
 #[derive(Debug)]
-pub struct GatewaySetup<N> {
+pub struct OrderEntrySetup<N> {
     pub network: N,
     pub limits: Limits,
     pub listen: SocketAddr,
@@ -34,15 +34,15 @@ pub struct GatewaySetup<N> {
     pub waker: Option<Waker>,
 }
 
-pub struct GatewayAgent<S, N: Network> {
-    gateway: Gateway<S>,
-    setup: GatewaySetup<N>,
+pub struct OrderEntryAgent<S, N: Network> {
+    order_entry: OrderEntry<S>,
+    setup: OrderEntrySetup<N>,
     driver: N::Driver,
     listening: bool,
     stop_began_ns: Option<u64>,
 }
 
-impl<S, N: Network> Debug for GatewayAgent<S, N> {
+impl<S, N: Network> Debug for OrderEntryAgent<S, N> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("OrderEntryAgent")
             .field("setup", &self.setup)
@@ -50,9 +50,9 @@ impl<S, N: Network> Debug for GatewayAgent<S, N> {
     }
 }
 
-impl<S: StreamSource, N: Network> GatewayAgent<S, N> {
+impl<S: StreamSource, N: Network> OrderEntryAgent<S, N> {
     /// Creates the driver. Call this on the thread that will run the agent.
-    pub fn new(gateway: Gateway<S>, mut setup: GatewaySetup<N>) -> Result<Self, Fatal> {
+    pub fn new(order_entry: OrderEntry<S>, mut setup: OrderEntrySetup<N>) -> Result<Self, Fatal> {
         let mut driver = (setup.network)
             .driver(&setup.limits)
             .map_err(|e| Fatal::new(ExitCode::Setup, format!("network driver: {e}")))?;
@@ -60,7 +60,7 @@ impl<S: StreamSource, N: Network> GatewayAgent<S, N> {
             driver.set_waker(waker);
         }
         Ok(Self {
-            gateway,
+            order_entry,
             setup,
             driver,
             listening: false,
@@ -87,7 +87,7 @@ impl<S: StreamSource, N: Network> GatewayAgent<S, N> {
     }
 }
 
-impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
+impl<S: StreamSource, N: Network> Agent for OrderEntryAgent<S, N> {
     fn name(&self) -> &'static str {
         "gateway"
     }
@@ -100,12 +100,12 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
         // clients' new requests.
         let connections = self.driver.connections();
         let term_tag = self.setup.status.client_tag();
-        self.gateway.set_term_tag(term_tag, connections);
-        self.gateway.look_who_leads(&self.setup.status);
-        let mut work = self.gateway.do_work(now.monotonic_ns, connections)?;
+        self.order_entry.set_term_tag(term_tag, connections);
+        self.order_entry.refresh_leader(&self.setup.status);
+        let mut work = self.order_entry.do_work(now.monotonic_ns, connections)?;
         self.driver.flush();
         work += self.driver.poll(&mut Callbacks {
-            gateway: &mut self.gateway,
+            order_entry: &mut self.order_entry,
         });
         let network = &mut self.setup.network;
         network.report_failures(&self.driver, now.monotonic_ns);
@@ -120,7 +120,7 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
         waker.announce();
         // Messages that arrived between the last check and the announcement caused no wake-up, so
         // check again.
-        if self.gateway.is_calm() {
+        if self.order_entry.is_idle() {
             self.driver.wait(timeout);
         }
         waker.retract();
@@ -128,7 +128,7 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
     }
 
     fn on_stop_requested(&mut self) {
-        self.gateway.close_intake();
+        self.order_entry.close_intake();
     }
 
     /// Order entry stops last. All output is in the egress ring by then, and clients get a short
@@ -136,8 +136,8 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
     fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         let began = *self.stop_began_ns.get_or_insert(now.monotonic_ns);
         let is_done = now.monotonic_ns - began > STOP_FLUSH_NS_MAX
-            || self.gateway.egress_is_drained()
-                && !self.gateway.has_unsent(self.driver.connections());
+            || self.order_entry.egress_is_drained()
+                && !self.order_entry.has_unsent(self.driver.connections());
         if is_done {
             self.setup.network.stop(&mut self.driver);
         }
@@ -150,7 +150,7 @@ impl<S: StreamSource, N: Network> Agent for GatewayAgent<S, N> {
 }
 
 struct Callbacks<'a, S> {
-    gateway: &'a mut Gateway<S>,
+    order_entry: &'a mut OrderEntry<S>,
 }
 
 impl<S: StreamSource> Handler for Callbacks<'_, S> {
@@ -161,7 +161,8 @@ impl<S: StreamSource> Handler for Callbacks<'_, S> {
         connection: ConnectionId,
         peer: SocketAddr,
     ) {
-        self.gateway.handle_accepted(connection, peer, connections);
+        self.order_entry
+            .handle_accepted(connection, peer, connections);
     }
 
     fn connected(
@@ -174,24 +175,24 @@ impl<S: StreamSource> Handler for Callbacks<'_, S> {
     }
 
     fn received(&mut self, connections: &mut Connections, id: ConnectionId, bytes: &[u8]) -> usize {
-        self.gateway.handle_received(id, bytes, connections)
+        self.order_entry.handle_received(id, bytes, connections)
     }
 
     fn sendable(&mut self, _: &mut Connections, id: ConnectionId) {
-        self.gateway.handle_sendable(id);
+        self.order_entry.handle_sendable(id);
     }
 
     fn peer_finished(&mut self, connections: &mut Connections, id: ConnectionId) {
-        self.gateway.handle_finished(id, connections);
+        self.order_entry.handle_finished(id, connections);
     }
 
     fn left(&mut self, connections: &mut Connections, id: ConnectionId) {
-        self.gateway.handle_left(id, connections);
+        self.order_entry.handle_left(id, connections);
     }
 
     fn closed(&mut self, _: &mut Connections, id: ConnectionId, why: CloseReason) {
         let by_error = !matches!(why, CloseReason::PeerClosed | CloseReason::Local);
-        self.gateway.handle_closed(id, by_error);
+        self.order_entry.handle_closed(id, by_error);
     }
 }
 

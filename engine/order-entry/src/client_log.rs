@@ -1,7 +1,7 @@
 //! Writes client events to the event log, with a rate limit so that unauthenticated clients cannot
 //! flood it.
 
-use super::{Gateway, StreamSource, reason};
+use super::{OrderEntry, StreamSource, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
 use lockstep_runtime::event_log::{Bucket, Happening, LoginRefusal, Parting, tell};
@@ -11,22 +11,22 @@ const SECOND_NS: u64 = 1_000_000_000;
 
 /// Separate rate limits for lines about unauthenticated clients and about participants.
 #[derive(Debug)]
-pub(super) struct Telling {
-    strangers: Bucket,
-    members: Bucket,
+pub(super) struct ClientLog {
+    unauthenticated: Bucket,
+    participants: Bucket,
 }
 
-impl Telling {
+impl ClientLog {
     pub fn new() -> Self {
         Self {
-            strangers: Bucket::new(50, SECOND_NS),
+            unauthenticated: Bucket::new(50, SECOND_NS),
             // After a restart all sessions may log in at once.
-            members: Bucket::new(2_000, SECOND_NS / 10),
+            participants: Bucket::new(2_000, SECOND_NS / 10),
         }
     }
 }
 
-fn parting(why: u8) -> Parting {
+fn disconnect_reason(why: u8) -> Parting {
     match why {
         reason::TIMED_OUT => Parting::Silent,
         reason::VIOLATION => Parting::Violation,
@@ -35,8 +35,8 @@ fn parting(why: u8) -> Parting {
     }
 }
 
-impl<S: StreamSource> Gateway<S> {
-    pub(super) fn tell_login(
+impl<S: StreamSource> OrderEntry<S> {
+    pub(super) fn log_login(
         &mut self,
         user: [u8; 6],
         session: SessionId,
@@ -44,7 +44,7 @@ impl<S: StreamSource> Gateway<S> {
         first_number: u64,
         earlier: Option<[u8; 10]>,
     ) {
-        if let Some(unsaid) = self.telling.members.take(self.now_ns) {
+        if let Some(unsaid) = self.client_log.participants.take(self.now_ns) {
             tell(Happening::LoggedIn {
                 user,
                 session: session.0,
@@ -57,7 +57,7 @@ impl<S: StreamSource> Gateway<S> {
     }
 
     /// Logs a rejected login. Call it before responding to the client.
-    pub(super) fn tell_refusal(&mut self, id: ConnectionId, why: LoginRefusal) {
+    pub(super) fn log_rejection(&mut self, id: ConnectionId, why: LoginRefusal) {
         let Some(connection) = self.connection(id) else {
             return;
         };
@@ -67,8 +67,12 @@ impl<S: StreamSource> Gateway<S> {
         };
         let user = *login.user.padded();
         let bucket = match why {
-            LoginRefusal::UnknownUser | LoginRefusal::TooMany => &mut self.telling.strangers,
-            LoginRefusal::WrongPassword | LoginRefusal::Session(_) => &mut self.telling.members,
+            LoginRefusal::UnknownUser | LoginRefusal::TooMany => {
+                &mut self.client_log.unauthenticated
+            }
+            LoginRefusal::WrongPassword | LoginRefusal::Session(_) => {
+                &mut self.client_log.participants
+            }
         };
         if let Some(unsaid) = bucket.take(self.now_ns) {
             tell(Happening::LoginRefused {
@@ -81,12 +85,17 @@ impl<S: StreamSource> Gateway<S> {
     }
 
     /// Logs the end of a logged-in connection. `why` is a reason of a Disconnect record.
-    pub(super) fn tell_disconnect(&mut self, session: SessionId, address: SocketAddr, why: u8) {
-        self.tell_parting(session, address, parting(why));
+    pub(super) fn log_disconnect(&mut self, session: SessionId, address: SocketAddr, why: u8) {
+        self.log_session_end(session, address, disconnect_reason(why));
     }
 
-    pub(super) fn tell_parting(&mut self, session: SessionId, address: SocketAddr, why: Parting) {
-        if let Some(unsaid) = self.telling.members.take(self.now_ns) {
+    pub(super) fn log_session_end(
+        &mut self,
+        session: SessionId,
+        address: SocketAddr,
+        why: Parting,
+    ) {
+        if let Some(unsaid) = self.client_log.participants.take(self.now_ns) {
             tell(Happening::Disconnected {
                 session: session.0,
                 address,
@@ -97,14 +106,14 @@ impl<S: StreamSource> Gateway<S> {
     }
 
     /// Logs that the venue closed a connection that had not logged in.
-    pub(super) fn tell_stranger(&mut self, address: SocketAddr, why: u8) {
+    pub(super) fn log_unauthenticated_close(&mut self, address: SocketAddr, why: u8) {
         if ![reason::TIMED_OUT, reason::VIOLATION].contains(&why) {
             return;
         }
-        if let Some(unsaid) = self.telling.strangers.take(self.now_ns) {
+        if let Some(unsaid) = self.client_log.unauthenticated.take(self.now_ns) {
             tell(Happening::StrangerClosed {
                 address,
-                why: parting(why),
+                why: disconnect_reason(why),
                 unsaid,
             });
         }

@@ -1,6 +1,6 @@
 //! Admits a new connection when all slots are in use, by evicting one that has not logged in.
 //!
-//! `Standing` orders the classes of connections for eviction. Within a class, the network with the
+//! `EvictionClass` orders the classes of connections for eviction. Within a class, the network with the
 //! most connections loses its oldest. Logged-in sessions are never evicted.
 //!
 //! A client whose password is in the login cache is at risk only until its login arrives, so logins
@@ -12,136 +12,136 @@
 //! slot until the earlier logins have been looked up. Meanwhile the driver accepts no other
 //! connection.
 
-use super::{Closing, Connection, Gateway, Out, StreamSource, reason};
+use super::{Closing, Connection, OrderEntry, Out, StreamSource, reason};
 use crate::passwords::network_of;
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
 
 /// Number of buckets into which a keyed hash divides the networks: enough to find the one that
 /// floods the venue.
-const GROUPS: usize = 256;
+const BUCKETS: usize = 256;
 
 /// Grace period in which a new connection is not considered idle.
-const TIME_TO_SPEAK_NS: u64 = 1_000_000_000;
+const GRACE_PERIOD_NS: u64 = 1_000_000_000;
 
 /// Retry interval for eviction while a new connection waits. Each attempt scans all connections.
-const LOOK_INTERVAL_NS: u64 = 500_000;
+const RETRY_INTERVAL_NS: u64 = 500_000;
 
 /// The class of a connection without a session. The last class is evicted first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Standing {
+enum EvictionClass {
     /// Its login is being looked up in the cache, and may be accepted at once.
-    JustSpoke,
+    CacheLookup,
     /// It has sent nothing yet, and is within its grace period.
-    MaySpeak,
+    InGracePeriod,
     /// Its login missed the cache and waits for a hash.
-    Unproven,
+    CacheMiss,
     /// It has sent nothing in its grace period.
-    Silent,
+    Idle,
     /// It is being closed and waits for the client.
     Closing,
 }
 
-const STANDINGS: usize = Standing::Closing as usize + 1;
+const CLASSES: usize = EvictionClass::Closing as usize + 1;
 
 /// Eviction order: the greatest is evicted first.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-struct Claim {
+struct EvictionRank {
     /// False for the newest connection, which is refused only if no other can be evicted.
     is_another: bool,
-    standing: Standing,
+    class: EvictionClass,
     /// Number of connections of the same class in its bucket.
-    crowd: u32,
+    bucket_size: u32,
     /// Among equals, the oldest is evicted first.
     newest: std::cmp::Reverse<u64>,
 }
 
 /// The admission decision for a new connection.
-enum Room {
+enum Admission {
     /// A slot is free.
-    Enough,
+    Admit,
     /// This connection is evicted for it.
-    Closing(ConnectionId),
+    Evict(ConnectionId),
     /// All other connections are logged in, so the new one is refused.
-    Refusing(ConnectionId),
+    Refuse(ConnectionId),
     /// Undecided until the cache worker has looked up the pending logins.
-    Awaited,
+    Wait,
 }
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     /// Evicts unauthenticated connections while there are more than `connections_max`.
     #[cold]
-    pub(super) fn make_room(&mut self, out: &mut impl Out) {
-        let is_awaited = loop {
-            let (id, counter) = match self.find_room() {
-                Room::Enough => break false,
-                Room::Awaited => break true,
-                Room::Closing(id) => (id, &self.counters.made_way),
-                Room::Refusing(id) => (id, &self.counters.refused),
+    pub(super) fn evict_excess(&mut self, out: &mut impl Out) {
+        let must_wait = loop {
+            let (id, counter) = match self.admission() {
+                Admission::Admit => break false,
+                Admission::Wait => break true,
+                Admission::Evict(id) => (id, &self.counters.evicted),
+                Admission::Refuse(id) => (id, &self.counters.refused),
             };
             counter.add(1);
             self.drop_connection(id, reason::PEER_CLOSED, false, out);
         };
-        self.room_due_ns = is_awaited.then_some(self.now_ns + LOOK_INTERVAL_NS);
-        out.hold_newcomers(is_awaited);
+        self.eviction_due_ns = must_wait.then_some(self.now_ns + RETRY_INTERVAL_NS);
+        out.hold_newcomers(must_wait);
     }
 
-    fn find_room(&self) -> Room {
+    fn admission(&self) -> Admission {
         let staying = || {
             let connections = self.connections.iter().flatten();
             connections.filter(|connection| connection.closing != Closing::Now)
         };
         if staying().count() <= self.connections_max {
-            return Room::Enough;
+            return Admission::Admit;
         }
         let is_newest = |c: &Connection| c.number == self.accepted && c.closing == Closing::No;
         // A connection with a verified password is never evicted, even while its login is in flight
         // or it reads an earlier day.
-        let may_go = |c: &&Connection| {
+        let is_evictable = |c: &&Connection| {
             c.closing != Closing::No || c.verified == SessionId::NONE || is_newest(c)
         };
-        let group = |connection: &Connection| {
+        let bucket = |connection: &Connection| {
             let network = network_of(connection.peer.ip());
-            self.hash.of(network) as usize % GROUPS
+            self.hash.of(network) as usize % BUCKETS
         };
-        let mut crowds = [[0_u32; GROUPS]; STANDINGS];
-        for connection in staying().filter(may_go) {
-            crowds[self.standing(connection) as usize][group(connection)] += 1;
+        let mut bucket_sizes = [[0_u32; BUCKETS]; CLASSES];
+        for connection in staying().filter(is_evictable) {
+            bucket_sizes[self.class(connection) as usize][bucket(connection)] += 1;
         }
-        let claim = |connection: &&Connection| {
-            let standing = self.standing(connection);
-            Claim {
+        let rank = |connection: &&Connection| {
+            let class = self.class(connection);
+            EvictionRank {
                 is_another: !is_newest(connection),
-                standing,
-                crowd: crowds[standing as usize][group(connection)],
+                class,
+                bucket_size: bucket_sizes[class as usize][bucket(connection)],
                 newest: std::cmp::Reverse(connection.number),
             }
         };
-        let Some(first) = staying().filter(may_go).max_by_key(claim) else {
-            return Room::Enough;
+        let Some(first) = staying().filter(is_evictable).max_by_key(rank) else {
+            return Admission::Admit;
         };
-        let is_being_looked_at = crowds[Standing::JustSpoke as usize] != [0; GROUPS];
+        let has_pending_lookup = bucket_sizes[EvictionClass::CacheLookup as usize] != [0; BUCKETS];
         if is_newest(first) {
-            Room::Refusing(first.id)
-        } else if is_being_looked_at && self.standing(first) <= Standing::MaySpeak {
-            Room::Awaited
+            Admission::Refuse(first.id)
+        } else if has_pending_lookup && self.class(first) <= EvictionClass::InGracePeriod {
+            Admission::Wait
         } else {
-            Room::Closing(first.id)
+            Admission::Evict(first.id)
         }
     }
 
-    fn standing(&self, connection: &Connection) -> Standing {
+    fn class(&self, connection: &Connection) -> EvictionClass {
         // Use `read_ns`: if the venue itself stalled, it has not yet read what the client sent
         // meanwhile.
         let age_ns = self.read_ns.saturating_sub(connection.accepted_ns);
         match (connection.closing, &connection.login) {
-            (Closing::AfterFlush | Closing::Now, _) => Standing::Closing,
-            (Closing::No, Some(_)) if self.verifier.is_unproven(connection.id) => {
-                Standing::Unproven
+            (Closing::AfterFlush | Closing::Now, _) => EvictionClass::Closing,
+            (Closing::No, Some(_)) if self.verifier.is_cache_miss(connection.id) => {
+                EvictionClass::CacheMiss
             }
-            (Closing::No, Some(_)) => Standing::JustSpoke,
-            (Closing::No, None) if age_ns < TIME_TO_SPEAK_NS => Standing::MaySpeak,
-            (Closing::No, None) => Standing::Silent,
+            (Closing::No, Some(_)) => EvictionClass::CacheLookup,
+            (Closing::No, None) if age_ns < GRACE_PERIOD_NS => EvictionClass::InGracePeriod,
+            (Closing::No, None) => EvictionClass::Idle,
         }
     }
 }

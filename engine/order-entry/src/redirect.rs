@@ -3,7 +3,7 @@
 //! After a failover, clients reconnect before a new leader is elected. Their logins are held
 //! briefly, so that they need not reconnect if this node wins.
 
-use super::{Gateway, Out, StreamSource};
+use super::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
 use lockstep_pipeline::status::Status;
 use lockstep_record::event::LoginRejectReason;
@@ -12,11 +12,11 @@ use std::sync::Arc;
 
 /// Longest time that a login waits for a leader. It is then rejected, and the client can try
 /// another node, which may reach more of the cluster.
-const UNDECIDED_NS_MAX: u64 = 100_000_000;
+const LEADER_WAIT_NS_MAX: u64 = 100_000_000;
 
 /// The current leader, and the client addresses of the cluster's nodes.
 #[derive(Clone, Debug)]
-pub struct Elsewhere {
+pub struct Redirector {
     node: u64,
     /// Holds the address table.
     status: Arc<Status>,
@@ -29,7 +29,7 @@ pub struct Elsewhere {
 
 /// Which node accepts logins.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(super) enum Taker {
+pub(super) enum LoginTarget {
     This,
     Another,
     /// There is no leader, or it may have failed, or this node leads and does not serve clients
@@ -37,7 +37,7 @@ pub(super) enum Taker {
     Undecided,
 }
 
-impl Elsewhere {
+impl Redirector {
     /// `node` is this node's id.
     pub fn new(node: u64, status: Arc<Status>) -> Self {
         Self {
@@ -49,13 +49,13 @@ impl Elsewhere {
         }
     }
 
-    fn taker(&self) -> Taker {
+    fn login_target(&self) -> LoginTarget {
         match self.leader {
-            _ if self.is_serving => Taker::This,
-            0 => Taker::Undecided,
-            _ if self.is_leader_silent => Taker::Undecided,
-            leader if leader == self.node => Taker::Undecided,
-            _ => Taker::Another,
+            _ if self.is_serving => LoginTarget::This,
+            0 => LoginTarget::Undecided,
+            _ if self.is_leader_silent => LoginTarget::Undecided,
+            leader if leader == self.node => LoginTarget::Undecided,
+            _ => LoginTarget::Another,
         }
     }
 
@@ -71,46 +71,46 @@ impl Elsewhere {
     }
 }
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     /// Refreshes the known leader. Called in every duty cycle.
-    pub fn look_who_leads(&mut self, status: &Status) {
-        if let Some(elsewhere) = &mut self.elsewhere {
-            elsewhere.leader = status.leader();
-            elsewhere.is_leader_silent = status.is_leader_silent();
-            elsewhere.is_serving = status.is_serving();
+    pub fn refresh_leader(&mut self, status: &Status) {
+        if let Some(redirector) = &mut self.redirector {
+            redirector.leader = status.leader();
+            redirector.is_leader_silent = status.is_leader_silent();
+            redirector.is_serving = status.is_serving();
         }
     }
 
-    pub(super) fn taker(&self) -> Taker {
-        self.elsewhere
+    pub(super) fn login_target(&self) -> LoginTarget {
+        self.redirector
             .as_ref()
-            .map_or(Taker::This, Elsewhere::taker)
+            .map_or(LoginTarget::This, Redirector::login_target)
     }
 
     /// Holds a login until the cluster has a leader.
     pub(super) fn await_leader(&mut self, id: ConnectionId) {
-        let until_ns = self.now_ns + UNDECIDED_NS_MAX;
-        self.undecided.push_back((id, until_ns));
+        let until_ns = self.now_ns + LEADER_WAIT_NS_MAX;
+        self.awaiting_leader.push_back((id, until_ns));
     }
 
     /// Resumes or redirects the logins that waited for a leader. Returns their number.
     pub(super) fn decide_logins(&mut self, out: &mut impl Out) -> usize {
-        let (taker, mut work) = (self.taker(), 0);
-        while let Some((id, until_ns)) = self.undecided.front().copied() {
-            match taker {
-                Taker::This => self.unverified.push_back(id),
-                Taker::Undecided if self.now_ns < until_ns => break,
-                Taker::Undecided | Taker::Another => self.send_elsewhere(id, out),
+        let (login_target, mut work) = (self.login_target(), 0);
+        while let Some((id, until_ns)) = self.awaiting_leader.front().copied() {
+            match login_target {
+                LoginTarget::This => self.unverified.push_back(id),
+                LoginTarget::Undecided if self.now_ns < until_ns => break,
+                LoginTarget::Undecided | LoginTarget::Another => self.redirect_login(id, out),
             }
-            self.undecided.pop_front();
+            self.awaiting_leader.pop_front();
             work += 1;
         }
         work
     }
 
     /// Rejects a login, and sends the leader's address if it is known.
-    pub(super) fn send_elsewhere(&mut self, id: ConnectionId, out: &mut impl Out) {
-        let Some(text) = self.elsewhere.as_ref().map(Elsewhere::text) else {
+    pub(super) fn redirect_login(&mut self, id: ConnectionId, out: &mut impl Out) {
+        let Some(text) = self.redirector.as_ref().map(Redirector::text) else {
             return;
         };
         if self.connection(id).is_none() {

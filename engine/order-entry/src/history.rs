@@ -5,7 +5,7 @@
 //! of Session (`Z`) is sent only after the last message of that day; without it the stream is
 //! incomplete.
 
-use super::{Gateway, Out, PendingLogin, StreamSource, reason};
+use super::{OrderEntry, Out, PendingLogin, StreamSource, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::event::LoginRejectReason;
 use lockstep_record::{SessionId, StreamNumber};
@@ -17,9 +17,9 @@ use std::collections::VecDeque;
 /// Bytes sent in one step.
 const CHUNK_LENGTH: usize = 32 << 10;
 /// Free send buffer space needed to send: the longest packet that a stream can have.
-const ROOM_MIN: usize = 4096;
+const SEND_CAPACITY_MIN: usize = 4096;
 /// Send buffer space reserved for heartbeats and `Z`.
-const ROOM_KEPT: usize = 256;
+const SEND_RESERVE: usize = 256;
 
 #[derive(Debug)]
 struct Reader {
@@ -31,7 +31,7 @@ struct Reader {
     /// `None` while the worker has it.
     buffer: Option<Box<[u8]>>,
     /// When the client last read something.
-    moved_ns: u64,
+    progress_ns: u64,
 }
 
 /// All connections that read earlier days.
@@ -60,12 +60,12 @@ impl Readers {
         self.readers.iter_mut().find(|r| r.id.0 == connection)
     }
 
-    fn forget(&mut self, id: ConnectionId) {
+    fn remove(&mut self, id: ConnectionId) {
         self.readers.retain(|reader| reader.id != id);
     }
 }
 
-impl<S: StreamSource> Gateway<S> {
+impl<S: StreamSource> OrderEntry<S> {
     /// Handles a login that, according to the state machine, requests an earlier day of this user.
     /// `is_forked`: that day is from an earlier timeline.
     pub(super) fn find_earlier_day(
@@ -84,7 +84,7 @@ impl<S: StreamSource> Gateway<S> {
         // The newest login for a day wins, because the earlier connection may have failed without notice.
         let same = |reader: &Reader| reader.session == session && reader.day == day;
         if let Some(older) = self.earlier.readers.iter().find(|r| same(r)).map(|r| r.id) {
-            self.earlier.forget(older);
+            self.earlier.remove(older);
             self.drop_connection(older, reason::PEER_CLOSED, false, out);
         }
         let earlier = &mut self.earlier;
@@ -108,7 +108,7 @@ impl<S: StreamSource> Gateway<S> {
             day,
             cursor: None,
             buffer: Some(vec![0; CHUNK_LENGTH].into_boxed_slice()),
-            moved_ns: self.now_ns,
+            progress_ns: self.now_ns,
         });
     }
 
@@ -135,15 +135,15 @@ impl<S: StreamSource> Gateway<S> {
     /// Sends what the worker has read, and requests more if the send buffer has space.
     pub(super) fn serve_earlier_days(&mut self, out: &mut impl Out) -> usize {
         let mut work = 0;
-        while let Some(answer) = self.earlier.streams.poll() {
+        while let Some(response) = self.earlier.streams.poll() {
             work += 1;
-            match answer {
+            match response {
                 Response::Found { reader, cursor } => {
                     self.begin_earlier_day(ConnectionId(reader), cursor, out);
                 }
                 Response::NotFound { reader } => {
                     let id = ConnectionId(reader);
-                    self.earlier.forget(id);
+                    self.earlier.remove(id);
                     self.refuse_earlier_day(id, out);
                 }
                 Response::Packets {
@@ -174,24 +174,24 @@ impl<S: StreamSource> Gateway<S> {
 
     fn refuse_earlier_day(&mut self, id: ConnectionId, out: &mut impl Out) {
         let why = LoginRejectReason::SessionNotAvailable;
-        self.tell_refusal(id, LoginRefusal::Session(why));
+        self.log_rejection(id, LoginRefusal::Session(why));
         self.reject_login(id, why, out);
     }
 
     fn begin_earlier_day(&mut self, id: ConnectionId, cursor: StreamCursor, out: &mut impl Out) {
         if self.reject_if_revoked(id, out) {
-            self.earlier.forget(id);
+            self.earlier.remove(id);
             return;
         }
         let now_ns = self.now_ns;
         let Some(connection) = self.connection(id) else {
             return;
         };
-        let mut answer = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
+        let mut response = [0; soup::LOGIN_ACCEPTED_FRAME_LENGTH];
         let first = StreamNumber(cursor.number);
         let accepted = connection
             .soup
-            .login_accepted(&cursor.day, first, now_ns, &mut answer);
+            .login_accepted(&cursor.day, first, now_ns, &mut response);
         let (peer, session) = (connection.peer, connection.verified);
         let login = connection.login.take();
         if accepted.is_none() {
@@ -199,16 +199,16 @@ impl<S: StreamSource> Gateway<S> {
         }
         if let Some(login) = login {
             let user = *login.user.padded();
-            self.tell_login(user, session, peer, first.0, Some(cursor.day));
+            self.log_login(user, session, peer, first.0, Some(cursor.day));
         }
         self.counters.logins_accepted.add(1);
         out.welcome();
-        out.send_all(id, &answer);
+        out.send_all(id, &response);
         // From now on read the client's heartbeats and its logout.
         self.resume(id, out);
         if let Some(reader) = self.earlier.of(id.0) {
             reader.cursor = Some(cursor);
-            reader.moved_ns = now_ns;
+            reader.progress_ns = now_ns;
         }
     }
 
@@ -228,14 +228,14 @@ impl<S: StreamSource> Gateway<S> {
             return;
         };
         if length == 0 {
-            self.earlier.forget(id);
+            self.earlier.remove(id);
             self.drop_connection(id, reason::IO_ERROR, true, out);
             return;
         }
         // If the chunk no longer fits, it is read again later.
         if out.send_all(id, &buffer[..length]) {
             *cursor = next;
-            reader.moved_ns = now_ns;
+            reader.progress_ns = now_ns;
             self.counters.replayed.add(length as u64);
             if let Some(connection) = self.connection(id) {
                 connection.soup.handle_sent(now_ns);
@@ -252,32 +252,32 @@ impl<S: StreamSource> Gateway<S> {
         if self.connection(id).is_none() {
             return false;
         }
-        let (now_ns, patience_ns) = (self.now_ns, self.timing.idle_timeout_ns);
+        let (now_ns, timeout_ns) = (self.now_ns, self.timing.idle_timeout_ns);
         let reader = &mut self.earlier.readers[at];
         let Some(cursor) = reader.cursor else {
             return true;
         };
-        let room = out.send_room(id);
+        let capacity = out.send_room(id);
         if reader.buffer.is_none() {
             return true;
         }
-        if room < ROOM_MIN + ROOM_KEPT {
-            let stands_still = now_ns.saturating_sub(reader.moved_ns) > patience_ns;
-            if stands_still {
+        if capacity < SEND_CAPACITY_MIN + SEND_RESERVE {
+            let is_stalled = now_ns.saturating_sub(reader.progress_ns) > timeout_ns;
+            if is_stalled {
                 self.counters.timed_out.add(1);
                 self.drop_connection(id, reason::TIMED_OUT, false, out);
             }
-            return !stands_still;
+            return !is_stalled;
         }
         if cursor.offset == cursor.end {
             self.end_connection(id, true, out);
             return false;
         }
-        let room = (room - ROOM_KEPT).min(CHUNK_LENGTH);
+        let capacity = (capacity - SEND_RESERVE).min(CHUNK_LENGTH);
         let Readers {
             streams, readers, ..
         } = &mut self.earlier;
-        if !streams.read(id.0, cursor, room, &mut readers[at].buffer) {
+        if !streams.read(id.0, cursor, capacity, &mut readers[at].buffer) {
             self.drop_connection(id, reason::IO_ERROR, false, out);
             return false;
         }

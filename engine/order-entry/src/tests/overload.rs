@@ -4,7 +4,7 @@
 use super::*;
 use lockstep_runtime::counters::read_counter;
 
-impl Bed {
+impl Harness {
     /// Logs the connection in as this session, whatever user was verified.
     pub(super) fn log_in_as(&mut self, slot: u64, session: u32) {
         self.accept(slot);
@@ -30,9 +30,9 @@ fn no_session_starves_while_others_flood_the_ring() {
     const MODEST: [u64; 3] = [2, 3, 4];
     const CYCLES: usize = 3_000;
     const DRAINED: usize = 25;
-    let mut bed = Bed::new();
+    let mut harness = Harness::new();
     for slot in FLOODERS.into_iter().chain(MODEST) {
-        bed.log_in_as(slot, slot as u32 + 1);
+        harness.log_in_as(slot, slot as u32 + 1);
     }
     let flood = QUERY.repeat(2048 / QUERY.len());
     let mut waits_since = [None; 5];
@@ -41,18 +41,18 @@ fn no_session_starves_while_others_flood_the_ring() {
     for _ in 0..CYCLES {
         // Like the driver, read one budget from each connection that is not paused, in slot order.
         for slot in FLOODERS {
-            if !bed.is_paused(slot) {
-                bed.feed(slot, &flood);
+            if !harness.is_paused(slot) {
+                harness.feed(slot, &flood);
             }
         }
         for slot in MODEST {
             let since: &mut Option<(usize, bool)> = &mut waits_since[slot as usize];
             let (begun, taken) = since.unwrap_or((drained, false));
-            let taken = taken || !bed.is_paused(slot) && bed.feed(slot, QUERY) != 0;
+            let taken = taken || !harness.is_paused(slot) && harness.feed(slot, QUERY) != 0;
             *since = Some((begun, taken));
         }
         for _ in 0..DRAINED {
-            let Some((_, session, _)) = bed.next_record() else {
+            let Some((_, session, _)) = harness.next_record() else {
                 break;
             };
             let slot = session as usize - 1;
@@ -62,7 +62,7 @@ fn no_session_starves_while_others_flood_the_ring() {
                 longest_wait = longest_wait.max(drained - begun);
             }
         }
-        bed.work();
+        harness.work();
     }
     // A ring full of other clients' records, plus one budget for each of those clients.
     let bound = (64 << 10) / 40 + 4 * (2048 / QUERY.len());
@@ -83,151 +83,156 @@ fn no_session_starves_while_others_flood_the_ring() {
 /// in the log.
 #[test]
 fn a_logout_that_finds_the_ring_full_stays_a_logout() {
-    let mut bed = Bed::new();
-    bed.log_in_as(0, 1);
-    bed.log_in_as(1, 2);
+    let mut harness = Harness::new();
+    harness.log_in_as(0, 1);
+    harness.log_in_as(1, 2);
     let flood = QUERY.repeat(5_000);
-    bed.feed(1, &flood);
-    assert!(bed.is_paused(1), "the ring is full");
-    assert_eq!(bed.feed(0, b"\0\x01O"), 3);
-    bed.work();
+    harness.feed(1, &flood);
+    assert!(harness.is_paused(1), "the ring is full");
+    assert_eq!(harness.feed(0, b"\0\x01O"), 3);
+    harness.work();
     assert!(
-        !bed.out.closed.contains_key(&id(0).0),
+        !harness.out.closed.contains_key(&id(0).0),
         "not closed before the logout is sequenced"
     );
     let mut of_session_1 = Vec::new();
     for _ in 0..10 {
-        while let Some((kind, session, epoch)) = bed.next_record() {
+        while let Some((kind, session, epoch)) = harness.next_record() {
             if session == 1 {
                 of_session_1.push((kind, epoch));
             }
         }
-        bed.work();
+        harness.work();
     }
     assert_eq!(of_session_1, [(Kind::LOGOUT, 1)]);
     // The logout has ended the connection in the log, so the close needs no second record.
-    bed.gateway.handle_finished(id(0), &mut bed.out);
-    bed.gateway.handle_closed(id(0), false);
-    bed.work();
-    assert_eq!(bed.next_record(), None);
+    harness.order_entry.handle_finished(id(0), &mut harness.out);
+    harness.order_entry.handle_closed(id(0), false);
+    harness.work();
+    assert_eq!(harness.next_record(), None);
 }
 
 #[test]
 fn limited_login_is_rejected_without_hashing() {
-    let mut bed = Bed::new();
+    let mut harness = Harness::new();
     let max = LoginsConfig::default().user_failures_max;
-    let counters = bed._folder.path().join("counters");
-    let rejected = |bed: &mut Bed, slot: u64, password: &str| {
-        bed.accept(slot);
-        bed.feed(slot, &login_packet("alice", password, 1));
-        while !bed.out.closed.contains_key(&id(slot).0) {
-            bed.work();
+    let counters = harness._directory.path().join("counters");
+    let rejected = |harness: &mut Harness, slot: u64, password: &str| {
+        harness.accept(slot);
+        harness.feed(slot, &login_packet("alice", password, 1));
+        while !harness.out.closed.contains_key(&id(slot).0) {
+            harness.work();
             std::thread::yield_now();
         }
-        bed.out.closed.clear();
-        bed.gateway.handle_closed(id(slot), false);
-        let answer = bed.sent(slot);
-        assert_eq!(answer, b"\0\x02JA");
+        harness.out.closed.clear();
+        harness.order_entry.handle_closed(id(slot), false);
+        let response = harness.sent(slot);
+        assert_eq!(response, b"\0\x02JA");
     };
     let limited = || read_counter(&counters, CounterId::LoginsLimited).unwrap();
     for _ in 0..max {
-        rejected(&mut bed, 0, "wrong");
+        rejected(&mut harness, 0, "wrong");
     }
     assert_eq!(limited(), 0);
     // Even the correct password is rejected, so that an attacker cannot confirm a guess.
-    rejected(&mut bed, 0, "secret");
+    rejected(&mut harness, 0, "secret");
     assert_eq!(limited(), 1);
-    bed.now_ns += 3_600_000_000_000;
-    bed.work();
-    bed.log_in(0, 1, 1);
-    assert_eq!(bed.sent(0)[2], b'A');
+    harness.now_ns += 3_600_000_000_000;
+    harness.work();
+    harness.log_in(0, 1, 1);
+    assert_eq!(harness.sent(0)[2], b'A');
 }
 
 /// After the end of the day a client can read its stream. It gets End of Session, and nothing that
 /// it sends becomes a record.
 #[test]
 fn a_closed_day_is_read_to_its_end() {
-    let mut bed = Bed::new();
+    let mut harness = Harness::new();
     let mut expected = Vec::new();
     for _ in 0..5 {
-        expected.extend(bed.emit(60, true));
+        expected.extend(harness.emit(60, true));
     }
-    bed.control(&Control::DayClosed { session_name: NAME });
-    bed.log_in(0, 1, 2);
-    bed.work();
-    let said = bed.sent(0);
-    assert_eq!(said[2], b'A');
-    assert_eq!(said[33..33 + 240], expected[60..]);
-    assert_eq!(said[33 + 240..], *b"\0\x01Z");
-    assert_eq!(bed.out.closed[&id(0).0], "flush");
-    bed.feed(0, QUERY);
-    bed.gateway.handle_closed(id(0), false);
-    bed.work();
-    assert_eq!(bed.next_record(), None);
+    harness.control(&Control::DayClosed { session_name: NAME });
+    harness.log_in(0, 1, 2);
+    harness.work();
+    let sent = harness.sent(0);
+    assert_eq!(sent[2], b'A');
+    assert_eq!(sent[33..33 + 240], expected[60..]);
+    assert_eq!(sent[33 + 240..], *b"\0\x01Z");
+    assert_eq!(harness.out.closed[&id(0).0], "flush");
+    harness.feed(0, QUERY);
+    harness.order_entry.handle_closed(id(0), false);
+    harness.work();
+    assert_eq!(harness.next_record(), None);
     // Nothing is left to read, so the connection ends at once.
-    bed.log_in(1, 1, 6);
-    assert_eq!(bed.sent(1)[33..], *b"\0\x01Z");
+    harness.log_in(1, 1, 6);
+    assert_eq!(harness.sent(1)[33..], *b"\0\x01Z");
 }
 
 /// Regression: a participant repeatedly requested the closed day and read nothing. Each connection
 /// held a slot until the next day opened, and eventually all slots were in use.
 #[test]
 fn a_session_has_one_connection_that_reads_the_closed_day() {
-    let mut bed = Bed::new();
-    bed.emit(60, true);
-    bed.control(&Control::DayClosed { session_name: NAME });
+    let mut harness = Harness::new();
+    harness.emit(60, true);
+    harness.control(&Control::DayClosed { session_name: NAME });
     for slot in 0..3 {
-        bed.out.room.insert(id(slot).0, 100);
-        bed.log_in(slot, 1, 1);
+        harness.out.capacity.insert(id(slot).0, 100);
+        harness.log_in(slot, 1, 1);
     }
-    assert_eq!(bed.out.closed.len(), 2, "{:?}", bed.out.closed);
-    assert!(!bed.out.closed.contains_key(&id(2).0), "the newest stays");
+    assert_eq!(harness.out.closed.len(), 2, "{:?}", harness.out.closed);
+    assert!(
+        !harness.out.closed.contains_key(&id(2).0),
+        "the newest stays"
+    );
 }
 
 /// Regression: a lagging connection closed, and the next one in its slot also lagged. The counter
 /// never returned to 0.
 #[test]
 fn a_slot_that_is_behind_twice_is_counted_once() {
-    let mut bed = Bed::new();
+    let mut harness = Harness::new();
     for epoch in 1..=2 {
-        bed.accept(0);
-        bed.feed(0, &login_packet("alice", "secret", 1));
-        while bed.wait_record().0 != Kind::LOGIN {}
+        harness.accept(0);
+        harness.feed(0, &login_packet("alice", "secret", 1));
+        while harness.wait_record().0 != Kind::LOGIN {}
         // One message that the stream store has not written yet.
-        bed.control(&accepted(0, epoch, 1, 2));
+        harness.control(&accepted(0, epoch, 1, 2));
         if epoch == 1 {
-            bed.gateway.handle_closed(id(0), false);
+            harness.order_entry.handle_closed(id(0), false);
         }
     }
-    bed.out.room.insert(id(0).0, 10);
-    bed.work();
-    bed.out.room.remove(&id(0).0);
-    bed.stored.lock().unwrap().push(b"\0\x02SA".to_vec());
+    harness.out.capacity.insert(id(0).0, 10);
+    harness.work();
+    harness.out.capacity.remove(&id(0).0);
+    harness.stored.lock().unwrap().push(b"\0\x02SA".to_vec());
     for _ in 0..3 {
-        bed.work();
+        harness.work();
     }
-    assert!(bed.sent(0).ends_with(b"\0\x02SA"));
-    let behind = read_counter(
-        &bed._folder.path().join("counters"),
+    assert!(harness.sent(0).ends_with(b"\0\x02SA"));
+    let lagging = read_counter(
+        &harness._directory.path().join("counters"),
         CounterId::SessionsBehind,
     );
-    assert_eq!(behind.unwrap(), 0);
+    assert_eq!(lagging.unwrap(), 0);
 }
 
 /// A login flood delays nothing else: other clients' requests are read however many verifications
 /// are pending.
 #[test]
 fn a_flood_of_logins_does_not_delay_other_clients() {
-    let mut bed = Bed::new();
-    bed.log_in_as(0, 1);
+    let mut harness = Harness::new();
+    harness.log_in_as(0, 1);
     for slot in 1..8 {
-        bed.accept(slot);
-        assert_ne!(bed.feed(slot, &login_packet("nobody", "wrong", 1)), 0);
+        harness.accept(slot);
+        assert_ne!(harness.feed(slot, &login_packet("nobody", "wrong", 1)), 0);
     }
     for _ in 0..100 {
-        assert_eq!(bed.feed(0, QUERY), QUERY.len());
-        bed.work();
-        let record = bed.next_record().map(|(kind, session, _)| (kind, session));
+        assert_eq!(harness.feed(0, QUERY), QUERY.len());
+        harness.work();
+        let record = harness
+            .next_record()
+            .map(|(kind, session, _)| (kind, session));
         assert_eq!(record, Some((Kind::ACCOUNT_QUERY, 1)));
     }
 }

@@ -66,7 +66,7 @@ pub struct LoginLimits {
     addresses: Vec<[AddressEntry; WAYS]>,
     hash: KeyedHash,
     /// Failures from addresses whose set was full with other addresses.
-    crowd: Tally,
+    overflow: Tally,
     /// Only users that exist, so there are no more than sessions.
     users: HashMap<[u8; 6], UserEntry>,
 }
@@ -77,7 +77,7 @@ pub enum Allowance {
     /// The password may be hashed.
     Hash,
     /// There were too many failures. Only a hit in the login cache is accepted.
-    ProofOnly,
+    CacheOnly,
     /// The user has logged in too often.
     Nothing,
 }
@@ -96,7 +96,7 @@ impl LoginLimits {
             login_period_ns: config.login_period_ms.saturating_mul(MS).max(1),
             addresses: vec![[AddressEntry::default(); WAYS]; sets],
             hash,
-            crowd: Tally::default(),
+            overflow: Tally::default(),
             users: HashMap::with_capacity(users_max),
             config,
         }
@@ -120,39 +120,39 @@ impl LoginLimits {
             set[i].address = address;
             return (&mut set[i].failures, true);
         }
-        self.crowd.settle(now_ns, self.failure_period_ns);
-        (&mut self.crowd, false)
+        self.overflow.settle(now_ns, self.failure_period_ns);
+        (&mut self.overflow, false)
     }
 
     /// Returns how a login may be checked now.
     pub fn allowance(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) -> Allowance {
         let address = network_of(address);
         let (failure_period, login_period) = (self.failure_period_ns, self.login_period_ns);
-        let mut at_home = false;
+        let mut is_usual_address = false;
         if let Some(entry) = self.users.get_mut(user) {
             entry.failures.settle(now_ns, failure_period);
             entry.logins.settle(now_ns, login_period);
-            at_home = entry.good_address == Some(address);
+            is_usual_address = entry.good_address == Some(address);
             if reached(entry.logins, self.config.user_logins_max) {
                 return Allowance::Nothing;
             }
-            if reached(entry.failures, self.config.user_failures_max) && !at_home {
-                return Allowance::ProofOnly;
+            if reached(entry.failures, self.config.user_failures_max) && !is_usual_address {
+                return Allowance::CacheOnly;
             }
         }
         let max = self.config.address_failures_max;
         let (failures, own) = self.failures(address, now_ns);
         // An address without its own entry may be limited because of other addresses, unless the
         // user last logged in from it.
-        if at_home && !own || !reached(*failures, max) {
+        if is_usual_address && !own || !reached(*failures, max) {
             Allowance::Hash
         } else {
-            Allowance::ProofOnly
+            Allowance::CacheOnly
         }
     }
 
     /// Counts a wrong password. `known`: the user exists.
-    pub fn note_failure(&mut self, user: &[u8; 6], known: bool, address: IpAddr, now_ns: u64) {
+    pub fn record_failure(&mut self, user: &[u8; 6], known: bool, address: IpAddr, now_ns: u64) {
         self.failures(network_of(address), now_ns).0.add(now_ns);
         if known {
             let entry = self.users.entry(*user).or_default();
@@ -162,7 +162,7 @@ impl LoginLimits {
     }
 
     /// Counts a correct password.
-    pub fn note_success(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) {
+    pub fn record_success(&mut self, user: &[u8; 6], address: IpAddr, now_ns: u64) {
         let entry = self.users.entry(*user).or_default();
         entry.logins.settle(now_ns, self.login_period_ns);
         entry.logins.add(now_ns);
@@ -207,7 +207,7 @@ mod tests {
         let mut limits = limits();
         for _ in 0..5 {
             assert!(limits.allows(&BOB, v4(1), SECOND));
-            limits.note_failure(&BOB, false, v4(1), SECOND);
+            limits.record_failure(&BOB, false, v4(1), SECOND);
         }
         assert!(!limits.allows(&BOB, v4(1), SECOND));
         assert!(
@@ -217,7 +217,7 @@ mod tests {
         assert!(limits.allows(&ALICE, v4(2), SECOND), "another address");
         assert!(!limits.allows(&BOB, v4(1), 2 * SECOND - 1));
         assert!(limits.allows(&BOB, v4(1), 2 * SECOND), "one has decayed");
-        limits.note_failure(&BOB, false, v4(1), 2 * SECOND);
+        limits.record_failure(&BOB, false, v4(1), 2 * SECOND);
         assert!(!limits.allows(&BOB, v4(1), 2 * SECOND));
         assert!(limits.allows(&BOB, v4(1), 100 * SECOND));
     }
@@ -226,9 +226,9 @@ mod tests {
     #[test]
     fn user_limit_exempts_usual_address() {
         let mut limits = limits();
-        limits.note_success(&ALICE, v4(1), SECOND);
+        limits.record_success(&ALICE, v4(1), SECOND);
         for from in 10..13 {
-            limits.note_failure(&ALICE, true, v4(from), SECOND);
+            limits.record_failure(&ALICE, true, v4(from), SECOND);
         }
         assert!(!limits.allows(&ALICE, v4(20), SECOND));
         assert!(limits.allows(&ALICE, v4(1), SECOND));
@@ -241,7 +241,7 @@ mod tests {
         let mut limits = limits();
         for _ in 0..4 {
             assert!(limits.allows(&ALICE, v4(1), SECOND));
-            limits.note_success(&ALICE, v4(1), SECOND);
+            limits.record_success(&ALICE, v4(1), SECOND);
         }
         let often = limits.allowance(&ALICE, v4(1), SECOND);
         assert_eq!(often, Allowance::Nothing);
@@ -256,14 +256,14 @@ mod tests {
     #[test]
     fn many_addresses_use_limited_memory_and_do_not_lock_out_known_users() {
         let mut limits = limits();
-        limits.note_success(&ALICE, v4(200), SECOND);
+        limits.record_success(&ALICE, v4(200), SECOND);
         let before = limits.addresses.len();
         let mut refused = 0;
         for host in 0..=255u8 {
             for net in 0..8u8 {
                 let address: IpAddr = Ipv4Addr::new(172, 16, net, host).into();
                 if limits.allows(&BOB, address, SECOND) {
-                    limits.note_failure(&BOB, false, address, SECOND);
+                    limits.record_failure(&BOB, false, address, SECOND);
                 } else {
                     refused += 1;
                 }
@@ -285,8 +285,8 @@ mod tests {
         };
         let mut limits = LoginLimits::new(config, 8, KeyedHash([7; 16]));
         for _ in 0..1000 {
-            limits.note_failure(&ALICE, true, v4(1), SECOND);
-            limits.note_success(&ALICE, v4(2), SECOND);
+            limits.record_failure(&ALICE, true, v4(1), SECOND);
+            limits.record_success(&ALICE, v4(2), SECOND);
         }
         assert!(limits.allows(&ALICE, v4(1), SECOND));
         assert!(LoginsConfig::default().check().is_ok());

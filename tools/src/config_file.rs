@@ -100,7 +100,7 @@ fn first_existing(paths: &[&str]) -> Result<PathBuf, Fatal> {
         // A dangling symbolic link counts as the file, so that it is reported and not skipped.
         match std::fs::symlink_metadata(path) {
             Ok(_) => return Ok(path.into()),
-            Err(error) => tried += &format!("; {path}: {}", error.kind()),
+            Err(error) => tried += &format!("; {path}: {error}"),
         }
     }
     let what = format!("no configuration file ({tried}): name one with --config FILE");

@@ -7,6 +7,8 @@
 mod admin;
 mod allocation;
 mod config_file;
+#[cfg(test)]
+mod convention;
 mod demo;
 mod doctor;
 mod init;
@@ -39,7 +41,7 @@ struct Arguments {
 
 #[derive(Subcommand)]
 enum Command {
-    /// Write a sample configuration with two firms, two instruments and new passwords
+    /// Write a sample configuration with two firms, two instruments and new passwords, by default to ./venue.toml
     Init(init::InitArguments),
     /// Run a node; SIGTERM stops it cleanly
     Serve(serve::ServeArguments),

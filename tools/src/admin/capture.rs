@@ -17,7 +17,7 @@ const PAUSE: Duration = Duration::from_millis(100);
 #[derive(Args)]
 pub struct CaptureArguments {
     /// The pcap file to write; `-` for standard output, for example for `tcpdump -r -`
-    #[arg(long, value_name = "FILE")]
+    #[arg(long, value_name = "PATH")]
     out: PathBuf,
     /// Stop after this time [default: when interrupted]
     #[arg(long, value_name = "DURATION", value_parser = super::patience)]

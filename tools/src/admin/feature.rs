@@ -91,7 +91,10 @@ impl<'a> Source<'a> {
 #[derive(Subcommand)]
 enum Subcommands {
     /// Show one feature: its effect, range and activation
-    Show { name: String },
+    Show {
+        /// Name of the feature
+        name: String,
+    },
     /// Check whether an activation would be accepted now; changes nothing
     Check(Activation),
     /// Set the value of a feature; in a cluster, run it on the leader
@@ -100,6 +103,7 @@ enum Subcommands {
     Protocol(FeatureCommand),
     /// Show or set how many operators a change requires. With 2, one requests it and another confirms within ten minutes
     Operators {
+        /// The new number, 1 or 2 [default: only show it]
         #[arg(value_parser = clap::value_parser!(u8).range(1..=2))]
         operators: Option<u8>,
     },
@@ -126,6 +130,7 @@ impl Subcommands {
 /// A [`FeatureValue`] whose name and value are one argument.
 #[derive(Args)]
 struct Activation {
+    /// The feature and its new value
     #[arg(value_name = "NAME=VALUE", value_parser = setting)]
     setting: (String, String),
     #[command(flatten)]

@@ -35,7 +35,7 @@ pub struct ArchiveArguments {
     #[command(flatten)]
     directory: Directory,
     /// Archive directory; created if it does not exist
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "PATH")]
     out: PathBuf,
     /// Then delete archived files that the journal no longer needs; the node must be stopped
     #[arg(long)]

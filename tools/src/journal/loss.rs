@@ -29,6 +29,9 @@ use std::io::Write;
 use std::path::PathBuf;
 
 #[derive(Args)]
+#[command(mut_arg("directory", |arg| {
+    arg.help("Data directory of a node of the old site [default: from the configuration]")
+}))]
 pub struct LossArguments {
     #[command(flatten)]
     journal: JournalArguments,

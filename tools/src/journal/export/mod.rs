@@ -41,7 +41,7 @@ pub struct ExportArguments {
     #[arg(long, value_enum)]
     format: Format,
     /// Output directory; created if it does not exist
-    #[arg(long, value_name = "DIR")]
+    #[arg(long, value_name = "PATH")]
     out: PathBuf,
     /// Export only this table (CSV, Parquet); can be repeated [default: all]
     #[arg(long, value_enum)]

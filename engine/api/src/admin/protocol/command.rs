@@ -520,7 +520,7 @@ pub struct RetireInstrument {
 #[group(required = true, multiple = false)]
 pub struct Scope {
     /// The session's user name or id.
-    #[arg(long)]
+    #[arg(long, value_name = "USER|ID")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<IdOrName>,
     /// The firm's code or id.
@@ -547,7 +547,7 @@ impl Scope {
 #[serde(deny_unknown_fields)]
 pub struct DisconnectSession {
     /// The session's user name or id.
-    #[arg(long)]
+    #[arg(long, value_name = "USER|ID")]
     pub session: IdOrName,
 }
 
@@ -555,7 +555,7 @@ pub struct DisconnectSession {
 #[serde(deny_unknown_fields)]
 pub struct MassCancel {
     /// The session's user name or id.
-    #[arg(long)]
+    #[arg(long, value_name = "USER|ID")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<IdOrName>,
     /// The firm's code or id.
@@ -615,7 +615,7 @@ pub struct BreakTrade {
 #[serde(deny_unknown_fields)]
 pub struct SetLimits {
     /// The session's user name or id.
-    #[arg(long, required_unless_present = "firm")]
+    #[arg(long, value_name = "USER|ID", required_unless_present = "firm")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub session: Option<IdOrName>,
     /// The firm's code or id, instead of a session.

@@ -86,7 +86,7 @@ pub struct ConfirmFeature {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub name: Option<String>,
     /// Confirm only the request with this sequence, so that an unseen request cannot be confirmed by accident.
-    #[arg(long, value_name = "SEQUENCE")]
+    #[arg(long, value_name = "SEQ")]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub record: Option<u64>,
 }

@@ -23,7 +23,7 @@ use lockstep_journal::storage::{Storage, StorageError, Volatility};
 use lockstep_journal::{ClusterId, Lineage, LogBuffer, LogTail};
 use lockstep_net::Waker;
 use lockstep_pipeline::addresses::NodeAddress;
-use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::journal::{read_fatal, storage_code, storage_fatal};
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
@@ -70,7 +70,7 @@ pub struct LogFiles<S> {
 #[derive(Debug)]
 pub struct SharedParts {
     /// The engine writes them.
-    pub digests: Arc<DigestTrail>,
+    pub digests: Arc<DigestHistory>,
     /// The gateway's helpers write and read them.
     pub logins: Arc<SharedLogins>,
     /// What this node's program has.

@@ -12,7 +12,7 @@ use lockstep_journal::{Appender, LogBuffer};
 use lockstep_net::Waker;
 use lockstep_pipeline::consensus::Solo;
 use lockstep_pipeline::consensus_agent::ConsensusParts;
-use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::engine::EngineAgent;
 use lockstep_pipeline::journal::JournalAgent;
 use lockstep_pipeline::leadership::Leadership;
@@ -41,7 +41,7 @@ pub struct OrderPath<S: Storage = DirectStorage> {
     /// The consensus of a standalone node.
     pub alone: Solo,
     /// What a member of a group has of its log, and its engine's digests; `None`: the node runs alone.
-    pub member: Option<(MemberLog<S>, Arc<DigestTrail>)>,
+    pub member: Option<(MemberLog<S>, Arc<DigestHistory>)>,
     pub engine: EngineAgent,
     pub ends: PathEnds,
     pub log: LogShare<S>,
@@ -160,7 +160,7 @@ impl<S: Storage> OrderPath<S> {
         .with_hold(log.hold);
         let is_forked = log.member.is_none() && log.tail.term < log.loss_term;
         let timeline = is_forked.then(|| lockstep_pipeline::timeline::start(&**platform));
-        let member = log.member.map(|log| (log, Arc::<DigestTrail>::default()));
+        let member = log.member.map(|log| (log, Arc::<DigestHistory>::default()));
         let digests = member.as_ref().map(|(_, digests)| Arc::clone(digests));
         let engine = engine.with_digests(digests);
         Ok(Self {

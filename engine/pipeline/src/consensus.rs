@@ -50,7 +50,7 @@ pub trait Consensus {
     /// Returns a membership record that the sequencer must write next, in a batch of its own. Only
     /// a leader has one.
     #[inline]
-    fn poll_order(&mut self) -> Option<Vec<u8>> {
+    fn poll_proposal(&mut self) -> Option<Vec<u8>> {
         None
     }
     /// Returns the record with which a new leader must begin, if acknowledged batches may have been lost before the end of its log.
@@ -78,12 +78,12 @@ pub trait Consensus {
     fn handle_stop_requested(&mut self) {}
     /// During shutdown: whether the sequencer must stop without draining its input, because another
     /// node now leads.
-    fn gives_up(&mut self) -> bool {
+    fn must_abandon_input(&mut self) -> bool {
         false
     }
     /// During shutdown, after the sequencer and journal have stopped: whether the peers no longer
     /// need this node. `has_committed_all`: no batch in the log is uncommitted.
-    fn may_end(&mut self, has_committed_all: bool, now: Now) -> bool {
+    fn may_shut_down(&mut self, has_committed_all: bool, now: Now) -> bool {
         let _ = now;
         has_committed_all
     }

@@ -207,14 +207,14 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
         let mut work = self.report_appended(BATCHES_MAX);
         work += self.consensus.do_work(now)?;
         let mut term = self.consensus.poll_leadership();
-        if self.is_shutting_down && self.consensus.gives_up() {
+        if self.is_shutting_down && self.consensus.must_abandon_input() {
             term = None;
         }
         if term != self.leading || !self.has_published || self.is_stopping {
             work += usize::from(self.change_leader(term, now));
         }
         if self.leading.is_some()
-            && let Some(record) = self.consensus.poll_order()
+            && let Some(record) = self.consensus.poll_proposal()
         {
             self.leadership.propose(record);
         }
@@ -248,7 +248,7 @@ impl<C: Consensus> Agent for ConsensusAgent<C> {
     fn on_stop(&mut self, now: Now) -> Result<bool, Fatal> {
         let committed = LogPosition(self.committed.position);
         let has_all = committed == self.buffer.published_position();
-        Ok(self.consensus.may_end(has_all, now))
+        Ok(self.consensus.may_shut_down(has_all, now))
     }
 
     fn awaits(&self) -> String {

@@ -15,22 +15,22 @@ struct Slot {
 
 /// A lock-free ring of recent digests, indexed by batch.
 #[derive(Debug)]
-pub struct DigestTrail(Box<[Slot]>);
+pub struct DigestHistory(Box<[Slot]>);
 
-impl Default for DigestTrail {
+impl Default for DigestHistory {
     fn default() -> Self {
         Self((0..DIGESTS_MAX).map(|_| Slot::default()).collect())
     }
 }
 
-impl DigestTrail {
+impl DigestHistory {
     fn slot(&self, index: u64) -> &Slot {
         &self.0[index as usize % DIGESTS_MAX]
     }
 
     /// Records the digest after an applied batch. Only the engine calls this.
     #[inline]
-    pub fn note(&self, index: u64, digest: u64) {
+    pub fn record(&self, index: u64, digest: u64) {
         let slot = self.slot(index);
         slot.index.store(0, Ordering::Relaxed);
         fence(Ordering::Release);
@@ -55,10 +55,10 @@ mod tests {
 
     #[test]
     fn retains_only_recent_digests() {
-        let trail = DigestTrail::default();
+        let trail = DigestHistory::default();
         assert_eq!((trail.get(0), trail.get(1)), (None, None));
         let last = 3 * DIGESTS_MAX as u64;
-        (1..=last).for_each(|index| trail.note(index, index * 7));
+        (1..=last).for_each(|index| trail.record(index, index * 7));
         let oldest = last + 1 - DIGESTS_MAX as u64;
         assert_eq!(trail.get(oldest - 1), None);
         assert_eq!(trail.get(oldest), Some(oldest * 7));

@@ -4,7 +4,7 @@
 //! egress ring, it applies no further batch. It holds before a record that aborted the previous run
 //! ([`crate::poison`]).
 
-use crate::digests::DigestTrail;
+use crate::digests::DigestHistory;
 use crate::pages::StatePages;
 use crate::poison::{Decision, Hold, apply_skips, mark, skip_in};
 use crate::queries::QuerySlot;
@@ -44,7 +44,7 @@ pub struct EngineAgent {
     /// Wakes order entry if it parks on another thread.
     waker: Option<Waker>,
     /// Cluster only: digests for comparison with the peers.
-    digests: Option<Arc<DigestTrail>>,
+    digests: Option<Arc<DigestHistory>>,
     /// Set only while a poison record is unresolved.
     hold: Option<Hold>,
     counters: EngineCounters,
@@ -96,7 +96,7 @@ impl EngineAgent {
     }
 
     /// Records the digests of recent batches in `digests`.
-    pub fn with_digests(mut self, digests: Option<Arc<DigestTrail>>) -> Self {
+    pub fn with_digests(mut self, digests: Option<Arc<DigestHistory>>) -> Self {
         self.digests = digests;
         self.record_digest();
         self
@@ -199,7 +199,7 @@ impl EngineAgent {
     #[inline]
     fn record_digest(&self) {
         if let Some(digests) = &self.digests {
-            digests.note(self.machine.last_index().0, self.machine.digest());
+            digests.record(self.machine.last_index().0, self.machine.digest());
         }
     }
 

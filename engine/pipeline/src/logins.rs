@@ -9,7 +9,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 /// The MAC of a verified password. It reveals nothing without the cluster key.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Proof {
+pub struct LoginMac {
     pub session: u32,
     pub mac: [u8; 32],
     /// The network from which the user logged in.
@@ -20,7 +20,7 @@ pub struct Proof {
 #[derive(Debug, Default)]
 struct Table {
     /// Indexed by session.
-    entries: Vec<Option<Proof>>,
+    entries: Vec<Option<LoginMac>>,
     /// Sessions whose entry has not yet been sent to the peers.
     unsent: Vec<u32>,
 }
@@ -48,7 +48,7 @@ impl SharedLogins {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub fn get(&self, session: u32) -> Option<Proof> {
+    pub fn get(&self, session: u32) -> Option<LoginMac> {
         self.table()
             .entries
             .get(session as usize)
@@ -57,7 +57,7 @@ impl SharedLogins {
     }
 
     /// Records a login verified on this node, and queues it for the peers.
-    pub fn note(&self, entry: Proof) {
+    pub fn record(&self, entry: LoginMac) {
         let mut table = self.table();
         if self.put(&mut table, entry) {
             table.unsent.push(entry.session);
@@ -66,12 +66,12 @@ impl SharedLogins {
     }
 
     /// Records a login verified by a peer.
-    pub fn handle(&self, entry: Proof) {
+    pub fn handle(&self, entry: LoginMac) {
         self.put(&mut self.table(), entry);
     }
 
     /// Returns whether the entry changed.
-    fn put(&self, table: &mut Table, entry: Proof) -> bool {
+    fn put(&self, table: &mut Table, entry: LoginMac) -> bool {
         let Some(slot) = table.entries.get_mut(entry.session as usize) else {
             return false;
         };
@@ -82,7 +82,7 @@ impl SharedLogins {
 
     /// Takes the entries not yet sent to the peers. Takes no lock if there are none.
     #[inline]
-    pub fn take_news(&self) -> Vec<Proof> {
+    pub fn take_unsent(&self) -> Vec<LoginMac> {
         if !self.has_unsent.load(Ordering::Acquire) {
             return Vec::new();
         }
@@ -94,7 +94,7 @@ impl SharedLogins {
     }
 
     /// All entries, for a peer that has just connected.
-    pub fn all(&self) -> Vec<Proof> {
+    pub fn all(&self) -> Vec<LoginMac> {
         self.table().entries.iter().flatten().copied().collect()
     }
 }
@@ -106,28 +106,28 @@ mod tests {
     #[test]
     fn verified_login_is_replicated_once() {
         let (one, two) = (SharedLogins::new(3), SharedLogins::new(3));
-        let entry = |session, mac| Proof {
+        let entry = |session, mac| LoginMac {
             session,
             mac: [mac; 32],
             network: 5,
             used_s: 6,
         };
-        one.note(entry(2, 9));
-        one.note(entry(2, 9));
-        one.note(entry(4, 9));
-        let unsent = one.take_news();
+        one.record(entry(2, 9));
+        one.record(entry(2, 9));
+        one.record(entry(4, 9));
+        let unsent = one.take_unsent();
         assert_eq!(
-            (unsent.as_slice(), one.take_news().len()),
+            (unsent.as_slice(), one.take_unsent().len()),
             (&[entry(2, 9)][..], 0)
         );
         unsent.into_iter().for_each(|entry| two.handle(entry));
         assert_eq!(two.get(2), Some(entry(2, 9)));
         assert_eq!(
-            (two.get(3), two.get(4), two.take_news().len()),
+            (two.get(3), two.get(4), two.take_unsent().len()),
             (None, None, 0)
         );
-        one.note(entry(2, 8));
-        assert_eq!(one.take_news(), [entry(2, 8)]);
+        one.record(entry(2, 8));
+        assert_eq!(one.take_unsent(), [entry(2, 8)]);
         assert_eq!(one.all(), [entry(2, 8)]);
     }
 }

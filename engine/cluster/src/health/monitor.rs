@@ -11,7 +11,7 @@ use crate::transport::{PeerEvent, Peers};
 use jiff::Timestamp;
 use lockstep_journal::folder::{Acknowledged, MemberJournals, NodeNumbers};
 use lockstep_net::Connections;
-use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{Health, Membership, NodeId, Restriction};
 use lockstep_runtime::agent::Now;
@@ -43,7 +43,7 @@ pub struct HealthMonitor {
     pub peer_reports: PeerReports,
     pub time: ClusterTime,
     health_check: HealthCheck,
-    trail: Arc<DigestTrail>,
+    trail: Arc<DigestHistory>,
     pub status: Arc<Status>,
     platform: SharedPlatform,
     checked_ns: u64,
@@ -81,7 +81,7 @@ pub struct MonitorParts {
     pub start: u64,
     pub election_timeout_ns: u64,
     pub time: ClusterTime,
-    pub trail: Arc<DigestTrail>,
+    pub trail: Arc<DigestHistory>,
     pub status: Arc<Status>,
     pub platform: SharedPlatform,
 }

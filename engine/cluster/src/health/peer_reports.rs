@@ -6,7 +6,7 @@
 use crate::protocol::control::{ControlMessage, LogReport, StateDigest};
 use lockstep_journal::filling::Copied;
 use lockstep_journal::folder::NodeNumbers;
-use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::digests::DigestHistory;
 use lockstep_raft::NodeId;
 
 /// While two states differ, so many steps are taken to find the first batch after which they did.
@@ -75,7 +75,7 @@ impl PeerReport {
         }
     }
 
-    fn compare(&mut self, trail: &DigestTrail, applied: u64) {
+    fn compare(&mut self, trail: &DigestHistory, applied: u64) {
         let Some(state) = self.pending.take_if(|state| state.index <= applied) else {
             return;
         };
@@ -172,7 +172,7 @@ impl PeerReports {
     }
 
     /// Compares what was said with this node's digests, up to the batch `applied`.
-    pub fn compare(&mut self, trail: &DigestTrail, applied: u64) {
+    pub fn compare(&mut self, trail: &DigestHistory, applied: u64) {
         for other in &mut self.others {
             other.compare(trail, applied);
         }
@@ -182,7 +182,7 @@ impl PeerReports {
     pub fn state_for(
         &mut self,
         node: NodeId,
-        trail: &DigestTrail,
+        trail: &DigestHistory,
         applied: u64,
     ) -> Option<ControlMessage> {
         let other = self.find(node)?;
@@ -300,16 +300,16 @@ mod tests {
     /// A state machine as far as others see it: the digest after a batch, another one from `diverged` on.
     struct Machine {
         others: PeerReports,
-        trail: DigestTrail,
+        trail: DigestHistory,
         applied: u64,
     }
 
     impl Machine {
         fn new(node: u64, applied: u64, diverged: u64) -> Self {
-            let trail = DigestTrail::default();
+            let trail = DigestHistory::default();
             for index in 1..=applied {
                 let digest = index * 10 + u64::from(index >= diverged);
-                trail.note(index, digest);
+                trail.record(index, digest);
             }
             let others = VOTERS.into_iter().filter(|other| other.0 != node);
             Self {

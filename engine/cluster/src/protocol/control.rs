@@ -9,7 +9,7 @@ use lockstep_journal::filling::{Copied, PieceAt};
 use lockstep_journal::folder::{Acknowledged, NodeNumbers};
 use lockstep_pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
 use lockstep_pipeline::audit::Fragment;
-use lockstep_pipeline::logins::Proof;
+use lockstep_pipeline::logins::LoginMac;
 use lockstep_raft::message::MESSAGE_LENGTH;
 use lockstep_raft::{NodeId, Restriction};
 use lockstep_record::command::ReportMember;
@@ -32,7 +32,7 @@ pub enum ControlMessage {
     LogReport(LogReport),
     Clock(ClockReport),
     State(StateDigest),
-    Proof(Proof),
+    LoginMac(LoginMac),
     /// What the sender's program has. Its node is 0: the connection says it.
     Report(ReportMember),
     /// The receiver's journal is not the one that its number had: it was lost, or another one was put in its place.
@@ -315,7 +315,7 @@ impl ControlMessage {
                 Kind::State,
                 &[s.index, s.digest, s.same_index, s.other_index],
             ),
-            Self::Proof(login) => {
+            Self::LoginMac(login) => {
                 let body = LoginBody {
                     mac: login.mac,
                     network: login.network.into(),
@@ -439,7 +439,7 @@ impl ControlMessage {
             }
             Kind::Login => {
                 let body: LoginBody = transmute!(body);
-                Self::Proof(Proof {
+                Self::LoginMac(LoginMac {
                     session: extra,
                     mac: body.mac,
                     network: body.network.get(),
@@ -545,7 +545,7 @@ mod tests {
                 same_index: 3,
                 other_index: 4,
             }),
-            ControlMessage::Proof(Proof {
+            ControlMessage::LoginMac(LoginMac {
                 session: 7,
                 mac: std::array::from_fn(|i| i as u8),
                 network: 8,

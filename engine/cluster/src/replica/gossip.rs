@@ -20,7 +20,7 @@ impl<D: Driver> Replica<D> {
         let to_it = |other| (other == node).then_some(report);
         self.peers.send_control(connections, to_it);
         for proof in self.host.logins.all() {
-            let to_it = |other| (other == node).then_some(ControlMessage::Proof(proof));
+            let to_it = |other| (other == node).then_some(ControlMessage::LoginMac(proof));
             self.peers.send_control(connections, to_it);
         }
     }
@@ -90,7 +90,7 @@ impl<D: Driver> Replica<D> {
                     self.peers.handle_pong(node, number)
                 }
                 PeerEvent::Control(_, ControlMessage::LossTerm(_)) => self.send_loss_term(),
-                PeerEvent::Control(_, ControlMessage::Proof(proof)) => {
+                PeerEvent::Control(_, ControlMessage::LoginMac(proof)) => {
                     self.host.logins.handle(proof)
                 }
                 PeerEvent::Control(node, ControlMessage::Report(report)) => {

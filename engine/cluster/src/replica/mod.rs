@@ -320,7 +320,7 @@ impl<D: Driver> Consensus for Replica<D> {
     /// `ReplicatedLog::work` reads the position from the log buffer itself, because it must know to which log it belongs.
     fn handle_persisted(&mut self, _: u64) {}
 
-    fn poll_order(&mut self) -> Option<Vec<u8>> {
+    fn poll_proposal(&mut self) -> Option<Vec<u8>> {
         let membership = self.log.poll_membership()?;
         tracing::info!(?membership, "cluster: the members change");
         let promotion = self.lifecycle.promotion();
@@ -378,9 +378,9 @@ impl<D: Driver> Consensus for Replica<D> {
             &mut self.peers,
             connections,
         );
-        for proof in self.host.logins.take_news() {
+        for proof in self.host.logins.take_unsent() {
             self.peers
-                .send_control(connections, |_| Some(ControlMessage::Proof(proof)));
+                .send_control(connections, |_| Some(ControlMessage::LoginMac(proof)));
         }
         self.send()
     }
@@ -390,11 +390,11 @@ impl<D: Driver> Consensus for Replica<D> {
         self.peers.checkpoint_acknowledged();
     }
 
-    fn gives_up(&mut self) -> bool {
+    fn must_abandon_input(&mut self) -> bool {
         self.log.raft.stop()
     }
 
-    fn may_end(&mut self, _: bool, now: Now) -> bool {
+    fn may_shut_down(&mut self, _: bool, now: Now) -> bool {
         let has_timed_out = self.lifecycle.poll_handover_timeout(now.monotonic_ns);
         let is_alone = self.peers.up_count() == 0;
         !self.persistence.writer.is_waiting()

@@ -14,7 +14,7 @@ use crate::transport::{self, LinkCounters, PeerEndpoint, StandbyCounters};
 use lockstep_journal::folder::GroupMembers;
 use lockstep_journal::{Follower, Lineage, LogTail};
 use lockstep_net::{Limits, Waker};
-use lockstep_pipeline::digests::DigestTrail;
+use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::logins::SharedLogins;
 use lockstep_pipeline::status::Status;
 use lockstep_raft::{Config, LogIndex, LogState, NodeId, Restriction};
@@ -48,7 +48,7 @@ pub struct ReplicaParts {
     pub(crate) window_bytes: usize,
     pub(crate) catch_up: Requester<ReadRequest, ReadResponse>,
     pub(crate) time: ClusterTime,
-    pub(crate) digests: Arc<DigestTrail>,
+    pub(crate) digests: Arc<DigestHistory>,
     pub(crate) counters: LinkCounters,
     pub(crate) persistence: Persistence,
     pub(crate) membership: MembershipState,

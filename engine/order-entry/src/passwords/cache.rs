@@ -220,7 +220,7 @@ impl LoginCache {
             used_s: self.now_s(),
         };
         if let Some(cluster) = &self.cluster {
-            cluster.logins.note(logins::Proof {
+            cluster.logins.record(logins::LoginMac {
                 session: credential.session,
                 mac: mac(&cluster.key, credential, password),
                 network: cached.network,
@@ -464,7 +464,7 @@ mod tests {
         });
         let alice = credential("ALICE", 3, "hash");
         one.insert(&alice, &password("secret"), HOME);
-        let unsent = logins[0].take_news();
+        let unsent = logins[0].take_unsent();
         unsent
             .into_iter()
             .for_each(|cached| logins[1].handle(cached));

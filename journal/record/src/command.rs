@@ -12,16 +12,22 @@
 // rkyv derives a resolver type without `Debug` for each body. No other code uses it.
 #![allow(missing_debug_implementations)]
 
-use crate::record::{Body, Kind, Policy};
+use crate::field::FieldValue;
+use crate::record::{Body, Kind, Policy, Record};
 use rkyv::rancor::Failure;
 use rkyv::ser::writer::Buffer;
 use rkyv::{Archive, Deserialize, Serialize};
 
+/// Declares each body with its [`Kind`]. `=> letter` names the constructor of a field's [`FieldValue`], if its type
+/// does not determine it.
 macro_rules! bodies {
+    (@value $field:expr) => { FieldValue::from($field) };
+    (@value $field:expr, $format:ident) => { FieldValue::$format($field) };
     ($(
         $(#[$doc:meta])*
-        $name:ident / $archived:ident = $kind:ident v $version:literal $policy:ident, $length:literal bytes {
-            $( $(#[$field_doc:meta])* $offset:literal $field:ident: $type:ty, )*
+        $name:ident / $archived:ident = $kind:ident($number:literal, $kind_name:literal)
+            v $version:literal $policy:ident, $length:literal bytes {
+            $( $(#[$field_doc:meta])* $offset:literal $field:ident: $type:ty $(=> $format:ident)?, )*
         }
     )*) => {$(
         $(#[$doc])*
@@ -36,6 +42,7 @@ macro_rules! bodies {
         }
 
         const _: () = {
+            assert!($kind_name.eq_ignore_ascii_case(stringify!($kind)));
             assert!(size_of::<$archived>() == $length && $length % 8 == 0);
             assert!(align_of::<$archived>() <= 8);
             $( assert!(core::mem::offset_of!($archived, $field) == $offset); )*
@@ -72,20 +79,55 @@ macro_rules! bodies {
                     .unwrap_or_else(|_| unreachable!("integers always deserialize"))
             }
         }
-    )*};
+    )*
+
+        impl Kind {
+            $(
+                #[doc = concat!("Body: [`", stringify!($name), "`].")]
+                pub const $kind: Self = Self($number);
+            )*
+
+            /// The kind's name in messages and JSON; `None` if this build does not know the kind.
+            #[deny(unreachable_patterns, reason = "two kinds have the same number")]
+            pub const fn name(self) -> Option<&'static str> {
+                match self {
+                    $( Self::$kind => Some($kind_name), )*
+                    _ => None,
+                }
+            }
+        }
+
+        /// Visits the fields of a record's body in layout order, except `_reserved`. Returns `None`
+        /// if this build does not know the kind, the version or the length.
+        pub fn visit_fields(
+            record: &Record<'_>,
+            visit: &mut dyn FnMut(&'static str, FieldValue<'_>),
+        ) -> Option<()> {
+            match record.header().kind {
+                $( Kind::$kind => {
+                    let body = $name::from_archived(record.body::<$name>()?);
+                    $( if !stringify!($field).starts_with('_') {
+                        visit(stringify!($field), bodies!(@value &body.$field $(, $format)?));
+                    } )*
+                } )*
+                _ => return None,
+            }
+            Some(())
+        }
+    };
 }
 
 bodies! {
     /// A login whose password the gateway has verified. The state machine checks the requested
     /// session and sequence number, assigns the connection its epoch, and ends any older
     /// connection.
-    Login / ArchivedLogin = LOGIN v 1 Halt, 64 bytes {
+    Login / ArchivedLogin = LOGIN(1, "login") v 1 Halt, 64 bytes {
         /// The gateway's connection handle, echoed in the response.
         0 connection: u64,
         /// The requested sequence number; 0 = new messages only.
         8 requested_number: u64,
         /// Address of the client, IPv6 or IPv4-mapped, in network order. Used only for audits.
-        16 peer_address: [u8; 16],
+        16 peer_address: [u8; 16] => address,
         32 peer_port: u16,
         /// In upper case, padded right with spaces.
         34 user: [u8; 6],
@@ -95,13 +137,13 @@ bodies! {
     }
 
     /// The client sent a logout request.
-    Logout / ArchivedLogout = LOGOUT v 1 Halt, 8 bytes {
+    Logout / ArchivedLogout = LOGOUT(2, "logout") v 1 Halt, 8 bytes {
         /// The connection handle from [`Login`].
         0 connection: u64,
     }
 
     /// The connection ended without a logout.
-    Disconnect / ArchivedDisconnect = DISCONNECT v 1 Halt, 16 bytes {
+    Disconnect / ArchivedDisconnect = DISCONNECT(3, "disconnect") v 1 Halt, 16 bytes {
         /// The connection handle from [`Login`].
         0 connection: u64,
         /// 1 closed by the peer, 2 timeout, 3 protocol violation, 4 I/O error, 5 node shutdown.
@@ -110,77 +152,77 @@ bodies! {
     }
 
     /// OUCH `O`: enters a new order.
-    EnterOrder / ArchivedEnterOrder = ENTER_ORDER v 1 Reject, 48 bytes {
+    EnterOrder / ArchivedEnterOrder = ENTER_ORDER(16, "enter_order") v 1 Reject, 48 bytes {
         0 price: u64,
         8 symbol: [u8; 8],
         16 user_ref_num: u32,
         20 quantity: u32,
-        24 side: u8,
-        25 time_in_force: u8,
-        26 display: u8,
-        27 capacity: u8,
-        28 intermarket_sweep: u8,
-        29 cross_type: u8,
+        24 side: u8 => letter,
+        25 time_in_force: u8 => letter,
+        26 display: u8 => letter,
+        27 capacity: u8 => letter,
+        28 intermarket_sweep: u8 => letter,
+        29 cross_type: u8 => letter,
         30 client_order_id: [u8; 14],
         44 _reserved: [u8; 4],
     }
 
     /// OUCH `U`: replaces an order. `quantity` is the total of the chain, including the executed
     /// quantity.
-    ReplaceOrder / ArchivedReplaceOrder = REPLACE_ORDER v 1 Reject, 40 bytes {
+    ReplaceOrder / ArchivedReplaceOrder = REPLACE_ORDER(17, "replace_order") v 1 Reject, 40 bytes {
         0 price: u64,
         8 original_user_ref_num: u32,
         12 user_ref_num: u32,
         16 quantity: u32,
-        20 time_in_force: u8,
-        21 display: u8,
-        22 intermarket_sweep: u8,
+        20 time_in_force: u8 => letter,
+        21 display: u8 => letter,
+        22 intermarket_sweep: u8 => letter,
         23 client_order_id: [u8; 14],
         37 _reserved: [u8; 3],
     }
 
     /// OUCH `X`: cancels or reduces an order. `quantity` is the new total of the chain; 0 cancels
     /// the whole open quantity.
-    CancelOrder / ArchivedCancelOrder = CANCEL_ORDER v 1 Reject, 8 bytes {
+    CancelOrder / ArchivedCancelOrder = CANCEL_ORDER(18, "cancel_order") v 1 Reject, 8 bytes {
         0 user_ref_num: u32,
         4 quantity: u32,
     }
 
     /// OUCH `M`: changes the side of a sell order, or reduces an order.
-    ModifyOrder / ArchivedModifyOrder = MODIFY_ORDER v 1 Reject, 16 bytes {
+    ModifyOrder / ArchivedModifyOrder = MODIFY_ORDER(19, "modify_order") v 1 Reject, 16 bytes {
         0 user_ref_num: u32,
         4 quantity: u32,
-        8 side: u8,
+        8 side: u8 => letter,
         9 _reserved: [u8; 7],
     }
 
     /// OUCH `C`: cancels many orders. Blank firm = the session's own; blank symbol = all.
-    MassCancel / ArchivedMassCancel = MASS_CANCEL v 1 Reject, 16 bytes {
+    MassCancel / ArchivedMassCancel = MASS_CANCEL(20, "mass_cancel") v 1 Reject, 16 bytes {
         0 user_ref_num: u32,
         4 firm: [u8; 4],
         8 symbol: [u8; 8],
     }
 
     /// OUCH `D`: disables order entry for a firm.
-    DisableEntry / ArchivedDisableEntry = DISABLE_ENTRY v 1 Reject, 8 bytes {
+    DisableEntry / ArchivedDisableEntry = DISABLE_ENTRY(21, "disable_entry") v 1 Reject, 8 bytes {
         0 user_ref_num: u32,
         4 firm: [u8; 4],
     }
 
     /// OUCH `E`: enables order entry for a firm.
-    EnableEntry / ArchivedEnableEntry = ENABLE_ENTRY v 1 Reject, 8 bytes {
+    EnableEntry / ArchivedEnableEntry = ENABLE_ENTRY(22, "enable_entry") v 1 Reject, 8 bytes {
         0 user_ref_num: u32,
         4 firm: [u8; 4],
     }
 
     /// OUCH `Q`: requests the next usable UserRefNum.
-    AccountQuery / ArchivedAccountQuery = ACCOUNT_QUERY v 1 Reject, 8 bytes {
+    AccountQuery / ArchivedAccountQuery = ACCOUNT_QUERY(23, "account_query") v 1 Reject, 8 bytes {
         0 _reserved: u64,
     }
 
     /// Sets the capacity limits; a request that would exceed one is rejected. It is the first
     /// record of every log, and later ones may only raise the limits.
-    SetBounds / ArchivedSetBounds = SET_BOUNDS v 1 Halt, 32 bytes {
+    SetBounds / ArchivedSetBounds = SET_BOUNDS(64, "set_bounds") v 1 Halt, 32 bytes {
         /// Live orders in all books.
         0 open_orders_max: u32,
         4 instruments_max: u32,
@@ -192,7 +234,7 @@ bodies! {
     }
 
     /// Defines or changes a firm (an account).
-    DefineFirm / ArchivedDefineFirm = DEFINE_FIRM v 1 Halt, 8 bytes {
+    DefineFirm / ArchivedDefineFirm = DEFINE_FIRM(65, "define_firm") v 1 Halt, 8 bytes {
         /// 1..=firms_max.
         0 firm: u32,
         /// The firm's code in OUCH: upper case, padded right with spaces.
@@ -200,7 +242,7 @@ bodies! {
     }
 
     /// Defines or changes a session (an OUCH port). Additional firms are in `PERMITTED_FIRM` parts.
-    DefineSession / ArchivedDefineSession = DEFINE_SESSION v 1 Halt, 24 bytes {
+    DefineSession / ArchivedDefineSession = DEFINE_SESSION(66, "define_session") v 1 Halt, 24 bytes {
         /// 1..=sessions_max.
         0 session: u32,
         4 firm: u32,
@@ -214,7 +256,7 @@ bodies! {
     }
 
     /// Defines or changes an instrument.
-    DefineInstrument / ArchivedDefineInstrument = DEFINE_INSTRUMENT v 1 Halt, 32 bytes {
+    DefineInstrument / ArchivedDefineInstrument = DEFINE_INSTRUMENT(67, "define_instrument") v 1 Halt, 32 bytes {
         0 symbol: [u8; 8],
         /// 1..=instruments_max and at most 65,535 (the ITCH stock locate).
         8 instrument: u32,
@@ -226,7 +268,7 @@ bodies! {
     }
 
     /// Opens a trading day and resets UserRefNums and outbound sequence numbers.
-    DayOpen / ArchivedDayOpen = DAY_OPEN v 1 Halt, 32 bytes {
+    DayOpen / ArchivedDayOpen = DAY_OPEN(68, "day_open") v 1 Halt, 32 bytes {
         /// The midnight from which message timestamps count, in ns since the Unix epoch.
         0 midnight: u64,
         /// YYYYMMDD.
@@ -239,48 +281,48 @@ bodies! {
     }
 
     /// Closes the trading day: expires day orders and ends the outbound streams.
-    DayClose / ArchivedDayClose = DAY_CLOSE v 1 Halt, 8 bytes {
+    DayClose / ArchivedDayClose = DAY_CLOSE(69, "day_close") v 1 Halt, 8 bytes {
         0 _reserved: u64,
     }
 
     /// The recovery record: acknowledged records may have been lost at this point of the log. It ends the SoupBinTCP session
     /// and starts another one. It is valid only as the first record of a term's first batch, and is applied before anything that
     /// is due at that batch's time.
-    StartTimeline / ArchivedStartTimeline = START_TIMELINE v 1 Halt, 24 bytes {
+    StartTimeline / ArchivedStartTimeline = START_TIMELINE(77, "start_timeline") v 1 Halt, 24 bytes {
         /// Order references and match numbers continue at these values or above; at most `FIRST_NUMBER_MAX`.
-        0 first_reference: u64,
-        8 first_match: u64,
+        0 first_reference: u64 => id,
+        8 first_match: u64 => id,
         /// Random, 1..=`TIMELINE_MAX`. It is part of every session name from now on.
         16 timeline: u32,
         20 _reserved: u32,
     }
 
     /// Sets an instrument's trading state immediately.
-    SetInstrumentState / ArchivedSetInstrumentState = SET_INSTRUMENT_STATE v 1 Halt, 8 bytes {
+    SetInstrumentState / ArchivedSetInstrumentState = SET_INSTRUMENT_STATE(70, "set_instrument_state") v 1 Halt, 8 bytes {
         0 instrument: u32,
         /// `C` closed, `P` pre-open, `O` opening auction, `T` continuous trading, `H` halted, `V`
         /// volatility auction, `L` closing auction.
-        4 state: u8,
+        4 state: u8 => letter,
         5 _reserved: [u8; 3],
     }
 
     /// Starts an auction that ends automatically.
-    StartAuction / ArchivedStartAuction = START_AUCTION v 1 Halt, 16 bytes {
+    StartAuction / ArchivedStartAuction = START_AUCTION(71, "start_auction") v 1 Halt, 16 bytes {
         0 instrument: u32,
         /// Duration of the call phase, in ms; at most a day.
         4 duration_ms: u32,
         /// Maximum random extension of the call phase, in ms; at most an hour.
         8 random_end_ms: u32,
         /// The auction: b'O', b'V' or b'L'.
-        12 state: u8,
+        12 state: u8 => letter,
         /// State after the uncrossing: b'T' or b'C'.
-        13 next_state: u8,
+        13 next_state: u8 => letter,
         14 _reserved: [u8; 2],
     }
 
     /// Sets the times of the open trading day, or of the next day if it has this date. Without this record times of day
     /// count from the day's midnight.
-    SetDayTimes / ArchivedSetDayTimes = SET_DAY_TIMES v 1 Halt, 32 bytes {
+    SetDayTimes / ArchivedSetDayTimes = SET_DAY_TIMES(74, "set_day_times") v 1 Halt, 32 bytes {
         /// Start of the times of day, in ns since the Unix epoch: 12 hours before noon of the date.
         0 times_from: u64,
         /// Start of the times of day that are on the evening before the date, in ns since the Unix epoch.
@@ -297,7 +339,7 @@ bodies! {
     /// Sets the times of day, in ms, of an instrument's state transitions; all ones = no scheduled
     /// transition. They ascend within a trading day, which may begin on the evening before its
     /// date.
-    SetSchedule / ArchivedSetSchedule = SET_SCHEDULE v 1 Halt, 32 bytes {
+    SetSchedule / ArchivedSetSchedule = SET_SCHEDULE(72, "set_schedule") v 1 Halt, 32 bytes {
         0 instrument: u32,
         4 pre_open_ms: u32,
         8 opening_auction_ms: u32,
@@ -313,7 +355,7 @@ bodies! {
 
     /// Sets the reference price, which centres the static collar and breaks ties between auction
     /// prices.
-    SetReferencePrice / ArchivedSetReferencePrice = SET_REFERENCE_PRICE v 1 Halt, 16 bytes {
+    SetReferencePrice / ArchivedSetReferencePrice = SET_REFERENCE_PRICE(73, "set_reference_price") v 1 Halt, 16 bytes {
         /// In 1/10,000, a multiple of the tick size; 0 = none.
         0 price: u64,
         8 instrument: u32,
@@ -321,24 +363,24 @@ bodies! {
     }
 
     /// Ends a session's connection, if it has one. Cancel-on-disconnect applies without a grace period.
-    OperatorDisconnect / ArchivedOperatorDisconnect = OPERATOR_DISCONNECT v 1 Halt, 8 bytes {
+    OperatorDisconnect / ArchivedOperatorDisconnect = OPERATOR_DISCONNECT(79, "operator_disconnect") v 1 Halt, 8 bytes {
         0 session: u32,
         4 _reserved: [u8; 4],
     }
 
     /// Enables, disables or kills order entry of a session, a firm or the venue.
-    SetEntryState / ArchivedSetEntryState = SET_ENTRY_STATE v 1 Halt, 8 bytes {
+    SetEntryState / ArchivedSetEntryState = SET_ENTRY_STATE(80, "set_entry_state") v 1 Halt, 8 bytes {
         /// Session or firm; 0 for the venue.
         0 id: u32,
         /// b'S' session, b'F' firm, b'V' the whole venue.
-        4 scope: u8,
+        4 scope: u8 => letter,
         /// b'E' enabled; b'D' disabled, live orders stay; b'K' killed: disabled, and all its live orders are cancelled.
-        5 state: u8,
+        5 state: u8 => letter,
         6 _reserved: [u8; 2],
     }
 
     /// Cancels all live orders that match every field. A field that is 0 matches everything.
-    OperatorMassCancel / ArchivedOperatorMassCancel = OPERATOR_MASS_CANCEL v 1 Halt, 16 bytes {
+    OperatorMassCancel / ArchivedOperatorMassCancel = OPERATOR_MASS_CANCEL(81, "operator_mass_cancel") v 1 Halt, 16 bytes {
         0 session: u32,
         4 firm: u32,
         8 instrument: u32,
@@ -346,13 +388,13 @@ bodies! {
         /// 1: only orders of `group_id` (where 0 means orders without a group).
         14 by_group: u8,
         /// The exact letter `B`, `S`, `T` or `E`; 0 = any.
-        15 side: u8,
+        15 side: u8 => letter,
     }
 
     /// Cancels the open quantity of one order.
-    OperatorCancel / ArchivedOperatorCancel = OPERATOR_CANCEL v 1 Halt, 24 bytes {
+    OperatorCancel / ArchivedOperatorCancel = OPERATOR_CANCEL(82, "operator_cancel") v 1 Halt, 24 bytes {
         /// If not 0, it must be the order's reference.
-        0 reference: u64,
+        0 reference: u64 => id,
         8 session: u32,
         12 user_ref_num: u32,
         16 user_ref_idx: u8,
@@ -361,15 +403,15 @@ bodies! {
 
     /// Breaks a trade of the current day: both sides receive Broken Trade, and their positions are
     /// corrected.
-    BreakTrade / ArchivedBreakTrade = BREAK_TRADE v 1 Halt, 16 bytes {
-        0 match_number: u64,
+    BreakTrade / ArchivedBreakTrade = BREAK_TRADE(83, "break_trade") v 1 Halt, 16 bytes {
+        0 match_number: u64 => id,
         /// `E` erroneous, `C` consent, `S` supervisory, `X` external.
-        8 reason: u8,
+        8 reason: u8 => letter,
         9 _reserved: [u8; 7],
     }
 
     /// Sets all limits of a session or a firm; 0 = none.
-    SetLimits / ArchivedSetLimits = SET_LIMITS v 1 Halt, 56 bytes {
+    SetLimits / ArchivedSetLimits = SET_LIMITS(84, "set_limits") v 1 Halt, 56 bytes {
         /// Price times quantity of one order, in 1/10,000.
         0 order_notional_max: u64,
         /// Price times open quantity, summed over all live orders, in 1/10,000.
@@ -388,12 +430,12 @@ bodies! {
         /// The session or firm, according to `scope`.
         48 id: u32,
         /// b'S' session, b'F' firm.
-        52 scope: u8,
+        52 scope: u8 => letter,
         53 _reserved: [u8; 3],
     }
 
     /// Limits a session's requests in a time window; 0 messages = no limit.
-    SetThrottle / ArchivedSetThrottle = SET_THROTTLE v 1 Halt, 16 bytes {
+    SetThrottle / ArchivedSetThrottle = SET_THROTTLE(85, "set_throttle") v 1 Halt, 16 bytes {
         /// Length of the window in ns.
         0 window: u64,
         8 session: u32,
@@ -403,7 +445,7 @@ bodies! {
 
     /// Sets market-maker protection for all orders of a session, or for one group of them, and
     /// resets its counters. If both limits are 0, the protection is removed.
-    SetProtection / ArchivedSetProtection = SET_PROTECTION v 1 Halt, 32 bytes {
+    SetProtection / ArchivedSetProtection = SET_PROTECTION(86, "set_protection") v 1 Halt, 32 bytes {
         /// Length of the window in ns.
         0 window: u64,
         /// Maximum executed quantity per window; 0 = no limit.
@@ -418,7 +460,7 @@ bodies! {
     }
 
     /// Resets a tripped protection and its counters, so that new orders are accepted again.
-    ResetProtection / ArchivedResetProtection = RESET_PROTECTION v 1 Halt, 8 bytes {
+    ResetProtection / ArchivedResetProtection = RESET_PROTECTION(87, "reset_protection") v 1 Halt, 8 bytes {
         0 session: u32,
         4 group_id: u16,
         /// 1: the protection of `group_id`; 0: all protections of the session.
@@ -427,7 +469,7 @@ bodies! {
     }
 
     /// Sets the net position that a firm has in an instrument, in addition to today's trades.
-    SetPosition / ArchivedSetPosition = SET_POSITION v 1 Halt, 16 bytes {
+    SetPosition / ArchivedSetPosition = SET_POSITION(88, "set_position") v 1 Halt, 16 bytes {
         /// A quantity; negative for a short position.
         0 position: i64,
         8 firm: u32,
@@ -435,13 +477,13 @@ bodies! {
     }
 
     /// Removes an instrument from trading. Its id and symbol are free from the next day on.
-    RetireInstrument / ArchivedRetireInstrument = RETIRE_INSTRUMENT v 1 Halt, 8 bytes {
+    RetireInstrument / ArchivedRetireInstrument = RETIRE_INSTRUMENT(89, "retire_instrument") v 1 Halt, 8 bytes {
         0 instrument: u32,
         4 _reserved: [u8; 4],
     }
 
     /// Sets the capacities of the risk tables; 0 disables a table. They may only be raised.
-    SetRiskBounds / ArchivedSetRiskBounds = SET_RISK_BOUNDS v 1 Halt, 16 bytes {
+    SetRiskBounds / ArchivedSetRiskBounds = SET_RISK_BOUNDS(90, "set_risk_bounds") v 1 Halt, 16 bytes {
         /// Maximum number of (firm, instrument) pairs with a position.
         0 positions_max: u32,
         /// Number of most recent trades that can be broken.
@@ -454,7 +496,7 @@ bodies! {
     /// Sets the grace period after a leader change. Sessions with cancel-on-disconnect that do not
     /// log in again within it lose their orders; 0 = until the next day opens. The period also runs
     /// from the start of a day.
-    SetGrace / ArchivedSetGrace = SET_GRACE v 1 Halt, 8 bytes {
+    SetGrace / ArchivedSetGrace = SET_GRACE(91, "set_grace") v 1 Halt, 8 bytes {
         /// In ns.
         0 grace: u64,
     }
@@ -462,14 +504,14 @@ bodies! {
     /// Passes operational state to the next leader. It affects no order. Each leader of a cluster
     /// writes it before serving clients, so it also shows that the leader has applied its
     /// definitions.
-    Handover / ArchivedHandover = HANDOVER v 1 Halt, 8 bytes {
+    Handover / ArchivedHandover = HANDOVER(92, "handover") v 1 Halt, 8 bytes {
         /// The close time announced by an operator, in ns since the Unix epoch; 0 = not announced.
         0 closes_at: u64,
     }
 
     /// Sets the value of a matching feature, from the next record on. The record also describes the
     /// feature; its name, description and first release are parts.
-    ActivateFeature / ArchivedActivateFeature = ACTIVATE_FEATURE v 1 Halt, 48 bytes {
+    ActivateFeature / ArchivedActivateFeature = ACTIVATE_FEATURE(96, "activate_feature") v 1 Halt, 48 bytes {
         /// The new value, interpreted according to `value_type`.
         0 value: u64,
         /// The minimum allowed value.
@@ -483,9 +525,9 @@ bodies! {
         36 instrument: u32,
         /// `F` flag (0 or 1), `N` integer, `P` decimal in 1/10,000, `L` one of the letters listed
         /// in a part, `T` text in a part.
-        40 value_type: u8,
+        40 value_type: u8 => letter,
         /// `V`: one value for the venue. `I`: instruments can override it.
-        41 scope: u8,
+        41 scope: u8 => letter,
         /// 1: live orders get a new field.
         42 migrates: u8,
         /// 1: reverting the feature cancels the orders that depend on it.
@@ -495,34 +537,34 @@ bodies! {
     }
 
     /// Reverts a feature to its default value, from the next record on.
-    RevertFeature / ArchivedRevertFeature = REVERT_FEATURE v 1 Halt, 8 bytes {
+    RevertFeature / ArchivedRevertFeature = REVERT_FEATURE(97, "revert_feature") v 1 Halt, 8 bytes {
         0 feature: u32,
         /// 0: the feature applies to the whole venue.
         4 instrument: u32,
     }
 
     /// Makes an active feature permanent: it keeps its value and can no longer be reverted.
-    FinaliseFeature / ArchivedFinaliseFeature = FINALISE_FEATURE v 1 Halt, 8 bytes {
+    FinaliseFeature / ArchivedFinaliseFeature = FINALISE_FEATURE(98, "finalise_feature") v 1 Halt, 8 bytes {
         0 feature: u32,
         /// 0: the feature applies to the whole venue.
         4 instrument: u32,
     }
 
     /// Confirms another operator's pending change under the two-person rule.
-    ConfirmFeature / ArchivedConfirmFeature = CONFIRM_FEATURE v 1 Halt, 8 bytes {
+    ConfirmFeature / ArchivedConfirmFeature = CONFIRM_FEATURE(99, "confirm_feature") v 1 Halt, 8 bytes {
         /// 0: confirms the return to one operator.
         0 feature: u32,
         4 _reserved: [u8; 4],
     }
 
     /// Sets how many operators must approve a feature change: 1 or 2.
-    SetFeatureOperators / ArchivedSetFeatureOperators = SET_FEATURE_OPERATORS v 1 Halt, 8 bytes {
+    SetFeatureOperators / ArchivedSetFeatureOperators = SET_FEATURE_OPERATORS(100, "set_feature_operators") v 1 Halt, 8 bytes {
         0 operators: u8,
         1 _reserved: [u8; 7],
     }
 
     /// Sets which optional fields a session receives. Requires the feature `attribution`.
-    SetProtocolLevel / ArchivedSetProtocolLevel = SET_PROTOCOL_LEVEL v 1 Reject, 8 bytes {
+    SetProtocolLevel / ArchivedSetProtocolLevel = SET_PROTOCOL_LEVEL(101, "set_protocol_level") v 1 Reject, 8 bytes {
         0 session: u32,
         /// 0 or 1.
         4 level: u8,
@@ -532,14 +574,14 @@ bodies! {
     /// The cluster's membership and acknowledgement policy. Only Raft reads it. It is the only
     /// record of a `Membership` batch and takes effect when that batch is committed. The first
     /// three fields hold node ids in ascending order, then zeros.
-    SetMembers / ArchivedSetMembers = SET_MEMBERS v 1 Ignore, 192 bytes {
+    SetMembers / ArchivedSetMembers = SET_MEMBERS(93, "set_members") v 1 Ignore, 192 bytes {
         0 voters: [u64; 7],
         /// The outgoing voters during joint consensus.
         56 leaving_voters: [u64; 7],
         /// Nodes that replicate the log without voting.
         112 learners: [u64; 7],
         /// `D` durable, `R` replicated.
-        168 policy: u8,
+        168 policy: u8 => letter,
         /// Bitmap of the learners that are never promoted automatically; bit 0 is `learners[0]`.
         169 standbys: u8,
         /// 1: the outgoing voters become standbys.
@@ -553,15 +595,15 @@ bodies! {
 
     /// A node's release and capabilities. The leader writes it when the node connects and the log
     /// does not yet have them.
-    ReportMember / ArchivedReportMember = REPORT_MEMBER v 1 Halt, 288 bytes {
+    ReportMember / ArchivedReportMember = REPORT_MEMBER(94, "report_member") v 1 Halt, 288 bytes {
         0 node: u64,
         /// The first 16 bytes of the binary's SHA-256.
-        8 program: [u8; 16],
+        8 program: [u8; 16] => hex,
         /// Indexed by feature number, from 1: 0 if the binary lacks the feature, else a checksum of
         /// its name, type and range.
-        24 features: [u8; 256],
+        24 features: [u8; 256] => hex,
         /// Major, minor and patch version.
-        280 release: [u16; 3],
+        280 release: [u16; 3] => release,
         /// The newest state image version that the binary can read.
         286 image_version: u16,
     }
@@ -569,14 +611,14 @@ bodies! {
     /// The audit record of an operator's cluster command; command and operator are parts. It
     /// changes no state and does not record the outcome, which the following membership records and
     /// terms show.
-    ClusterCommand / ArchivedClusterCommand = CLUSTER_COMMAND v 1 Ignore, 8 bytes {
+    ClusterCommand / ArchivedClusterCommand = CLUSTER_COMMAND(110, "cluster_command") v 1 Ignore, 8 bytes {
         /// The node that received the command.
         0 node: u64,
     }
 
     /// An operator has removed a record from the log because applying it aborts the process. Replay
     /// also applies this kind in place of the removed record.
-    SkipRecord / ArchivedSkipRecord = SKIP_RECORD v 1 Halt, 24 bytes {
+    SkipRecord / ArchivedSkipRecord = SKIP_RECORD(95, "skip_record") v 1 Halt, 24 bytes {
         /// The sequence number of the removed record.
         0 sequence: u64,
         /// The session that sent the removed record. Set only where this record replaces it.

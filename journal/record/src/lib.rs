@@ -18,6 +18,7 @@ pub mod batch;
 )]
 pub mod command;
 pub mod event;
+pub mod field;
 pub mod ids;
 pub mod record;
 pub mod session_name;

@@ -3,17 +3,9 @@
 //! Values are shown as they are in the journal, even if the protocol does not know them.
 
 use lockstep_api::config::definition::InstrumentFields;
-use lockstep_record::command::{
-    AccountQuery, ActivateFeature, BreakTrade, CancelOrder, ClusterCommand, ConfirmFeature,
-    DayClose, DayOpen, DefineFirm, DefineInstrument, DefineSession, DisableEntry, Disconnect,
-    EnableEntry, EnterOrder, FinaliseFeature, Handover, Login, Logout, MassCancel, ModifyOrder,
-    OperatorCancel, OperatorDisconnect, OperatorMassCancel, ReplaceOrder, ReportMember,
-    ResetProtection, RetireInstrument, RevertFeature, SetBounds, SetDayTimes, SetEntryState,
-    SetFeatureOperators, SetGrace, SetInstrumentState, SetLimits, SetMembers, SetPosition,
-    SetProtection, SetProtocolLevel, SetReferencePrice, SetRiskBounds, SetSchedule, SetThrottle,
-    SkipRecord, StartAuction, StartTimeline,
-};
-use lockstep_record::{Body, Kind, Part, PartTag, Policy, Record};
+use lockstep_record::command::visit_fields;
+use lockstep_record::field::FieldValue;
+use lockstep_record::{Kind, Part, PartTag, Policy, Record};
 use serde_json::{Map, Value};
 use std::fmt::Write;
 use std::net::Ipv6Addr;
@@ -78,188 +70,26 @@ pub fn address(bytes: [u8; 16]) -> String {
     }
 }
 
-trait Shown {
-    fn shown(&self) -> Value;
-}
-
-macro_rules! numbers {
-    ($($type:ty)*) => {$(
-        impl Shown for $type {
-            fn shown(&self) -> Value {
-                Value::from(*self)
-            }
-        }
-    )*};
-}
-numbers!(u16 u32 u64 i64);
-
-impl<const N: usize> Shown for [u8; N] {
-    fn shown(&self) -> Value {
-        trimmed(self).into()
+fn json(value: FieldValue<'_>) -> Value {
+    match value {
+        FieldValue::Unsigned(number) => number.into(),
+        FieldValue::Signed(number) => number.into(),
+        // A string, because many JSON parsers round integers above 2^53.
+        FieldValue::Id(id) => id.to_string().into(),
+        FieldValue::Letter(letter) => text(&[letter]).into(),
+        FieldValue::Text(padded) => trimmed(padded).into(),
+        FieldValue::Hex(bytes) => hex::encode(bytes).into(),
+        FieldValue::Address(bytes) => address(bytes).into(),
+        FieldValue::Release(parts) => parts.map(|part| part.to_string()).join(".").into(),
+        FieldValue::Nodes(nodes) => nodes.iter().copied().filter(|node| *node != 0).collect(),
     }
-}
-
-/// Ids of nodes, without the zeros at the end.
-impl<const N: usize> Shown for [u64; N] {
-    fn shown(&self) -> Value {
-        let nodes = self.iter().copied().filter(|node| *node != 0);
-        nodes.collect::<Vec<_>>().into()
-    }
-}
-
-/// A one-byte field that is a letter on the wire.
-struct Letter(u8);
-
-impl Shown for Letter {
-    fn shown(&self) -> Value {
-        text(&[self.0]).into()
-    }
-}
-
-/// A one-byte field that is a number.
-struct Small(u8);
-
-impl Shown for Small {
-    fn shown(&self) -> Value {
-        Value::from(self.0)
-    }
-}
-
-/// An order reference or a match number. It is a string, because many JSON parsers round integers above 2^53.
-struct Id(u64);
-
-impl Shown for Id {
-    fn shown(&self) -> Value {
-        self.0.to_string().into()
-    }
-}
-
-/// Bytes that are no text.
-struct Hex<const N: usize>([u8; N]);
-
-impl<const N: usize> Shown for Hex<N> {
-    fn shown(&self) -> Value {
-        hex::encode(self.0).into()
-    }
-}
-
-/// The version of a program.
-struct Release([u16; 3]);
-
-impl Shown for Release {
-    fn shown(&self) -> Value {
-        self.0.map(|part| part.to_string()).join(".").into()
-    }
-}
-
-/// An address: IPv6, or IPv4 mapped into it.
-struct Address([u8; 16]);
-
-impl Shown for Address {
-    fn shown(&self) -> Value {
-        address(self.0).into()
-    }
-}
-
-/// Makes one function for each kind. `name: wrapper` says how to show a field of one byte.
-macro_rules! bodies {
-    ($record:ident; $( $body:ident { $( $field:ident $( as $wrapper:ident )? ),* $(,)? } )*) => {
-        match $record.header().kind {
-            $( <$body as Body>::KIND => $record.body::<$body>().map(|archived| {
-                let body = $body::from_archived(archived);
-                // A kind without fields does not use this value.
-                let _ = &body;
-                vec![ $( (stringify!($field), bodies!(@ body.$field $( , $wrapper )?).shown()), )* ]
-            }), )*
-            _ => None,
-        }
-    };
-    (@ $value:expr) => { $value };
-    (@ $value:expr, $wrapper:ident) => { $wrapper($value) };
 }
 
 /// The fields of a record's body. `None` if this build does not know the kind, the version or the length.
 pub fn body(record: &Record<'_>) -> Option<Fields> {
-    bodies! { record;
-        Login {
-            connection, requested_number, peer_address as Address, peer_port, user, requested_session
-        }
-        Logout { connection }
-        Disconnect { connection, reason as Small }
-        EnterOrder {
-            price, symbol, user_ref_num, quantity, side as Letter, time_in_force as Letter,
-            display as Letter, capacity as Letter, intermarket_sweep as Letter,
-            cross_type as Letter, client_order_id
-        }
-        ReplaceOrder {
-            price, original_user_ref_num, user_ref_num, quantity, time_in_force as Letter,
-            display as Letter, intermarket_sweep as Letter, client_order_id
-        }
-        CancelOrder { user_ref_num, quantity }
-        ModifyOrder { user_ref_num, quantity, side as Letter }
-        MassCancel { user_ref_num, firm, symbol }
-        DisableEntry { user_ref_num, firm }
-        EnableEntry { user_ref_num, firm }
-        AccountQuery {}
-        SetBounds { open_orders_max, instruments_max, sessions_max, firms_max, price_levels_max }
-        DefineFirm { firm, code }
-        DefineSession {
-            session, firm, user, cancel_on_disconnect as Small, order_entry as Small
-        }
-        DefineInstrument { symbol, instrument, tick_size, lot_size }
-        DayOpen { midnight, date, session_name }
-        SetDayTimes { date, times_from, evening_times_from, evening_ms, early_ms }
-        DayClose {}
-        StartTimeline { timeline, first_reference as Id, first_match as Id }
-        SetInstrumentState { instrument, state as Letter }
-        StartAuction {
-            instrument, duration_ms, random_end_ms, state as Letter, next_state as Letter
-        }
-        SetSchedule {
-            instrument, pre_open_ms, opening_auction_ms, trading_ms, closing_auction_ms, closed_ms,
-            random_end_ms
-        }
-        SetReferencePrice { price, instrument }
-        OperatorDisconnect { session }
-        SetEntryState { id, scope as Letter, state as Letter }
-        OperatorMassCancel {
-            session, firm, instrument, group_id, by_group as Small, side as Letter
-        }
-        OperatorCancel { reference as Id, session, user_ref_num, user_ref_idx as Small }
-        BreakTrade { match_number as Id, reason as Letter }
-        SetLimits {
-            order_notional_max, open_notional_max, long_max, short_max, gross_max,
-            order_quantity_max, open_orders_max, id, scope as Letter
-        }
-        SetThrottle { window, session, messages_max }
-        SetProtection {
-            window, quantity_max, session, executions_max, group_id, by_group as Small
-        }
-        ResetProtection { session, group_id, by_group as Small }
-        SetPosition { position, firm, instrument }
-        RetireInstrument { instrument }
-        SetRiskBounds { positions_max, trades_max, protections_max }
-        SetGrace { grace }
-        Handover { closes_at }
-        ActivateFeature {
-            feature, value, default_value, lowest, highest, instrument, needs,
-            value_type as Letter, scope as Letter, migrates as Small, withdraws as Small
-        }
-        RevertFeature { feature, instrument }
-        FinaliseFeature { feature, instrument }
-        SetMembers {
-            voters, leaving_voters, learners, policy as Letter, standbys as Small,
-            leaving_stay as Small, lineage, highest_node
-        }
-        ConfirmFeature { feature }
-        ClusterCommand { node }
-        SkipRecord { sequence, session, user_ref_num, user_ref_idx as Small }
-        SetFeatureOperators { operators as Small }
-        SetProtocolLevel { session, level as Small }
-        ReportMember {
-            node, release as Release, image_version, program as Hex, features as Hex
-        }
-    }
+    let mut fields = Fields::new();
+    visit_fields(record, &mut |name, value| fields.push((name, json(value))))?;
+    Some(fields)
 }
 
 /// The name of a kind, or its number.
@@ -405,7 +235,8 @@ pub fn word(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_record::{RECORD_LENGTH_MAX, RecordWriter, Source};
+    use lockstep_record::command::{DayClose, Login, SetInstrumentState};
+    use lockstep_record::{Body, RECORD_LENGTH_MAX, RecordWriter, Source};
 
     #[repr(align(8))]
     struct Aligned([u8; RECORD_LENGTH_MAX]);
@@ -434,13 +265,7 @@ mod tests {
     /// hexadecimal for weeks, because nothing said that a new part must be added here. This test reads the record
     /// crate's source.
     #[test]
-    fn every_kind_and_part_of_the_record_crate_has_its_name() {
-        let kinds = constants("impl Kind {");
-        assert!(kinds.len() >= 33, "{}", kinds.len());
-        for (name, number) in kinds {
-            let wanted = name.to_ascii_lowercase();
-            assert_eq!(kind_name(Kind(number)), wanted, "of kind {number}");
-        }
+    fn every_part_of_the_record_crate_has_its_name() {
         let tags = constants("impl PartTag {");
         assert!(tags.len() >= 40, "{}", tags.len());
         for (name, number) in tags {
@@ -449,7 +274,6 @@ mod tests {
         }
     }
 
-    /// The fields of every named kind must be shown, so a new kind must be added here, too.
     #[test]
     fn every_named_kind_is_decoded() {
         let mut named = 0;

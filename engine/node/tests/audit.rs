@@ -2,7 +2,7 @@
 
 use super::group::Group;
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{Command, Outcome};
+use lockstep_api::admin::protocol::{ClusterPolicy, Command, Outcome};
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
@@ -117,7 +117,7 @@ fn a_change_that_outlives_its_leader_has_its_record() {
         group.nodes[leader].running = None;
         let next = group.await_leader();
         let found = recorded(&mut group, next, Kind::CLUSTER_COMMAND);
-        if group.view(next).policy == "durable" {
+        if group.view(next).policy == ClusterPolicy::Durable {
             lost += 1;
             continue;
         }

@@ -3,7 +3,7 @@
 use super::by_hand::{CLIENTS, Client};
 use super::group::Group;
 use lockstep_api::admin::protocol::{
-    Command, MemberView, Outcome, ProblemCode, TransferLeadership, TransferView,
+    Command, MemberView, NodeRole, Outcome, ProblemCode, TransferLeadership, TransferView,
 };
 use std::time::Duration;
 
@@ -167,8 +167,8 @@ fn an_operator_sees_what_a_loss_would_do_and_moves_the_leadership() {
     let leader = group.leader().unwrap();
     let view = group.view(leader);
     assert_eq!(
-        (view.role.as_str(), view.leader),
-        ("leader", Some(view.node))
+        (view.role, view.leader),
+        (NodeRole::Leader, Some(view.node))
     );
     let is_well = |member: &MemberView| {
         member.connected && member.problems.is_empty() && member.lag_batches == Some(0)

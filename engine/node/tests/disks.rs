@@ -4,7 +4,7 @@ use super::by_hand::Client;
 use super::group::{Group, Node};
 use super::recovery::{ACCEPT_ANY_LOSS, switch_to};
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{MemberView, Outcome};
+use lockstep_api::admin::protocol::{MemberView, NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::segment::segment_name;
 use lockstep_journal::storage::Storage;
@@ -58,7 +58,7 @@ fn assert_resumes(group: &mut Group, clients: [Client; 2], trades: u32) {
     group.run_for(Duration::from_millis(300));
     for at in 0..group.nodes.len() {
         if group.nodes[at].running.is_some() {
-            assert_ne!(group.view(at).role, "recovering");
+            assert_ne!(group.view(at).role, NodeRole::Recovering);
         }
     }
 }

@@ -3,7 +3,9 @@
 use super::by_hand::formatted;
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
-use lockstep_api::admin::protocol::{AcceptLoss, AcceptedLoss, Command, Outcome, ProblemCode};
+use lockstep_api::admin::protocol::{
+    AcceptLoss, AcceptedLoss, Command, NodeRole, Outcome, ProblemCode,
+};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName, JOURNAL_DIRECTORY, ThreadConfig};
 use lockstep_core::image::{ImageSink, Section};
 use lockstep_core::{Capacity, StateMachine};
@@ -88,7 +90,7 @@ fn a_group_that_forgot_stands_still_until_an_operator_accepts_the_loss() {
     group.trade(&mut clients, 2);
     group.agree();
     pass(&mut group, 200 * MS);
-    assert_eq!(group.view(one).role, "follower");
+    assert_eq!(group.view(one).role, NodeRole::Follower);
 
     group.nodes.iter_mut().for_each(|node| {
         node.lose_power();

@@ -3,7 +3,7 @@
 
 use super::group::Group;
 use super::recovery::ACCEPT_ANY_LOSS;
-use lockstep_api::admin::protocol::Outcome;
+use lockstep_api::admin::protocol::{NodeRole, Outcome};
 use lockstep_api::config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
 
@@ -36,7 +36,7 @@ fn a_folder_from_a_backup_neither_votes_nor_counts_until_it_has_caught_up() {
     group.nodes[restored].start();
     group.nodes[behind].start();
     nobody_leads(&mut group);
-    assert_eq!(group.view(restored).role, "recovering");
+    assert_eq!(group.view(restored).role, NodeRole::Recovering);
 
     group.nodes[leader].start();
     let mut clients = group.log_in(clients.map(|client| client.told));

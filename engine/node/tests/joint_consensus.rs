@@ -5,7 +5,9 @@ use super::policy::change_to;
 use super::recovery::switch_to;
 use super::replacement::{step, trade_until};
 use super::site::{STANDBY, Venue};
-use lockstep_api::admin::protocol::{ChangeState, Command, RemoveNode, ReplaceNode};
+use lockstep_api::admin::protocol::{
+    ChangeState, ClusterPolicy, Command, NodeRole, RemoveNode, ReplaceNode,
+};
 use lockstep_api::config::{AgentName, JOURNAL_DIRECTORY};
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::poison::{Poison, write_poison};
@@ -173,7 +175,7 @@ fn a_membership_in_the_hard_state_counts_as_committed_after_a_power_loss() {
     });
     (0..STANDBY).for_each(|at| group.nodes[at].hanging = None);
     group.run_for(Duration::from_millis(20));
-    assert_eq!(group.view(STANDBY).role, "learner");
+    assert_eq!(group.view(STANDBY).role, NodeRole::Learner);
     cycle_power(group, STANDBY);
     group.network.heal_all();
     assert_ne!(group.await_leader(), STANDBY);
@@ -245,7 +247,7 @@ fn the_stored_membership_is_never_ahead_of_the_log_on_disk() {
     (0..5).for_each(|_| venue.trade());
     change_to(&mut venue.group, "replicated");
     venue.group.run_for(Duration::from_millis(20));
-    assert_eq!(venue.group.view(STANDBY).policy, "replicated");
+    assert_eq!(venue.group.view(STANDBY).policy, ClusterPolicy::Replicated);
     (0..STANDBY).for_each(|at| venue.group.nodes[at].running = None);
     venue.group.nodes[STANDBY].hanging = None;
     cycle_power(&mut venue.group, STANDBY);

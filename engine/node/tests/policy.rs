@@ -1,6 +1,7 @@
 //! `cluster policy`: a group changes what it acknowledges by, while clients trade.
 
 use super::group::Group;
+use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_api::config::{AcknowledgementPolicy, AgentName};
 use std::time::Duration;
 
@@ -45,7 +46,7 @@ fn a_group_changes_its_policy_while_it_trades_and_keeps_it() {
         group.run_for(LONG);
     }
     for at in 0..3 {
-        assert_eq!(group.view(at).policy, "replicated");
+        assert_eq!(group.view(at).policy, ClusterPolicy::Replicated);
     }
     let mut clients = group.log_in(clients.map(|client| client.told));
     change_to(&mut group, "durable");

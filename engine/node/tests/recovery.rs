@@ -314,7 +314,7 @@ fn a_switch_to_one_voter_makes_the_policy_durable() {
         Group::with(|config| config.acknowledge.policy = AcknowledgementPolicy::Replicated);
     let leader = group.await_leader();
     join(&mut group, leader, 4, &[1, 2, 3, 4]);
-    assert_eq!(group.view(leader).policy, "replicated");
+    assert_eq!(group.view(leader).policy, ClusterPolicy::Replicated);
     assert_eq!(
         switch(&mut group, leader, 4).unwrap().policy,
         ClusterPolicy::Durable

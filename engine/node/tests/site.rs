@@ -5,8 +5,8 @@ use super::group::Group;
 use super::recovery::{ACCEPT_ANY_LOSS, promote, switch_to};
 use super::replacement::{step, trade_until};
 use lockstep_api::admin::protocol::{
-    AcceptedLoss, AddNode, ChangeState, Command, Outcome, PromoteNode, PromotionView, RemoveNode,
-    SwitchView,
+    AcceptedLoss, AddNode, ChangeState, Command, NodeRole, Outcome, PromoteNode, PromotionView,
+    RemoveNode, SwitchView,
 };
 use lockstep_runtime::counters::CounterId;
 use std::net::IpAddr;
@@ -105,7 +105,7 @@ fn a_standby_has_everything_and_delays_nobody() {
     let ready = |at: usize| venue.group.nodes[at].counter(CounterId::StandbysReady);
     assert_eq!((ready(leader), ready(STANDBY)), (1, 1));
     let own = venue.group.view(STANDBY);
-    assert_eq!(own.role, "learner");
+    assert_eq!(own.role, NodeRole::Learner);
     let outlook = own.promotion.unwrap();
     assert_eq!((outlook.lag_records, outlook.unapplied), (0, 0));
 

@@ -89,7 +89,7 @@ fn remove(reach: &Reach, connection: &mut NodeConnection<'_>, node: u64) -> Resu
             let after = connection.view::<ClusterView>(Command::ShowCluster);
             let note = after.map_or("", |view| {
                 let voters = view.members.iter().filter(|member| member.voter);
-                site::policy_note(voters.count(), view.policy == "durable")
+                site::policy_note(voters.count(), view.policy)
             });
             return print(reach, &change, || format!("node {node} {has_left}\n{note}"));
         }

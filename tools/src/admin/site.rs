@@ -35,19 +35,19 @@ pub fn switch(reach: &Reach, connection: &mut NodeConnection<'_>, to: u64) -> Re
         } else {
             format!("node {to} votes already, and node {leader} leads: nothing was changed")
         };
-        let note = policy_note(view.voters.len(), view.policy == ClusterPolicy::Durable);
+        let note = policy_note(view.voters.len(), view.policy);
         format!("{result}\n{note}")
     })
 }
 
 /// States the policy after a change of the voters, which may have made it `durable`.
-pub fn policy_note(voters: usize, is_durable: bool) -> &'static str {
-    match (voters, is_durable) {
-        (1, true) => {
+pub fn policy_note(voters: usize, policy: ClusterPolicy) -> &'static str {
+    match (voters, policy) {
+        (1, ClusterPolicy::Durable) => {
             "The policy is `durable`: with one voter, `replicated` would rely on the memory of one machine.\n"
         }
-        (_, true) => "The policy is `durable`.\n",
-        (_, false) => "The policy is `replicated`.\n",
+        (_, ClusterPolicy::Durable) => "The policy is `durable`.\n",
+        (_, ClusterPolicy::Replicated) => "The policy is `replicated`.\n",
     }
 }
 

@@ -9,6 +9,7 @@ use crate::live_copy::{backed_up_cluster, trade_and_back_up};
 use crate::raw::{Raw, bid};
 use crate::replace::{NODES, cluster, status};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
+use lockstep_api::admin::protocol::NodeRole;
 use lockstep_journal::folder::read_meta;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::storage::DirectStorage;
@@ -213,7 +214,7 @@ fn a_follower_with_a_damaged_tail_catches_up_after_the_remedy_that_its_start_nam
     group.start(follower).expect("it listens");
     wait_until("its vote", || {
         let view = status(&folder);
-        view.role == "follower" && view.leader.is_some()
+        view.role == NodeRole::Follower && view.leader.is_some()
     });
     // It can lead, and serves the orders of the batches that were cut.
     let transfer = ["transfer", &(follower + 1).to_string()];

@@ -4,6 +4,7 @@ use crate::common::{PATIENCE, binary, succeed, wait_until};
 use crate::replace::{NODES, cluster, status};
 use crate::standbys::three_nodes;
 use crate::venue::VenueDir;
+use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_testkit::child::WithDeadline;
 use std::io::{self, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -121,5 +122,5 @@ fn policy_does_not_undo_a_later_change() {
         error.contains("another command has changed it"),
         "{output:?}"
     );
-    assert_eq!(status(leader).policy, "durable");
+    assert_eq!(status(leader).policy, ClusterPolicy::Durable);
 }

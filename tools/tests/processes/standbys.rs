@@ -5,6 +5,7 @@ use crate::common::{PATIENCE, assert_end, assert_succeeds, binary, plan, succeed
 use crate::raw::{Raw, bid};
 use crate::replace::{CLUSTER, NODES, cluster, status};
 use crate::site::loss;
+use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_testkit::child::WithDeadline;
 use std::path::Path;
 
@@ -177,5 +178,5 @@ fn a_promotion_announces_that_it_changes_the_policy() {
     for said in [asked, succeed(promote.arg("--yes"))] {
         assert!(said.contains("from `replicated` to `durable`"), "{said}");
     }
-    assert_eq!(status(&folder).policy, "durable");
+    assert_eq!(status(&folder).policy, ClusterPolicy::Durable);
 }

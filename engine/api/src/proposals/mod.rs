@@ -3,14 +3,13 @@
 //! Only the log decides what is defined. An entry that is missing in the file deletes nothing, and a missing field
 //! keeps its value in the log.
 
-mod known;
+mod venue_state;
 
 use crate::config::definition::{
     self, Entries, ScheduleTimes, milliseconds, padded, record, trimmed,
 };
 use crate::config::{Config, DayConfig, InstrumentConfig, SessionConfig};
 use crate::day;
-pub use known::{Known, set_schedule};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::Schedule;
 use lockstep_record::Kind;
@@ -20,6 +19,7 @@ use lockstep_record::command::{
 use lockstep_runtime::notation;
 use lockstep_runtime::task::at_once;
 use std::collections::HashSet;
+pub use venue_state::{VenueState, set_schedule};
 
 /// Identity in the records that the node proposes because of the configuration.
 pub const OPERATOR: &str = "configuration";
@@ -55,7 +55,7 @@ pub fn proposals(config: &Config, machine: &StateMachine) -> Vec<Vec<u8>> {
 
 /// Returns the records that make the definitions equal to the configuration, each with a description of what it
 /// changes.
-pub async fn explained_proposals(config: &Config, known: &impl Known) -> Vec<Proposal> {
+pub async fn explained_proposals(config: &Config, known: &impl VenueState) -> Vec<Proposal> {
     let mut all = Vec::new();
     let bounds = raised_bounds(config, &known.bounds().await);
     if bounds != known.bounds().await {
@@ -154,7 +154,7 @@ fn names_freed_first(mut waiting: Vec<SessionProposal>) -> Vec<Proposal> {
 async fn session_proposal(
     config: &Config,
     session: &SessionConfig,
-    known: &impl Known,
+    known: &impl VenueState,
 ) -> Option<SessionProposal> {
     let before = known.session(session.id).await;
     let wanted = session.definition(before, &config.firms);
@@ -170,7 +170,10 @@ async fn session_proposal(
     })
 }
 
-async fn instrument_proposals(instrument: &InstrumentConfig, known: &impl Known) -> Vec<Proposal> {
+async fn instrument_proposals(
+    instrument: &InstrumentConfig,
+    known: &impl VenueState,
+) -> Vec<Proposal> {
     let (id, symbol) = (instrument.id, padded(&instrument.symbol));
     let before = known.instrument(id).await;
     if known.is_retired(id).await {
@@ -221,7 +224,7 @@ async fn instrument_proposals(instrument: &InstrumentConfig, known: &impl Known)
 }
 
 /// New times for the open day, if the calendar has changed. Other days get their times when they open.
-async fn day_times_proposal(config: &Config, known: &impl Known) -> Option<Proposal> {
+async fn day_times_proposal(config: &Config, known: &impl VenueState) -> Option<Proposal> {
     let before = known.day_times().await?;
     let wanted = day::venue_day(&config.day, before.date)?.times;
     (before != wanted).then(|| Proposal {

@@ -190,7 +190,7 @@ fn a_session_keeps_the_settings_that_the_file_does_not_mention() {
     let config: Config = Config::parse(&with).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     propose(&mut machine, &config);
-    let known = at_once(Known::session(&machine, 1)).unwrap();
+    let known = at_once(VenueState::session(&machine, 1)).unwrap();
     assert_eq!((known.self_trade_group, known.self_trade_mode), (7, b'O'));
     assert!(proposals(&config, &machine).is_empty());
     // The file does not mention it (any more), and changes something else.
@@ -203,7 +203,7 @@ fn a_session_keeps_the_settings_that_the_file_does_not_mention() {
     let records = proposals(&config, &machine);
     assert_eq!(records.len(), 1);
     apply(&mut machine, &records);
-    let changed = at_once(Known::session(&machine, 1)).unwrap();
+    let changed = at_once(VenueState::session(&machine, 1)).unwrap();
     let wanted = SessionDefinition {
         cancel_on_disconnect: true,
         ..known
@@ -216,7 +216,7 @@ fn a_session_keeps_the_settings_that_the_file_does_not_mention() {
         .replace("[\"BETA\"]", "[]");
     let config: Config = Config::parse(&text).unwrap();
     propose(&mut machine, &config);
-    let new = at_once(Known::session(&machine, 1)).unwrap();
+    let new = at_once(VenueState::session(&machine, 1)).unwrap();
     assert_eq!((new.self_trade_group, new.self_trade_mode), (0, 0));
     assert_eq!(new.used_firms().count(), 0);
 }
@@ -236,7 +236,7 @@ fn definitions_survive_a_round_trip_through_the_state() {
     let config: Config = Config::parse(&format!("{text}{SESSIONS}")).unwrap();
     let mut machine = StateMachine::new(Capacity::default());
     propose(&mut machine, &config);
-    let instrument = at_once(Known::instrument(&machine, 1)).unwrap();
+    let instrument = at_once(VenueState::instrument(&machine, 1)).unwrap();
     let plain = InstrumentDefinition::new(1, instrument.symbol);
     let rules = instrument.rules;
     let said = [
@@ -255,7 +255,7 @@ fn definitions_survive_a_round_trip_through_the_state() {
     );
     assert_eq!(instrument.allocation, Allocation::TopShare { percent: 30 });
     assert_ne!(instrument.tick_bands, plain.tick_bands);
-    let session = at_once(Known::session(&machine, 1)).unwrap();
+    let session = at_once(VenueState::session(&machine, 1)).unwrap();
     // Defined without these values, then again with the values that were read.
     let user = session.user;
     let forgotten = [
@@ -263,12 +263,18 @@ fn definitions_survive_a_round_trip_through_the_state() {
         SessionDefinition::new(1, 2, user).record(OPERATOR),
     ];
     apply(&mut machine, &forgotten);
-    assert_ne!(at_once(Known::instrument(&machine, 1)), Some(instrument));
-    assert_ne!(at_once(Known::session(&machine, 1)), Some(session));
+    assert_ne!(
+        at_once(VenueState::instrument(&machine, 1)),
+        Some(instrument)
+    );
+    assert_ne!(at_once(VenueState::session(&machine, 1)), Some(session));
     let again = [instrument.record(OPERATOR), session.record(OPERATOR)];
     apply(&mut machine, &again);
-    assert_eq!(at_once(Known::instrument(&machine, 1)), Some(instrument));
-    assert_eq!(at_once(Known::session(&machine, 1)), Some(session));
+    assert_eq!(
+        at_once(VenueState::instrument(&machine, 1)),
+        Some(instrument)
+    );
+    assert_eq!(at_once(VenueState::session(&machine, 1)), Some(session));
 }
 
 #[test]
@@ -281,17 +287,17 @@ fn an_instrument_is_retired_by_its_entry_and_not_defined_again() {
     let records = proposals(&gone, &machine);
     assert_eq!(records.len(), 1);
     apply(&mut machine, &records);
-    assert!(at_once(Known::is_retired(&machine, 1)));
+    assert!(at_once(VenueState::is_retired(&machine, 1)));
     assert!(proposals(&gone, &machine).is_empty());
     assert!(
         proposals(&config, &machine).is_empty(),
         "today nothing changes it any more"
     );
-    assert_eq!(at_once(Known::instrument_ids(&machine)), [2, 3]);
+    assert_eq!(at_once(VenueState::instrument_ids(&machine)), [2, 3]);
     let day = day::venue_day(&config.day, 20_261_121).unwrap();
     let open = record(&day::day_open(&day), &[], OPERATOR);
     apply_at(&mut machine, &[open], day.midnight_ns + 1);
-    assert_eq!(at_once(Known::instrument(&machine, 1)), None);
+    assert_eq!(at_once(VenueState::instrument(&machine, 1)), None);
     assert!(proposals(&gone, &machine).is_empty(), "nor is it new");
     assert_eq!(
         proposals(&config, &machine).len(),

@@ -4,8 +4,8 @@ use super::context::CommandContext;
 use super::views::timed_out;
 use lockstep_api::admin::protocol::{
     AcceptedLoss, ChangeState, ClusterPolicy, ClusterView, DigestView, FencedView, MemberView,
-    MembershipChange, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView, SetPolicy,
-    SwitchView, SyncProgress, TransferLeadership, TransferView,
+    MembershipChange, NodeRole, PolicyView, Problem, ProblemCode, PromoteNode, PromotionView,
+    SetPolicy, SwitchView, SyncProgress, TransferLeadership, TransferView,
 };
 use lockstep_cluster::fencing::fenced_nodes::{FenceState, FencedNode};
 use lockstep_cluster::{
@@ -47,16 +47,13 @@ impl CommandContext {
         let clients = |node: NodeId| self.status.addresses.clients(node.0).unwrap_or_default();
         let mut view = ClusterView {
             node: consensus.node.0,
-            role: role(consensus.role).to_owned(),
+            role: role(consensus.role),
             term: consensus.term.0,
             leader: consensus
                 .leader
                 .map(|leader| leader.0)
                 .or_else(|| status.leader_elsewhere()),
-            policy: match consensus.policy {
-                AcknowledgePolicy::Durable => "durable".to_owned(),
-                AcknowledgePolicy::Replicated => "replicated".to_owned(),
-            },
+            policy: cluster_policy(consensus.policy),
             committed: consensus.committed.0,
             applied: applied.index.0,
             serving: self.status.is_serving(),
@@ -239,10 +236,7 @@ impl CommandContext {
                         after_ms: (now_ns - asked_ns) / 1_000_000,
                         moved,
                         voters: voters.iter().map(|node| node.0).collect(),
-                        policy: match policy {
-                            AcknowledgePolicy::Durable => ClusterPolicy::Durable,
-                            AcknowledgePolicy::Replicated => ClusterPolicy::Replicated,
-                        },
+                        policy: cluster_policy(policy),
                     });
                 }
                 Ok(SwitchProgress::Begun) => {
@@ -379,13 +373,20 @@ fn join_view(node: u64, replaces: Option<u64>, progress: ChangeProgress) -> Memb
     }
 }
 
-fn role(role: Role) -> &'static str {
+fn cluster_policy(policy: AcknowledgePolicy) -> ClusterPolicy {
+    match policy {
+        AcknowledgePolicy::Durable => ClusterPolicy::Durable,
+        AcknowledgePolicy::Replicated => ClusterPolicy::Replicated,
+    }
+}
+
+fn role(role: Role) -> NodeRole {
     match role {
-        Role::Leader => "leader",
-        Role::Candidate => "candidate",
-        Role::Follower => "follower",
-        Role::Learner => "learner",
-        Role::Recovering => "recovering",
+        Role::Leader => NodeRole::Leader,
+        Role::Candidate => NodeRole::Candidate,
+        Role::Follower => NodeRole::Follower,
+        Role::Learner => NodeRole::Learner,
+        Role::Recovering => NodeRole::Recovering,
     }
 }
 

@@ -7,7 +7,7 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::definition::{
     InstrumentDefinition, PermittedFirms, SessionDefinition, permitted_firms,
 };
-use lockstep_api::proposals::Known;
+use lockstep_api::proposals::VenueState;
 use lockstep_core::PERMITTED_FIRMS_MAX;
 use lockstep_record::command as body;
 
@@ -25,7 +25,7 @@ fn required<T>(value: Option<T>, entry: &str, id: u32, name: &str) -> Result<T, 
 
 pub(super) async fn session(
     define: &DefineSession,
-    known: &impl Known,
+    known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
     let id = define.id;
     let user = define.user.as_ref().map(|user| user.to_ascii_uppercase());
@@ -51,7 +51,7 @@ pub(super) async fn session(
     Ok(definition.record(""))
 }
 
-async fn permitted(firms: &[IdOrName], known: &impl Known) -> Result<PermittedFirms, Problem> {
+async fn permitted(firms: &[IdOrName], known: &impl VenueState) -> Result<PermittedFirms, Problem> {
     let too_many = || malformed(format!("permitted_firms: at most {PERMITTED_FIRMS_MAX}"));
     // Checked first, because each name costs a query to the engine.
     if firms.len() > PERMITTED_FIRMS_MAX {
@@ -69,7 +69,7 @@ async fn permitted(firms: &[IdOrName], known: &impl Known) -> Result<PermittedFi
 
 pub(super) async fn instrument(
     define: &DefineInstrument,
-    known: &impl Known,
+    known: &impl VenueState,
 ) -> Result<Vec<u8>, Problem> {
     let id = define.id;
     let symbol = define.symbol.as_ref();

@@ -2,7 +2,7 @@
 
 use super::views;
 use lockstep_api::config::definition::{InstrumentDefinition, SessionDefinition};
-use lockstep_api::proposals::Known;
+use lockstep_api::proposals::VenueState;
 use lockstep_core::{Limits, StateMachine};
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command::{DefineFirm, SetBounds, SetDayTimes, SetRiskBounds, SetSchedule};
@@ -46,10 +46,10 @@ impl<'a> EngineState<'a> {
     }
 }
 
-impl Known for EngineState<'_> {
+impl VenueState for EngineState<'_> {
     async fn bounds(&self) -> SetBounds {
         let bounds = self
-            .ask(|machine| Some(at_once(Known::bounds(machine))))
+            .ask(|machine| Some(at_once(VenueState::bounds(machine))))
             .await;
         bounds.unwrap_or(SetBounds {
             open_orders_max: 0,
@@ -63,7 +63,7 @@ impl Known for EngineState<'_> {
 
     async fn risk_bounds(&self) -> SetRiskBounds {
         let bounds = self
-            .ask(|machine| Some(at_once(Known::risk_bounds(machine))))
+            .ask(|machine| Some(at_once(VenueState::risk_bounds(machine))))
             .await;
         bounds.unwrap_or(SetRiskBounds {
             positions_max: 0,
@@ -74,17 +74,17 @@ impl Known for EngineState<'_> {
     }
 
     async fn firm(&self, id: u32) -> Option<DefineFirm> {
-        self.ask(move |machine| at_once(Known::firm(machine, id)))
+        self.ask(move |machine| at_once(VenueState::firm(machine, id)))
             .await
     }
 
     async fn session(&self, id: u32) -> Option<SessionDefinition> {
-        self.ask(move |machine| at_once(Known::session(machine, id)))
+        self.ask(move |machine| at_once(VenueState::session(machine, id)))
             .await
     }
 
     async fn instrument(&self, id: u32) -> Option<InstrumentDefinition> {
-        self.ask(move |machine| at_once(Known::instrument(machine, id)))
+        self.ask(move |machine| at_once(VenueState::instrument(machine, id)))
             .await
     }
 
@@ -96,7 +96,7 @@ impl Known for EngineState<'_> {
     }
 
     async fn schedule(&self, id: u32) -> Option<SetSchedule> {
-        self.ask(move |machine| at_once(Known::schedule(machine, id)))
+        self.ask(move |machine| at_once(VenueState::schedule(machine, id)))
             .await
     }
 
@@ -124,16 +124,17 @@ impl Known for EngineState<'_> {
     }
 
     async fn session_limits(&self, id: u32) -> Option<Limits> {
-        self.ask(move |machine| at_once(Known::session_limits(machine, id)))
+        self.ask(move |machine| at_once(VenueState::session_limits(machine, id)))
             .await
     }
 
     async fn firm_limits(&self, id: u32) -> Option<Limits> {
-        self.ask(move |machine| at_once(Known::firm_limits(machine, id)))
+        self.ask(move |machine| at_once(VenueState::firm_limits(machine, id)))
             .await
     }
 
     async fn day_times(&self) -> Option<SetDayTimes> {
-        self.ask(|machine| at_once(Known::day_times(machine))).await
+        self.ask(|machine| at_once(VenueState::day_times(machine)))
+            .await
     }
 }

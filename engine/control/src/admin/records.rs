@@ -3,7 +3,7 @@
 use super::views;
 use lockstep_api::admin::protocol::{IdOrName, Problem, ProblemCode};
 use lockstep_api::config::definition::{self, padded};
-use lockstep_api::proposals::Known;
+use lockstep_api::proposals::VenueState;
 use lockstep_record::Kind;
 
 pub(super) fn malformed(what: impl Into<String>) -> Problem {
@@ -16,7 +16,7 @@ pub(super) fn unsigned<B: lockstep_record::Body>(body: &B) -> Vec<u8> {
 }
 
 /// Resolves a firm code to its id.
-pub(super) async fn firm_id(firm: &IdOrName, known: &impl Known) -> Result<u32, Problem> {
+pub(super) async fn firm_id(firm: &IdOrName, known: &impl VenueState) -> Result<u32, Problem> {
     match firm {
         IdOrName::Id(id) => Ok(*id),
         IdOrName::Name(code) => known

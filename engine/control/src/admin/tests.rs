@@ -3,7 +3,7 @@
 use super::translate;
 use lockstep_api::admin::protocol::{Command, Problem, ProblemCode, Request};
 use lockstep_api::config::definition;
-use lockstep_api::proposals::Known;
+use lockstep_api::proposals::VenueState;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Refusal};
@@ -165,7 +165,7 @@ fn apply_to(
 fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
     let mut venue = Venue::new();
     venue.does(ALL_RULES);
-    let all = at_once(Known::instrument(&venue.machine, 1)).unwrap();
+    let all = at_once(VenueState::instrument(&venue.machine, 1)).unwrap();
     assert_eq!(all.used_bands().count(), 2);
     assert_eq!(all.symbol, *b"AAPL    ");
     let change = |member: &str| format!(r#"{{"define_instrument":{{"id":1,{member}}}}}"#);
@@ -185,7 +185,7 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
     ];
     for (member, differences) in members {
         venue.does(&change(member));
-        let now = at_once(Known::instrument(&venue.machine, 1)).unwrap();
+        let now = at_once(VenueState::instrument(&venue.machine, 1)).unwrap();
         let (a, b) = (all.rules, now.rules);
         let found = [
             all.symbol != now.symbol,
@@ -204,13 +204,16 @@ fn a_change_of_an_instrument_keeps_what_it_does_not_name() {
         assert_eq!(found, differences, "{member}");
         venue.does(&change(r#""symbol":"AAPL""#));
         venue.does(ALL_RULES);
-        assert_eq!(at_once(Known::instrument(&venue.machine, 1)), Some(all));
+        assert_eq!(
+            at_once(VenueState::instrument(&venue.machine, 1)),
+            Some(all)
+        );
     }
-    let other = at_once(Known::instrument(&venue.machine, 2)).unwrap();
+    let other = at_once(VenueState::instrument(&venue.machine, 2)).unwrap();
     assert_eq!(other.tick_size, 500);
     venue.does(r#"{"define_instrument":{"id":2,"static_collar":"0.5%"}}"#);
     assert_eq!(
-        at_once(Known::instrument(&venue.machine, 2))
+        at_once(VenueState::instrument(&venue.machine, 2))
             .unwrap()
             .tick_size,
         500
@@ -226,19 +229,19 @@ fn a_change_of_a_session_keeps_what_it_does_not_name() {
         r#"{"define_session":{"id":2,"permitted_firms":["acme"],"self_trade_mode":"decrement",
         "cancel_on_disconnect":true}}"#,
     );
-    let all = at_once(Known::session(&venue.machine, 2)).unwrap();
+    let all = at_once(VenueState::session(&venue.machine, 2)).unwrap();
     assert_eq!((all.self_trade_group, all.self_trade_mode), (9, b'D'));
     assert_eq!(all.used_firms().collect::<Vec<_>>(), [1]);
     assert!(all.cancel_on_disconnect && all.order_entry);
     venue.does(r#"{"define_session":{"id":2,"order_entry":false}}"#);
-    let now = at_once(Known::session(&venue.machine, 2)).unwrap();
+    let now = at_once(VenueState::session(&venue.machine, 2)).unwrap();
     let wanted = definition::SessionDefinition {
         order_entry: false,
         ..all
     };
     assert_eq!(now, wanted);
     venue.does(r#"{"define_session":{"id":2,"permitted_firms":[],"self_trade_mode":"none"}}"#);
-    let now = at_once(Known::session(&venue.machine, 2)).unwrap();
+    let now = at_once(VenueState::session(&venue.machine, 2)).unwrap();
     assert_eq!((now.used_firms().count(), now.self_trade_mode), (0, 0));
     assert_eq!(now.self_trade_group, 9);
 }
@@ -249,7 +252,7 @@ fn a_change_of_limits_keeps_those_it_does_not_name() {
     let mut venue = Venue::new();
     venue.does(r#"{"set_limits":{"firm":1,"open_orders_max":5,"long_max":100}}"#);
     venue.does(r#"{"set_limits":{"firm":1,"order_quantity_max":7,"long_max":0}}"#);
-    let limits = at_once(Known::firm_limits(&venue.machine, 1)).unwrap();
+    let limits = at_once(VenueState::firm_limits(&venue.machine, 1)).unwrap();
     let found = (
         limits.open_orders_max,
         limits.order_quantity_max,
@@ -257,7 +260,7 @@ fn a_change_of_limits_keeps_those_it_does_not_name() {
     );
     assert_eq!(found, (5, 7, 0));
     venue.does(r#"{"set_limits":{"session":1,"gross_max":0,"open_notional_max":3}}"#);
-    let limits = at_once(Known::session_limits(&venue.machine, 1)).unwrap();
+    let limits = at_once(VenueState::session_limits(&venue.machine, 1)).unwrap();
     assert_eq!(limits.open_notional_max, 3);
     let nobody = r#"{"set_limits":{"session":7,"open_orders_max":5}}"#;
     venue.is_no_command(nobody, ProblemCode::NotFound, "session 7");
@@ -270,8 +273,8 @@ fn resolves_session_and_firm_names() {
     let mut venue = Venue::new();
     venue.does(r#"{"set_limits":{"session":"bob","open_orders_max":5}}"#);
     venue.does(r#"{"set_limits":{"firm":"Beta","open_orders_max":6}}"#);
-    let session = at_once(Known::session_limits(&venue.machine, 2)).unwrap();
-    let firm = at_once(Known::firm_limits(&venue.machine, 2)).unwrap();
+    let session = at_once(VenueState::session_limits(&venue.machine, 2)).unwrap();
+    let firm = at_once(VenueState::firm_limits(&venue.machine, 2)).unwrap();
     assert_eq!((session.open_orders_max, firm.open_orders_max), (5, 6));
     venue.is_no_command(
         r#"{"kill":{"session":"BO"}}"#,
@@ -337,7 +340,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
     venue.does(&schedule(
         r#""trading":"00:00:00.005","closed":"23:59:59.999","random_end":"7ms""#,
     ));
-    let known = at_once(Known::schedule(&venue.machine, 2)).unwrap();
+    let known = at_once(VenueState::schedule(&venue.machine, 2)).unwrap();
     assert_eq!(
         (
             known.trading_ms,
@@ -353,7 +356,7 @@ fn auctions_are_called_by_command_and_refusals_are_reported() {
     );
     venue.does(r#"{"set_schedule":{"symbol":"MSFT","none":true}}"#);
     assert_eq!(
-        at_once(Known::schedule(&venue.machine, 2))
+        at_once(VenueState::schedule(&venue.machine, 2))
             .unwrap()
             .trading_ms,
         u32::MAX

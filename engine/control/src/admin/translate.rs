@@ -10,13 +10,13 @@ use lockstep_api::admin::protocol::{
     Auction, Command, IdOrName, MassCancel, NextState, Problem, Scope, SetLimits, SetSchedule,
     SetState, StartAuction, State,
 };
-use lockstep_api::proposals::{self, Known};
+use lockstep_api::proposals::{self, VenueState};
 use lockstep_record::command as body;
 
 /// The records of a command. `None` for a command that has its own handler in `dispatch.rs`.
 pub async fn records(
     command: &Command,
-    known: &impl Known,
+    known: &impl VenueState,
 ) -> Result<Option<Vec<Vec<u8>>>, Problem> {
     if let Some(set) = state_change(command) {
         let (_, records) = set_state(&set, known).await?;
@@ -128,7 +128,7 @@ pub(super) fn state_change(command: &Command) -> Option<SetState> {
 /// The selected instruments, and one record for each.
 pub(super) async fn set_state(
     set: &SetState,
-    known: &impl Known,
+    known: &impl VenueState,
 ) -> Result<(Vec<u32>, Vec<Vec<u8>>), Problem> {
     let ids = match (&set.symbol, set.all) {
         (Some(symbol), false) => vec![instrument_id(symbol, known).await?],
@@ -146,7 +146,7 @@ pub(super) async fn set_state(
     Ok((ids, records))
 }
 
-async fn start_auction(start: &StartAuction, known: &impl Known) -> Result<Vec<u8>, Problem> {
+async fn start_auction(start: &StartAuction, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let (state, default_next) = match start.auction {
         Auction::Opening => (State::OpeningAuction, NextState::Trading),
         Auction::Volatility => (State::VolatilityAuction, NextState::Trading),
@@ -166,7 +166,7 @@ async fn start_auction(start: &StartAuction, known: &impl Known) -> Result<Vec<u
     }))
 }
 
-async fn set_schedule(set: &SetSchedule, known: &impl Known) -> Result<Vec<u8>, Problem> {
+async fn set_schedule(set: &SetSchedule, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     // An empty schedule is valid, but must be requested explicitly.
     if set.schedule.is_empty() != set.none {
         return Err(malformed("set_schedule: give either a time or `none`"));
@@ -178,7 +178,7 @@ async fn set_schedule(set: &SetSchedule, known: &impl Known) -> Result<Vec<u8>, 
     )))
 }
 
-async fn set_entry(scope: &Scope, state: u8, known: &impl Known) -> Result<Vec<u8>, Problem> {
+async fn set_entry(scope: &Scope, state: u8, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let (id, scope) = match (&scope.session, &scope.firm, scope.venue) {
         (Some(session), None, false) => (session_id(session, known).await?, b'S'),
         (None, Some(firm), false) => (firm_id(firm, known).await?, b'F'),
@@ -204,7 +204,7 @@ pub(super) fn disconnect(session: u32) -> Vec<u8> {
     })
 }
 
-async fn mass_cancel(cancel: &MassCancel, known: &impl Known) -> Result<Vec<u8>, Problem> {
+async fn mass_cancel(cancel: &MassCancel, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let has_filter = cancel.session.is_some()
         || cancel.firm.is_some()
         || cancel.symbol.is_some()
@@ -234,7 +234,7 @@ async fn mass_cancel(cancel: &MassCancel, known: &impl Known) -> Result<Vec<u8>,
 }
 
 /// A record always sets all limits, so those that the command omits are repeated.
-async fn set_limits(set: &SetLimits, known: &impl Known) -> Result<Vec<u8>, Problem> {
+async fn set_limits(set: &SetLimits, known: &impl VenueState) -> Result<Vec<u8>, Problem> {
     let (id, scope, kind, before) = match (&set.session, &set.firm) {
         (Some(session), None) => {
             let id = session_id(session, known).await?;
@@ -275,7 +275,7 @@ fn letter(name: &str, value: char) -> Result<u8, Problem> {
     })
 }
 
-async fn session_id(session: &IdOrName, known: &impl Known) -> Result<u32, Problem> {
+async fn session_id(session: &IdOrName, known: &impl VenueState) -> Result<u32, Problem> {
     match session {
         IdOrName::Id(id) => Ok(*id),
         IdOrName::Name(user) => known
@@ -285,13 +285,16 @@ async fn session_id(session: &IdOrName, known: &impl Known) -> Result<u32, Probl
     }
 }
 
-async fn instrument_id(symbol: &str, known: &impl Known) -> Result<u32, Problem> {
+async fn instrument_id(symbol: &str, known: &impl VenueState) -> Result<u32, Problem> {
     let found = known.find_instrument(views::symbol(symbol)?).await;
     found.ok_or_else(|| not_found(format!("no instrument {symbol:?}")))
 }
 
 /// The instrument with this symbol, or 0 for the whole venue.
-async fn instrument_or_all(symbol: Option<&String>, known: &impl Known) -> Result<u32, Problem> {
+async fn instrument_or_all(
+    symbol: Option<&String>,
+    known: &impl VenueState,
+) -> Result<u32, Problem> {
     match symbol {
         Some(symbol) => instrument_id(symbol, known).await,
         None => Ok(0),

@@ -2,7 +2,7 @@
 
 use super::site;
 use crate::table::Table;
-use lockstep_api::admin::protocol::{ClusterView, MemberView, SyncProgress};
+use lockstep_api::admin::protocol::{ClusterPolicy, ClusterView, MemberView, SyncProgress};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::notation::utc::Utc;
 
@@ -41,9 +41,9 @@ fn headline(view: &ClusterView) -> String {
         None => format!("NO NODE LEADS, as far as node {node} ({role}, term {term}) knows"),
     };
     let voters = view.members.iter().filter(|member| member.voter).count();
-    let place = match view.policy.as_str() {
-        "durable" => "on the disks",
-        _ => "in the memory",
+    let place = match view.policy {
+        ClusterPolicy::Durable => "on the disks",
+        ClusterPolicy::Replicated => "in the memory",
     };
     let majority = voters / 2 + 1;
     let drill = if view.drill {
@@ -278,7 +278,7 @@ fn hint(view: &ClusterView) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_api::admin::protocol::FencedView;
+    use lockstep_api::admin::protocol::{FencedView, NodeRole};
 
     fn member(node: u64, quorum_survives: bool) -> MemberView {
         MemberView {
@@ -311,10 +311,10 @@ mod tests {
         dead.error = Some("its group key is another one".to_owned());
         let view = ClusterView {
             node: 1,
-            role: "leader".to_owned(),
+            role: NodeRole::Leader,
             term: 7,
             leader: Some(1),
-            policy: "durable".to_owned(),
+            policy: ClusterPolicy::Durable,
             committed: 88,
             applied: 88,
             serving: false,
@@ -431,10 +431,10 @@ mod tests {
         }
         let mut view = ClusterView {
             node: 6,
-            role: "follower".to_owned(),
+            role: NodeRole::Follower,
             term: 0,
             leader: None,
-            policy: "durable".to_owned(),
+            policy: ClusterPolicy::Durable,
             committed: 0,
             applied: 0,
             serving: false,

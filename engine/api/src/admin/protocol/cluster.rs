@@ -3,6 +3,7 @@
 use clap::{Arg, ArgAction, Args, ValueEnum};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use std::fmt;
 use std::str::FromStr;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema, Args)]
@@ -243,15 +244,12 @@ pub struct PromotionView {
 pub struct ClusterView {
     /// The responding node.
     pub node: u64,
-    /// `leader`, `candidate`, `follower`, `learner` or `recovering`. Until a recovering node has caught up, its
-    /// acknowledgements do not count, and its vote counts only in a unanimous election.
-    pub role: String,
+    pub role: NodeRole,
     pub term: u64,
     /// Absent if this node knows of no leader.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub leader: Option<u64>,
-    /// `durable` or `replicated`.
-    pub policy: String,
+    pub policy: ClusterPolicy,
     /// The commit index.
     pub committed: u64,
     /// The index of the last batch that this node has applied.
@@ -273,6 +271,34 @@ pub struct ClusterView {
     /// The nodes of a fenced site, until an operator rejoins or removes them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub fenced: Vec<FencedView>,
+}
+
+/// The Raft role of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeRole {
+    /// Orders records and serves clients.
+    Leader,
+    /// Is standing for election.
+    Candidate,
+    /// A voter that replicates the leader's log.
+    Follower,
+    /// Replicates the log without a vote.
+    Learner,
+    /// Until it has caught up, its acknowledgements do not count, and its vote counts only in a unanimous election.
+    Recovering,
+}
+
+impl fmt::Display for NodeRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
+}
+
+impl fmt::Display for ClusterPolicy {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&format!("{self:?}").to_lowercase())
+    }
 }
 
 /// A node of a fenced site. The cluster notifies it as soon as it is reachable.

@@ -11,7 +11,7 @@ use lockstep_record::{FirmId, InstrumentId, SessionId};
     async_fn_in_trait,
     reason = "the compiler sees of each implementation whether its futures may change threads"
 )]
-pub trait Known {
+pub trait VenueState {
     async fn bounds(&self) -> SetBounds;
     async fn risk_bounds(&self) -> SetRiskBounds;
     async fn firm(&self, id: u32) -> Option<DefineFirm>;
@@ -55,7 +55,7 @@ pub fn set_schedule(instrument: u32, schedule: &Schedule) -> SetSchedule {
     }
 }
 
-impl Known for StateMachine {
+impl VenueState for StateMachine {
     async fn bounds(&self) -> SetBounds {
         let bounds = Self::bounds(self);
         SetBounds {

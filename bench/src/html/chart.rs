@@ -64,7 +64,8 @@ impl Chart {
         }
         let points = || self.series.iter().flat_map(|series| &series.points);
         let x = self.x_scale.range(points().map(|point| point.0));
-        let y = Scale::Log.range(points().map(|point| point.1));
+        // The axis begins below the lowest value, so that a bar of height 1 is visible.
+        let y = Scale::Log.range(points().flat_map(|point| [point.1 * 0.9, point.1]));
         match self.x_scale {
             Scale::Linear => self.draw(x, y),
             Scale::Log => self.draw(x.log_scale(), y),
@@ -137,7 +138,10 @@ impl Scale {
         let (min, max) = extremes.unwrap_or((1.0, 10.0));
         match self {
             Self::Linear => 0.0..max.max(1.0),
-            Self::Log => 10_f64.powf(min.log10().ceil() - 1.0)..10_f64.powf(max.log10().ceil()),
+            Self::Log => {
+                let low = min.log10().floor();
+                10_f64.powf(low)..10_f64.powf(max.log10().ceil().max(low + 1.0))
+            }
         }
     }
 }

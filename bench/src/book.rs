@@ -17,7 +17,7 @@ use crate::workload::record::{TradeHash, WorkRecord, read_file};
 use anyhow::{Result, ensure};
 use clap::Args;
 use drive::{Driven, Many, One, Trades, check};
-use lockstep_core::book::{Ahead, BookBounds, OrderBook, Side};
+use lockstep_core::book::{BookCapacity, OrderBook, Prefetcher, Side};
 use report::{BookReport, FinalBook, Run, ShapeReport, Stream};
 use shapes::{Shape, Sizes, shapes};
 use std::hint::black_box;
@@ -84,7 +84,7 @@ pub fn run(arguments: &BookArgs) -> Result<BookReport> {
 
 /// Runs the first pass, which checks the stream.
 fn look_at(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream> {
-    let roomy = BookBounds {
+    let roomy = BookCapacity {
         orders_max: CHECK_ORDERS_MAX.min(records.len() as u32),
         levels_max: CHECK_LEVELS_MAX,
     };
@@ -98,7 +98,7 @@ fn look_at(records: &[WorkRecord], expected: Option<TradeHash>) -> Result<Stream
         operations: records.len() as u64,
         checked,
         final_book: final_book(&book.0),
-        bounds: BookBounds {
+        bounds: BookCapacity {
             orders_max: room(checked.live_max),
             levels_max: room(levels(&book.0)),
         },
@@ -201,7 +201,7 @@ enum Pass {
 fn throughput<B: Driven>(
     records: &[WorkRecord],
     filling: usize,
-    bounds: BookBounds,
+    bounds: BookCapacity,
     books: u32,
     pass: Pass,
 ) -> (Run, TradeHash) {
@@ -230,11 +230,11 @@ fn play_announced<B: Driven>(
     records: &[WorkRecord],
     trades: &mut Trades,
 ) {
-    let mut ahead = Ahead::default();
+    let mut ahead = Prefetcher::default();
     for (at, record) in records.iter().enumerate() {
-        let coming = at + Ahead::DISTANCE;
+        let coming = at + Prefetcher::DISTANCE;
         if let Some(record) = records.get(coming) {
-            book.announce(&mut ahead, begin + coming, record);
+            book.prefetch_for(&mut ahead, begin + coming, record);
         }
         book.play(begin + at, record, trades);
     }
@@ -243,7 +243,7 @@ fn play_announced<B: Driven>(
 #[inline(never)]
 fn latency(
     records: &[WorkRecord],
-    bounds: BookBounds,
+    bounds: BookCapacity,
     ticks: &Ticks,
 ) -> (TickHistogram, TradeHash) {
     let mut book = One::new(bounds, 1);

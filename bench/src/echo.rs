@@ -151,24 +151,24 @@ fn serve(mut driver: AnyDriver, idle: Idle, stop: &AtomicBool) {
 struct Template {
     bytes: [u8; RESPONSE_LENGTH_MAX],
     length: usize,
-    user_ref_at: usize,
+    user_ref_offset: usize,
 }
 
 impl Template {
-    fn new(user_ref_at: usize, encode: impl FnOnce(&mut [u8]) -> usize) -> Self {
+    fn new(user_ref_offset: usize, encode: impl FnOnce(&mut [u8]) -> usize) -> Self {
         let mut bytes = [0; RESPONSE_LENGTH_MAX];
         let payload = encode(&mut bytes[FRAME_HEADER_LENGTH..]);
         let length = encode_sequenced_header(payload, &mut bytes);
         Self {
             bytes,
             length,
-            user_ref_at,
+            user_ref_offset,
         }
     }
 
     #[inline]
     fn number(&mut self, user_ref: [u8; 4]) -> &[u8] {
-        self.bytes[self.user_ref_at..self.user_ref_at + 4].copy_from_slice(&user_ref);
+        self.bytes[self.user_ref_offset..self.user_ref_offset + 4].copy_from_slice(&user_ref);
         &self.bytes[..self.length]
     }
 }
@@ -209,7 +209,7 @@ impl Echo {
         let enough = connections.limits().send_buffer_bytes as usize / 2;
         self.paused.retain(|connection| {
             let waits =
-                connections.is_open(*connection) && connections.send_room(*connection) < enough;
+                connections.is_open(*connection) && connections.send_capacity(*connection) < enough;
             if !waits {
                 connections.resume(*connection);
             }
@@ -276,7 +276,7 @@ impl Handler for Echo {
         let mut consumed = 0;
         loop {
             // Sends all answers to a request or none. If a client does not read, the server stops reading from it.
-            if connections.send_room(connection) < ANSWERS_LENGTH_MAX {
+            if connections.send_capacity(connection) < ANSWERS_LENGTH_MAX {
                 connections.pause(connection);
                 self.paused.push(connection);
                 return consumed;

@@ -193,7 +193,7 @@ impl Run {
         self.first_disconnect
             .record(lost_ns.saturating_sub(begun_ns));
         self.gap.record(self.clients.gap_ns().unwrap_or_default());
-        let answered = self.clients.answered_ns();
+        let answered = self.clients.first_ack_ns();
         let waited: Vec<u64> = answered.map(|at| at.saturating_sub(begun_ns)).collect();
         self.first
             .record(waited.iter().copied().min().unwrap_or_default());

@@ -213,10 +213,10 @@ proptest! {
     #[test]
     fn no_answer_makes_a_client_panic(payload in prop::collection::vec(any::<u8>(), 0..100), session in 0_usize..5) {
         let mut replay = Replay::new(ReplayOptions::default());
-        replay.handle_answer(session, &payload);
-        InFlight::new(1).handle_answer(&payload);
+        replay.handle_response(session, &payload);
+        InFlight::new(1).handle_response(&payload);
         if let Ok(answer) = Outbound::parse(&payload) {
-            let _ = Orders::new(1).handle_answer(&answer);
+            let _ = Orders::new(1).handle_response(&answer);
         }
     }
 

@@ -68,7 +68,7 @@ fn poll_until(
                 (
                     trader.phase(),
                     trader.last_end(),
-                    trader.memory().next_number(),
+                    trader.history().next_number(),
                 )
             };
             traders.traders().iter().map(told).collect()
@@ -137,7 +137,7 @@ fn traders_receive_everything_exactly_once_across_crashes() {
         let heard: u64 = traders
             .traders()
             .iter()
-            .map(|trader| trader.memory().count())
+            .map(|trader| trader.history().count())
             .sum();
         // The last server sends the whole day again to every client.
         let server = Server::start(&durable, kind);
@@ -161,7 +161,7 @@ fn traders_receive_everything_exactly_once_across_crashes() {
                 .traders()
                 .iter()
                 .zip(&told)
-                .all(|(trader, told)| trader.memory().count() >= *told)
+                .all(|(trader, told)| trader.history().count() >= *told)
         });
         let verified: u64 = traders
             .traders()
@@ -189,7 +189,7 @@ fn check_accounts(traders: &Traders<AnyDriver>, durable: &Durable) {
     for (session, trader) in traders.traders().iter().enumerate() {
         assert_eq!(trader.phase(), Phase::Ready);
         assert_eq!(
-            trader.memory().count(),
+            trader.history().count(),
             durable.streams[session].len() as u64
         );
         // No number was used twice, and the venue has no number which the trader did not use.

@@ -1,6 +1,6 @@
 """Captures the venue's traffic on loopback and checks it with Wireshark's tshark.
 
-tshark can decode SoupBinTCP. It knows only OUCH 4.x, so its OUCH decoder is switched off: it would report
+tshark can decode SoupBinTCP. It supports only OUCH 4.x, so its OUCH decoder is switched off: it would report
 errors in valid OUCH 5.0 messages.
 """
 
@@ -75,7 +75,7 @@ def _shown_number(packet, name):
 
 
 def _complaint(packet):
-    """Returns the error which tshark reports for a packet, or None."""
+    """Returns the error that tshark reports for a packet, or None."""
     for field in packet.iter("field"):
         if field.get("name") == "_ws.expert":
             severity = int(_show(field, "_ws.expert.severity"), 0)
@@ -120,7 +120,7 @@ def _frames(data):
 
 
 class _Cut:
-    """Connections which tshark cannot decode any more.
+    """Connections that tshark cannot decode any more.
 
     tshark begins a new conversation at each Login Accepted. If the TCP segment with this packet ends in the
     middle of another packet, tshark misses the start of that packet. From then on it shows nothing of the
@@ -138,7 +138,7 @@ class _Cut:
             self.open[connection] = (int(_show(packet, "tcp.seq_raw")) + len(payload), rest)
 
     def follow(self, connection, packet, payload):
-        """Adds a packet of such a connection. Returns the packet types which SoupBinTCP does not define.
+        """Adds a packet of such a connection. Returns the packet types that SoupBinTCP does not define.
 
         Uses raw sequence numbers, because tshark's relative ones begin again with its new conversation."""
         expected, rest = self.open[connection]
@@ -163,7 +163,7 @@ class Verdict:
         self.unseen = Counter()
 
 
-def judge(capture):
+def check_capture(capture):
     """Decodes a capture. Returns errors, gaps in the numbers, and packets by type."""
     verdict, expected, cut = Verdict(), {}, _Cut()
     for packet in _packets(capture):

@@ -1,4 +1,4 @@
-"""Clients for the tests: the independent PyPI client, and a small raw one for input which it cannot send.
+"""Clients for the tests: the independent PyPI client, and a small raw one for input that it cannot send.
 
 Both write what they receive into one `Ledger`. It checks that a message number of a user's stream always
 has the same content, also after repeated messages, new connections, restarts and changes of the driver.
@@ -14,7 +14,7 @@ WAIT_SECONDS_MAX = 40
 
 
 class Ledger:
-    """Every numbered message that any client ever received: user -> number -> bytes."""
+    """Every sequenced message that any client ever received: user -> number -> bytes."""
 
     def __init__(self):
         self.streams = {}
@@ -111,13 +111,13 @@ class Client:
         return message
 
     async def next_ref(self):
-        """Asks for the next valid UserRefNum. The venue answers in order, so this also proves that it
-        has sent no other answer before."""
+        """Queries the next valid UserRefNum. The venue responds in order, so this also proves that no
+        other response is pending."""
         self.send(ouch50.encode("Q"))
         return (await self.expect("Q")).next_ref
 
     async def skip_to(self, number):
-        """Receives the repeated messages with numbers below `number`."""
+        """Receives the retransmitted messages with numbers below `number`."""
         while self.next_number < number or not self.messages.empty():
             await self.receive()
 
@@ -141,7 +141,7 @@ class Client:
 
 
 class RawClient:
-    """A client which builds its packets itself. It pads numbers on the left, as specified, and can also
+    """A client that builds its packets itself. It pads numbers on the left, as specified, and can also
     send invalid packets."""
 
     def __init__(self, reader, writer, ledger):
@@ -169,7 +169,7 @@ class RawClient:
             head = await asyncio.wait_for(self.reader.readexactly(3), WAIT_SECONDS_MAX)
             payload = await self.reader.readexactly(int.from_bytes(head[:2], "big") - 1)
         except (asyncio.IncompleteReadError, ConnectionResetError) as end:
-            assert not getattr(end, "partial", b""), f"the venue cut a packet: {end}"
+            assert not getattr(end, "partial", b""), f"truncated packet: {end}"
             return None
         kind = chr(head[2])
         if kind == "A":

@@ -17,11 +17,11 @@ from collections import Counter
 from pathlib import Path
 
 import scenarios
-from capture import Capture, judge
+from capture import Capture, check_capture
 from client import Ledger
 from venue import Venue
 
-# Packets which the capture must contain. Without them the result proves nothing.
+# Packets that the capture must contain. Without them the result proves nothing.
 KINDS_EXPECTED = "LAJSUHRZO+"
 # One deadline for all waits, far longer than a run needs on a loaded host.
 RUN_SECONDS_MAX = 900
@@ -60,7 +60,7 @@ async def run_scenarios(desk):
         name, began = scenario.__name__, time.monotonic()
         try:
             await asyncio.wait_for(scenario(desk), 60)
-        except Exception as failure:    # a scenario may fail in any way; the others still run
+        except Exception as failure:    # a scenario may fail in any way; the rest still run
             failed.append(name)
             at = traceback.extract_tb(failure.__traceback__)
             line = next((f.lineno for f in reversed(at) if f.filename.endswith("scenarios.py")), 0)
@@ -71,10 +71,10 @@ async def run_scenarios(desk):
 
 
 def report_captures(venue, ledger, load_sent):
-    """Returns the errors which tshark found."""
+    """Returns the errors that tshark found."""
     wrong, packets, unseen, padded, resent = [], Counter(), Counter(), 0, 0
     for capture in venue.captures:
-        verdict = judge(capture)
+        verdict = check_capture(capture)
         wrong += verdict.wrong
         packets += verdict.packets
         unseen += verdict.unseen
@@ -91,7 +91,7 @@ def report_captures(venue, ledger, load_sent):
     if captured < ledger.received:
         wrong.append(f"{captured} sequenced packets captured, {ledger.received} received")
     print("captured packets by type:", dict(sorted(packets.items())))
-    print("behind a cut Login Accepted, not decoded by tshark:", dict(unseen))
+    print("after a Login Accepted segment that ends mid-packet, not decoded by tshark:", dict(unseen))
     print("right-padded logins of the PyPI client, flagged as expected:", padded)
     print("segments that the kernel sent twice, flagged for that:", resent)
     return wrong
@@ -99,7 +99,7 @@ def report_captures(venue, ledger, load_sent):
 
 def main():
     logging.disable(logging.CRITICAL)
-    signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"FAIL: no end within {RUN_SECONDS_MAX} s"))
+    signal.signal(signal.SIGALRM, lambda *_: sys.exit(f"FAIL: timed out after {RUN_SECONDS_MAX} s"))
     # It repeats, because the clean-up may hang too.
     signal.setitimer(signal.ITIMER_REAL, RUN_SECONDS_MAX, 60)
     binary, folder = sys.argv[1], Path(sys.argv[2])

@@ -1,4 +1,4 @@
-"""The scenarios: one function for each. A scenario fails if an assertion fails.
+"""The scenarios, one function each. A scenario fails if an assertion fails.
 
 Their order is important, because the venue is stopped and killed and its day is closed between them, and
 later scenarios check what remains of earlier ones. Each scenario has its own instrument.
@@ -17,14 +17,14 @@ PRICE = 25 * ouch50.PRICE_UNIT
 
 
 class Desk:
-    """One venue, the ledger with all received messages, and the login."""
+    """The context of a scenario: the venue, the ledger of all received messages, and login methods."""
 
     def __init__(self, venue, ledger):
         self.venue, self.ledger = venue, ledger
         self.shared = {}
 
     async def log_in(self, user, sequence=None, **more):
-        """Logs in at the next number of the user, or at `sequence`, and receives repeated messages."""
+        """Logs in at the next number of the user, or at `sequence`, and receives the retransmitted messages."""
         wanted = self.ledger.next_number(user) if sequence is None else sequence
         client = await Client.log_in(self.venue, self.ledger, user, wanted, **more)
         assert client.accepted.sequence == wanted or wanted == 0, client.accepted
@@ -77,12 +77,12 @@ async def enter_is_accepted_with_every_value(desk):
     client = await desk.log_in("ALICE")
     ref = await client.next_ref()
     client.send(ouch50.enter(ref, "B", 300, "SYM01", PRICE, client_order_id="first-1"))
-    answer = await client.expect("A", ref=ref, side="B", quantity=300, symbol="SYM01", price=PRICE,
+    response = await client.expect("A", ref=ref, side="B", quantity=300, symbol="SYM01", price=PRICE,
                                  time_in_force="0", display="Y", capacity="P", sweep="N",
                                  cross="N", state="L", client_order_id="first-1")
-    assert answer.reference > 0
+    assert response.reference > 0
     local_ns = int(desk.venue.venue_seconds() * 1e9)
-    assert abs(answer.timestamp - local_ns) < 60 * 10**9, "ns since the venue's midnight"
+    assert abs(response.timestamp - local_ns) < 60 * 10**9, "ns since the venue's midnight"
     client.send(ouch50.enter(ref + 1, "S", 10, "SYM01", PRICE * 2, options={
         "firm": "ALFA", "user_ref_idx": 0}))
     await client.expect("A", ref=ref + 1, side="S", option_firm="ALFA")
@@ -92,7 +92,7 @@ async def enter_is_accepted_with_every_value(desk):
     await client.log_out()
 
 
-async def execute_is_told_to_both_sides(desk):
+async def execution_is_reported_to_both_sides(desk):
     alice, bob = await desk.log_in("ALICE"), await desk.log_in("BOB")
     a, b = await alice.next_ref(), await bob.next_ref()
     alice.send(ouch50.enter(a, "S", 100, "SYM02", PRICE))
@@ -128,7 +128,7 @@ async def immediate_or_cancel_and_fill_or_kill(desk):
     await bob.log_out()
 
 
-async def replace_takes_the_originals_place(desk):
+async def replace_supersedes_the_original(desk):
     client = await desk.log_in("ALICE")
     ref = await client.next_ref()
     client.send(ouch50.enter(ref, "B", 100, "SYM04", PRICE))
@@ -137,7 +137,7 @@ async def replace_takes_the_originals_place(desk):
     second = await client.expect("U", original=ref, ref=ref + 1, quantity=200, price=PRICE - 100,
                                  side="B", symbol="SYM04", state="L", client_order_id="second")
     assert second.reference != first.reference, "a replaced order has a new reference"
-    client.send(ouch50.replace(ref, ref + 2, 300, PRICE))       # no longer live: silence
+    client.send(ouch50.replace(ref, ref + 2, 300, PRICE))       # no longer live: no response
     assert await client.next_ref() == ref + 2, "a Replace that is ignored consumes no number"
     client.send(ouch50.encode("X", ref=ref + 1, quantity=0))
     await client.expect("C", ref=ref + 1, quantity=200, reason="U")
@@ -153,7 +153,7 @@ async def cancel_in_part_and_whole(desk):
     await client.expect("C", ref=ref, quantity=300, reason="U")
     client.send(ouch50.encode("X", {}, ref=ref, quantity=0))    # with an empty appendage: legal
     await client.expect("C", ref=ref, quantity=200, reason="U")
-    client.send(ouch50.encode("X", ref=ref, quantity=0))        # superfluous: silence
+    client.send(ouch50.encode("X", ref=ref, quantity=0))        # superfluous: no response
     assert await client.next_ref() == ref + 1
     await client.log_out()
 
@@ -191,7 +191,7 @@ async def duplicate_resubmission_is_ignored(desk):
     await client.expect("A", ref=ref)
     client.send(order)
     client.send(ouch50.enter(ref, "S", 7, "SYM08", PRICE + 700))
-    assert await client.next_ref() == ref + 1, "silence, and no number consumed"
+    assert await client.next_ref() == ref + 1, "no response, and no number consumed"
     await client.abort()
     again = await desk.log_in("ALICE")
     again.send(order)
@@ -221,7 +221,7 @@ async def replay_of_what_was_missed(desk):
 
 
 async def replay_from_one_is_the_same_bytes(desk):
-    """The ledger compares every byte with the messages which were received live."""
+    """The ledger compares every byte with the messages that were received live."""
     for user in ("ALICE", "BOB"):
         end, before = desk.ledger.next_number(user), desk.ledger.received
         client = await desk.log_in(user, 1)
@@ -243,7 +243,7 @@ async def newest_login_wins(desk):
     assert first.ended, "the older connection gets Z"
     await second.next_ref()
     await second.log_out()
-    assert not second.ended, "a logout is answered by closing, without Z"
+    assert not second.ended, "a logout closes the connection without Z"
 
 
 async def cancel_on_disconnect(desk):
@@ -257,8 +257,8 @@ async def cancel_on_disconnect(desk):
     await again.log_out()
 
 
-async def heartbeats_keep_and_their_lack_ends(desk):
-    """A client which sends only heartbeats stays connected; one which sends nothing is disconnected."""
+async def heartbeats_and_peer_timeout(desk):
+    """A client that sends only heartbeats stays connected; one that sends nothing is disconnected."""
     idle, mute = await desk.log_in("ALICE"), await desk.raw()
     began = time.monotonic()
     mute.send_login("RAW", 0)
@@ -294,7 +294,7 @@ async def violations_end_only_their_connection(desk):
     await witness.log_out()
 
 
-async def raw_client_cut_at_every_byte(desk):
+async def raw_client_split_at_every_byte(desk):
     raw = await desk.raw()
     raw.send_login("RAW", 0)
     assert (await raw.packet())[0] == "A"
@@ -318,7 +318,7 @@ async def own_load_generator(desk):
                "--driver", "epoll", "--json"]
     ended = await asyncio.to_thread(subprocess.run, command, capture_output=True, text=True,
                                     timeout=50)
-    # The exit code says whether the measurement is valid. On a busy machine it may not be, so it is ignored.
+    # The exit code reports whether the measurement is valid. On a busy host it may not be, so it is ignored.
     counts = json.loads(ended.stdout)["counts"]
     assert counts["sent"] == counts["answered"] == 1500, f"{counts} {ended.stderr}"
     wrong = {name: counts[name] for name in
@@ -335,7 +335,7 @@ async def orders_survive_a_clean_stop(desk):
     code = await asyncio.to_thread(desk.venue.terminate)
     assert code == 0, f"SIGTERM ended serve with code {code}"
     await alice.closed()
-    assert not alice.ended, "no Z: the trading session goes on after the restart"
+    assert not alice.ended, "no Z: the trading session continues after the restart"
     await asyncio.to_thread(desk.venue.start, "epoll")
     assert desk.venue.driver == "epoll"
     alice, bob = await desk.log_in("ALICE"), await desk.log_in("BOB")
@@ -383,7 +383,7 @@ async def replay_after_restarts_is_the_same_bytes(desk):
 async def the_day_ends(desk):
     code = await asyncio.to_thread(desk.venue.terminate)
     assert code == 0, f"SIGTERM ended serve with code {code}"
-    # Enough time for a start which is as slow as the last one, and for the orders.
+    # Enough time for a start that is as slow as the last one, and for the orders.
     close_at = int(desk.venue.venue_seconds() + 6 + 2 * min(desk.venue.start_seconds, 15))
     await asyncio.to_thread(desk.venue.start, "auto", "durable", close_at)
     alice, bob = await desk.log_in("ALICE"), await desk.log_in("BOB")
@@ -409,12 +409,12 @@ async def the_day_ends(desk):
 
 ALL = [
     login_accepted, login_rejected, login_number_zero_is_new_messages_only,
-    enter_is_accepted_with_every_value, execute_is_told_to_both_sides,
-    immediate_or_cancel_and_fill_or_kill, replace_takes_the_originals_place,
+    enter_is_accepted_with_every_value, execution_is_reported_to_both_sides,
+    immediate_or_cancel_and_fill_or_kill, replace_supersedes_the_original,
     cancel_in_part_and_whole, modify_keeps_the_order, rejects_consume_the_number,
     duplicate_resubmission_is_ignored, replay_of_what_was_missed,
     replay_from_one_is_the_same_bytes, newest_login_wins, cancel_on_disconnect,
-    heartbeats_keep_and_their_lack_ends, violations_end_only_their_connection,
-    raw_client_cut_at_every_byte, own_load_generator, orders_survive_a_clean_stop, kill_in_the_middle_of_a_burst,
+    heartbeats_and_peer_timeout, violations_end_only_their_connection,
+    raw_client_split_at_every_byte, own_load_generator, orders_survive_a_clean_stop, kill_in_the_middle_of_a_burst,
     replay_after_restarts_is_the_same_bytes, the_day_ends,
 ]

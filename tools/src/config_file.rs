@@ -3,7 +3,7 @@
 //! Commands that need only a path from the file accept one that `serve` would reject: a node may need a halt while its
 //! file is being edited.
 
-use crate::output::complain;
+use crate::output::print_error;
 use clap::Args;
 use lockstep_api::config::{AdminConfig, Config};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -78,16 +78,16 @@ impl ConfigFile {
         {
             return Ok(path);
         }
-        let why = match Config::load(&file) {
+        let error = match Config::load(&file) {
             Ok(config) => return Ok(in_config(config)),
-            Err(why) => why,
+            Err(error) => error,
         };
         let Some(path) = in_text(&text, &file) else {
-            return Err(why);
+            return Err(error);
         };
-        complain(format_args!(
+        print_error(format_args!(
             "lockstep: {}\nlockstep: continuing with the {what} that the file names: {}",
-            why.message,
+            error.message,
             escaped(&path.to_string_lossy())
         ));
         Ok(path)
@@ -107,8 +107,8 @@ fn first_existing(paths: &[&str]) -> Result<PathBuf, Fatal> {
     Err(Fatal::new(ExitCode::Usage, what))
 }
 
-/// The text without the tables of firms, sessions and instruments. Parsing 20,000 of them would delay every command, and none
-/// says where the socket is.
+/// Strips the firm, session and instrument tables. Parsing 20,000 of them would delay every
+/// command, and they do not affect the socket path.
 fn without_definitions(text: &str) -> String {
     let mut is_definition = false;
     let is_kept = |line: &&str| {
@@ -170,7 +170,8 @@ mod tests {
         assert_eq!(find().unwrap(), Path::new(&local));
     }
 
-    /// Story: a halt was needed while the file was being edited, and the command demanded a correct file.
+    /// Regression: a halt was needed while the file was being edited, but the command required a
+    /// valid file.
     #[test]
     fn finds_socket_in_broken_file() {
         let good = "[data]\ndirectory = \"data\"\n[network]\nlisten = \"127.0.0.1:0\"\n";

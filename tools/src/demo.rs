@@ -1,8 +1,8 @@
-//! `lockstep demo`: trades over real sockets, kills the venue, restarts it, and proves that no acknowledged order was
-//! lost or repeated.
+//! `lockstep demo`: trades over real sockets, kills the venue, restarts it, and verifies that no
+//! acknowledged order was lost or duplicated.
 //!
-//! The clients remember what was acknowledged. The venue is a child process, which is ended by SIGKILL; no other
-//! process ever gets a signal. The exit code is 1 if a proof fails.
+//! The clients record every acknowledgement. The venue is a child process, and the only process
+//! that receives a signal (SIGKILL). The exit code is 1 if verification fails.
 
 mod bypass;
 mod cluster;
@@ -30,16 +30,17 @@ use thiserror::Error;
 
 /// Valid durations of the load. The clients keep every message of a run in memory.
 const LOAD: RangeInclusive<Duration> = Duration::from_secs(2)..=Duration::from_secs(600);
-/// Requests a second over all sessions together.
+/// Requests per second, across all sessions.
 const RATE_PER_S: u64 = 20_000;
-/// The same for `--stay`. It is low, because somebody watches and the clients remember every message.
+/// The rate for `--stay`. It is low so that a person can follow the book, and because the clients
+/// retain every message.
 const STAY_RATE_PER_S: u64 = 50;
 const SESSIONS: u32 = 6;
 /// The flow is the same in every run. Only the moment of the kill differs.
 const SEED: u64 = 20_260_102;
-/// Time limit for logins, for catching up and for reading a day again.
+/// Timeout for logins, catch-up and re-reading the day's streams.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// A proof with fewer messages would show nothing.
+/// Verification with fewer messages would be meaningless.
 const MESSAGES_MIN: u64 = 1_000;
 const TRADES_MIN: u64 = 50;
 
@@ -84,9 +85,9 @@ pub enum DemoError {
     Venue(#[from] VenueError),
     #[error(transparent)]
     Flow(#[from] FlowError),
-    #[error("PROOF FAILED: {0}")]
-    Proof(#[from] AuditError),
-    #[error("PROOF FAILED: {0}")]
+    #[error("VERIFICATION FAILED: {0}")]
+    Audit(#[from] AuditError),
+    #[error("VERIFICATION FAILED: {0}")]
     Clients(FlowError),
     #[error("{what} {}: {error}", path.display())]
     Folder {
@@ -96,18 +97,19 @@ pub enum DemoError {
     },
     #[error("interrupted; the venue was stopped")]
     Interrupted,
-    #[error("virtual network cards: {0}; this part needs root and the command `ip`")]
+    #[error("cannot set up virtual NICs: {0}; --bypass requires root and the `ip` command")]
     Wire(std::io::Error),
-    #[error("the venue's admin socket: {0}")]
+    #[error("admin socket: {0}")]
     Admin(#[from] ClientError),
     #[error(transparent)]
     Site(#[from] StandbyError),
-    #[error("PROOF FAILED: {0}")]
+    #[error("VERIFICATION FAILED: {0}")]
     Feature(String),
 }
 
 impl DemoError {
-    /// If the clients' records contradict the venue, a proof has failed. Other errors come from the environment.
+    /// A mismatch between the clients' records and the venue is a verification failure. Other
+    /// errors are environmental.
     fn of_clients(error: FlowError) -> Self {
         match error {
             FlowError::Venue(_) | FlowError::Trade { .. } | FlowError::Timeout { .. } => {
@@ -127,7 +129,7 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     let path = venue::create_run_dir(arguments.dir.as_deref(), "demo");
     let failed = |e: DemoError| Fatal::new(ExitCode::CheckFailed, format!("demo: {e}"));
     let path = path.map_err(|error| failed(error.into()))?;
-    say(&format!("everything is in {}", path.display()));
+    print_line(&format!("working directory: {}", path.display()));
     let result = match (arguments.cluster, arguments.bypass) {
         _ if arguments.upgrade => upgrade::run(&binary, &path, arguments),
         (true, _) => cluster::run(&binary, &path, arguments),
@@ -137,25 +139,25 @@ pub fn run(arguments: &DemoArguments) -> Result<(), Fatal> {
     if let Err(error) = &result
         && !matches!(error, DemoError::Interrupted)
     {
-        say(&format!(
-            "journal, configuration and log stay in {}",
+        print_line(&format!(
+            "journal, configuration and log are kept in {}",
             path.display()
         ));
     }
     result.map_err(failed)
 }
 
-/// Prints text. Standard output may be a pipe whose reader has gone, which is no error.
-fn say(text: &str) {
+/// Prints a line, ignoring a broken pipe.
+fn print_line(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
 
-/// A log buffer in memory, if the machine has a place for it. It is removed however the demo ends.
+/// The path of a log buffer, in `/dev/shm` if that exists. The file is removed on drop.
 #[derive(Debug)]
-struct LogBufferPlace(PathBuf);
+struct TempLogBuffer(PathBuf);
 
-impl LogBufferPlace {
+impl TempLogBuffer {
     fn new(path: &Path, name: &str) -> Self {
         let memory = Path::new("/dev/shm");
         let file = format!("lockstep-demo-{}-{name}.log", std::process::id());
@@ -167,7 +169,7 @@ impl LogBufferPlace {
     }
 }
 
-impl Drop for LogBufferPlace {
+impl Drop for TempLogBuffer {
     fn drop(&mut self) {
         // A clean stop has already removed it.
         let _ = std::fs::remove_file(&self.0);
@@ -183,12 +185,12 @@ struct Demo<'a> {
     allow_volatile: bool,
     folder: VenueDir,
     // It must be dropped after the process that uses it, which `Demo::run` owns.
-    _log_buffer: LogBufferPlace,
+    _log_buffer: TempLogBuffer,
 }
 
 impl<'a> Demo<'a> {
     fn new(binary: &'a Path, path: &'a Path, arguments: &DemoArguments) -> Result<Self, DemoError> {
-        let what = "cannot look at";
+        let what = "cannot determine the file system of";
         let volatility = Volatility::of(path).map_err(|error| DemoError::Folder {
             what,
             path: path.to_owned(),
@@ -196,12 +198,11 @@ impl<'a> Demo<'a> {
         })?;
         let allow_volatile = volatility != Volatility::Durable;
         if let Volatility::Volatile(file_system) = volatility {
-            say(&format!(
-                "note: this folder is on {file_system}, which loses its content in a power failure; so `durable` \
-                 is no safer than `local` here"
+            print_line(&format!(
+                "note: this directory is on {file_system}, which is volatile, so `durable` is no safer than `local` here"
             ));
         }
-        let log_buffer = LogBufferPlace::new(path, "venue");
+        let log_buffer = TempLogBuffer::new(path, "venue");
         let plan = VenueOptions {
             sessions: SESSIONS,
             symbols: ["AAPL", "AMZN", "GOOG", "INTC", "MSFT"]
@@ -234,21 +235,21 @@ impl<'a> Demo<'a> {
             self.crash(&mut flow, policy)?;
         }
         let ended = self.restart_and_trade(&mut flow)?;
-        self.prove(&flow, &ended)?;
+        self.verify(&flow, &ended)?;
         self.latency();
         self.files();
         match self.stay {
-            true => self.trade_on(&mut flow),
+            true => self.trade_until_interrupted(&mut flow),
             false => Ok(()),
         }
     }
 
-    /// Trades with the venue until somebody ends it.
-    fn trade_on(&mut self, flow: &mut Flow) -> Result<(), DemoError> {
+    /// Keeps trading until Ctrl-C.
+    fn trade_until_interrupted(&mut self, flow: &mut Flow) -> Result<(), DemoError> {
         let venue = self.start("durable")?;
         self.connect(flow, &venue)?;
-        say(&format!(
-            "the venue trades until you press Ctrl-C; to see its book, run this in another terminal:\n  {} admin --config {} show book AAPL",
+        print_line(&format!(
+            "trading until Ctrl-C; to see the order book, run this in another terminal:\n  {} admin --config {} show book AAPL",
             self.binary.display(),
             self.folder.config().display()
         ));
@@ -259,22 +260,22 @@ impl<'a> Demo<'a> {
             .map_err(DemoError::of_clients)?;
         }
         venue.stop()?;
-        say("the venue has stopped cleanly");
+        print_line("the venue stopped cleanly");
         Ok(())
     }
 
-    /// Starts the venue and ends it with SIGKILL in the middle of the load.
+    /// Starts the venue and kills it with SIGKILL under load.
     fn crash(&mut self, flow: &mut Flow, policy: &'static str) -> Result<(), DemoError> {
         let venue = self.start(policy)?;
         self.connect(flow, &venue)?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let kill_at = self.load * 2 / 5;
         let mut venue = Some(venue);
         let mut killed = None;
         let mut progress = Progress::new(flow.totals());
-        let traded = flow.trade(self.load, RATE_PER_S, &mut |sums| {
-            progress.show(sums);
-            if begun.elapsed() >= kill_at
+        let traded = flow.trade(self.load, RATE_PER_S, &mut |totals| {
+            progress.show(totals);
+            if started.elapsed() >= kill_at
                 && let Some(venue) = venue.take()
             {
                 killed = Some(venue.kill());
@@ -286,26 +287,28 @@ impl<'a> Demo<'a> {
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
-        // A busy host may not have run this process between the time for the kill and the end of the load.
+        // On a busy host, this process may not have been scheduled between the kill time and the
+        // end of the load.
         if let Some(ended) = killed.or_else(|| venue.map(VenueProcess::kill)) {
             ended?;
         }
         flow.wait_down(PATIENCE).map_err(DemoError::of_clients)?;
-        let sums = flow.totals();
-        say(&format!(
-            "  SIGKILL under load: clients have received {} acknowledgements, {} requests have no answer yet",
-            sums.acknowledgements, sums.unanswered
+        let totals = flow.totals();
+        print_line(&format!(
+            "  SIGKILL under load: clients have received {} acknowledgements, {} requests are in flight",
+            totals.acknowledgements, totals.unanswered
         ));
         Ok(())
     }
 
-    /// Starts the venue again: sends unanswered requests again, reads the whole day again, and stops cleanly.
+    /// Restarts the venue, resends unacknowledged requests, re-reads the day's streams, and stops
+    /// cleanly.
     fn restart_and_trade(&mut self, flow: &mut Flow) -> Result<Ended, DemoError> {
         let venue = self.start("durable")?;
         self.connect(flow, &venue)?;
         let mut progress = Progress::new(flow.totals());
-        let traded = flow.trade(self.load / 5, RATE_PER_S, &mut |sums| {
-            progress.show(sums);
+        let traded = flow.trade(self.load / 5, RATE_PER_S, &mut |totals| {
+            progress.show(totals);
             !signals::stop_requested()
         });
         progress.end();
@@ -314,42 +317,43 @@ impl<'a> Demo<'a> {
             return Err(DemoError::Interrupted);
         }
         trade_enough(flow)?;
-        let remembered = flow.totals().acknowledgements;
+        let recorded = flow.totals().acknowledgements;
         let same = flow
             .reread_streams(venue.address, PATIENCE)
             .map_err(DemoError::of_clients)?;
-        say("proof");
-        at_least("acknowledgements", remembered, MESSAGES_MIN)?;
-        // After the login, each session's query adds one message, so there may be more messages than were remembered.
-        at_least("acknowledgements received again", same, remembered)?;
-        say(&format!(
-            "  clients received the whole day again from message 1: all {remembered} acknowledgements are there, \
-             unchanged, exactly once and without gaps"
+        print_line("verification");
+        at_least("acknowledgements", recorded, MESSAGES_MIN)?;
+        // Each session's account query after login adds a message, so the stream may be longer than
+        // what was recorded.
+        at_least("acknowledgements replayed", same, recorded)?;
+        print_line(&format!(
+            "  clients replayed the whole day from message 1: all {recorded} acknowledgements are present, \
+                 unchanged, exactly once and without gaps"
         ));
         let trades = flow.check_trades().map_err(DemoError::of_clients)?;
         at_least("trades", trades, TRADES_MIN)?;
-        say(&format!(
-            "  each of {trades} trades was reported to one buyer and one seller with the same data"
+        print_line(&format!(
+            "  each of {trades} trades was reported to one buyer and one seller with identical terms"
         ));
         flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;
         Ok(venue.stop()?)
     }
 
-    /// Compares the final state as known to the clients, to the node and to an independent replay.
-    fn prove(&self, flow: &Flow, ended: &Ended) -> Result<(), DemoError> {
+    /// Compares the final state of the clients, the node and an independent replay.
+    fn verify(&self, flow: &Flow, ended: &Ended) -> Result<(), DemoError> {
         if !ended.status.success() {
             let (status, log) = (ended.status, ended.log.clone());
             return Err(VenueError::Ended { status, log }.into());
         }
-        let begun = Instant::now();
+        let started = Instant::now();
         let replayed = audit::replay(&self.folder.journal())?;
-        let elapsed = begun.elapsed();
+        let elapsed = started.elapsed();
         audit::compare_hashes(ended.state(), &replayed)?;
-        let apart = audit::replay_in_child(self.binary, &self.folder.data())?;
-        audit::compare_hashes(Some(apart), &replayed)?;
-        say(&format!(
-            "  the venue's state hash is the same as that of an independent replay: {} at sequence {}\n  \
-             (`lockstep journal replay` in its own process; {} records in {} batches replayed in {} ms, {} digests in the log compared)",
+        let in_child = audit::replay_in_child(self.binary, &self.folder.data())?;
+        audit::compare_hashes(Some(in_child), &replayed)?;
+        print_line(&format!(
+            "  the venue's state hash matches an independent replay: {} at sequence {}\n  \
+             (`lockstep journal replay` in a separate process; {} records in {} batches replayed in {} ms, {} digests in the log compared)",
             replayed.hash(),
             replayed.sequence(),
             replayed.records,
@@ -359,35 +363,35 @@ impl<'a> Demo<'a> {
         ));
         let compared = audit::compare_sessions(flow, &replayed.machine)?;
         at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
-        say(&format!(
-            "  the state agrees with everything that {} sessions received: {} open orders with their terms, and \
-             the next numbers after {} messages",
+        print_line(&format!(
+            "  the state matches everything that {} sessions received: {} open orders with their terms, and \
+             the next sequence numbers after {} messages",
             compared.sessions, compared.open_orders, compared.messages
         ));
         Ok(())
     }
 
-    /// Prints the latency table. If the machine cannot measure it, the proof is still valid.
+    /// Prints the latency table. A failed measurement does not fail the demo.
     fn latency(&self) {
         let cores = latency::Cores::of_this_machine();
-        say(&format!(
-            "latency of one order at a time, {}, µs",
+        print_line(&format!(
+            "round-trip latency, one order in flight, {}, µs",
             cores.describe()
         ));
         let header = ["policy", "driver", "orders/s", "p50", "p99", "p99.9", "max"];
         let mut table = Table::new(header).align_numbers();
         for policy in ["durable", "local"] {
             let path = self.path.join(format!("latency-{policy}"));
-            let place = LogBufferPlace::new(&path, policy);
+            let temp = TempLogBuffer::new(&path, policy);
             let row = std::fs::create_dir(&path)
                 .map_err(|error| VenueError::File {
-                    what: "make",
+                    what: "create",
                     path: path.clone(),
                     error,
                 })
                 .map_err(latency::LatencyError::from)
                 .and_then(|()| {
-                    let log_buffer = place.0.clone();
+                    let log_buffer = temp.0.clone();
                     latency::measure(
                         self.binary,
                         &path,
@@ -399,25 +403,25 @@ impl<'a> Demo<'a> {
                 });
             match row {
                 Ok(row) => table.row(table_row(&row)),
-                Err(error) => say(&format!("  {policy} not measured: {error}")),
+                Err(error) => print_line(&format!("  {policy} not measured: {error}")),
             }
             if !self.keep {
                 let _ = std::fs::remove_dir_all(&path);
             }
         }
-        say_table(&table);
+        print_table(&table);
         if cfg!(debug_assertions) {
-            say(
+            print_line(
                 "  (this build is not optimised; `cargo run --release -- demo` gives realistic figures)",
             );
         }
     }
 
     fn files(&self) {
-        say(&format!(
+        print_line(&format!(
             "files in {}\n  venue.toml     configuration (users T1 to T{SESSIONS}, password {})\n  \
-             data/journal   the log; `lockstep journal inspect | verify | replay`\n  data/streams   all messages to each session\n  \
-             data/counters  `lockstep counters FILE`\n  serve.log      the venue's log",
+             data/journal   the log; `lockstep journal inspect | verify | replay`\n  data/streams   outbound messages of each session\n  \
+             data/counters  `lockstep counters FILE`\n  serve.log      event log",
             self.path.display(),
             self.folder.password
         ));
@@ -426,21 +430,21 @@ impl<'a> Demo<'a> {
     fn start(&mut self, policy: &'static str) -> Result<VenueProcess, DemoError> {
         self.folder.plan.policy = policy;
         self.folder.write_config()?;
-        let begun = Instant::now();
+        let started = Instant::now();
         let venue = VenueProcess::start(self.binary, &self.folder)?;
         for line in venue
             .lines()
             .iter()
             .filter(|line| line.starts_with("recover"))
         {
-            say(&format!("  {line}"));
+            print_line(&format!("  {line}"));
         }
-        say(&format!(
-            "venue under `{policy}`, process {}, on {} ({}), ready after {} ms",
+        print_line(&format!(
+            "venue with policy `{policy}`, pid {}, on {} ({}), ready after {} ms",
             venue.id(),
             venue.address,
             venue.driver,
-            begun.elapsed().as_millis()
+            started.elapsed().as_millis()
         ));
         Ok(venue)
     }
@@ -451,21 +455,22 @@ impl<'a> Demo<'a> {
             .map_err(DemoError::of_clients)?;
         let after = flow.totals();
         let missed = after.acknowledgements - before.acknowledgements;
-        say(&format!(
-            "  {SESSIONS} sessions logged in again: received {missed} missed messages, sent {} unanswered \
-             requests again",
+        print_line(&format!(
+            "  {SESSIONS} sessions logged in: received {missed} missed messages, resent {} unacknowledged requests",
             after.resent - before.resent
         ));
         Ok(())
     }
 }
 
-/// Trades on if a busy host has done too little for a proof in the planned time, and waits for all responses.
+/// Keeps trading if a busy host produced too few messages for verification, then waits for all
+/// responses.
 fn trade_enough(flow: &mut Flow) -> Result<(), DemoError> {
-    let is_short = |sums: &Totals| sums.acknowledgements < MESSAGES_MIN || sums.trades < TRADES_MIN;
+    let is_short =
+        |totals: &Totals| totals.acknowledgements < MESSAGES_MIN || totals.trades < TRADES_MIN;
     if is_short(&flow.totals()) {
-        let mut goes_on = |sums: &Totals| is_short(sums) && !signals::stop_requested();
-        let traded = flow.trade(PATIENCE, cluster::RATE_PER_S, &mut goes_on);
+        let mut keep_trading = |totals: &Totals| is_short(totals) && !signals::stop_requested();
+        let traded = flow.trade(PATIENCE, cluster::RATE_PER_S, &mut keep_trading);
         traded.map_err(DemoError::of_clients)?;
     }
     flow.settle(PATIENCE).map_err(DemoError::of_clients)
@@ -496,15 +501,15 @@ fn table_row(row: &latency::Row) -> [String; 7] {
     ]
 }
 
-fn say_table(table: &Table) {
+fn print_table(table: &Table) {
     for line in table.to_string().lines() {
-        say(&format!("  {line}"));
+        print_line(&format!("  {line}"));
     }
 }
 
-/// Shows progress: one line that is overwritten on a terminal, otherwise one line a second.
+/// Shows progress: one line that is overwritten on a terminal, otherwise one line per second.
 struct Progress {
-    begun: Instant,
+    started: Instant,
     shown: Instant,
     period: Duration,
     is_terminal: bool,
@@ -517,7 +522,7 @@ impl Progress {
         let period = Duration::from_millis(if is_terminal { 100 } else { 1000 });
         let now = Instant::now();
         Self {
-            begun: now,
+            started: now,
             shown: now,
             period,
             is_terminal,
@@ -525,32 +530,32 @@ impl Progress {
         }
     }
 
-    fn show(&mut self, sums: &Totals) {
+    fn show(&mut self, totals: &Totals) {
         if self.shown.elapsed() < self.period {
             return;
         }
         self.shown = Instant::now();
-        let ms = (self.begun.elapsed().as_millis() as u64).max(1);
+        let ms = (self.started.elapsed().as_millis() as u64).max(1);
         let line = format!(
             "  {:>5}.{} s  {} orders  {} trades  {} acknowledgements  {} requests/s",
             ms / 1000,
             ms % 1000 / 100,
-            sums.orders,
-            sums.trades,
-            sums.acknowledgements,
-            (sums.requests - self.before.requests) * 1000 / ms
+            totals.orders,
+            totals.trades,
+            totals.acknowledgements,
+            (totals.requests - self.before.requests) * 1000 / ms
         );
         if self.is_terminal {
             let mut out = std::io::stdout().lock();
             let _ = write!(out, "\r{line}").and_then(|()| out.flush());
         } else {
-            say(&line);
+            print_line(&line);
         }
     }
 
     fn end(&self) {
         if self.is_terminal {
-            say("");
+            print_line("");
         }
     }
 }

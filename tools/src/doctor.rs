@@ -1,8 +1,8 @@
-//! `lockstep doctor`: checks whether a machine is fit for a low-latency venue, and names the command that improves it. Of a group it
-//! also checks whether it would survive the loss of a node or of a site.
+//! `lockstep doctor`: checks a host's tuning for a low-latency venue, and prints a fix for each
+//! problem. For a cluster it also checks tolerance of a node or site failure.
 //!
-//! It changes no setting, and reports *unknown* where it may not look. Only the self-test of kernel bypass needs
-//! capabilities: those of the venue.
+//! It changes no setting, and reports *unknown* for anything that it cannot read. Only the kernel
+//! bypass self-test needs capabilities: the same as the venue.
 
 mod bypass;
 mod cpu;
@@ -42,7 +42,7 @@ pub struct DoctorArguments {
     json: bool,
 }
 
-/// What the checks need to know about the venue.
+/// The venue's settings that the checks depend on.
 struct Plan {
     /// Cores to which agents are pinned.
     cores: Vec<u32>,
@@ -50,16 +50,16 @@ struct Plan {
     spins: bool,
     /// `network.busy_poll`.
     busy_poll_us: u32,
-    /// Folder for the journal, or the nearest existing folder above it.
+    /// Data directory. It may not exist yet.
     data: PathBuf,
-    /// Limits for free space: where the venue warns, and where it accepts only cancels.
+    /// Free-space thresholds for the warning and for cancel-only mode.
     levels: Levels,
     log_buffer_bytes: u64,
     connections_max: u64,
     open_files: Need,
     interfaces: Vec<String>,
     bypass: BypassPlan,
-    /// `None`: the node runs alone, or is not known.
+    /// `None` for a single node, or without a configuration.
     group: Option<GroupPlan>,
 }
 
@@ -120,7 +120,7 @@ impl Plan {
 pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     let host = Host::new("/");
     let plan = Plan::new(arguments, &host)?;
-    let findings = examine(&host, &plan);
+    let findings = check(&host, &plan);
     if arguments.json {
         print(&format!("{}\n", finding::json(&findings)))?;
     } else {
@@ -128,21 +128,21 @@ pub fn run(arguments: &DoctorArguments) -> Result<(), Fatal> {
     }
     let failures = findings.iter().filter(|f| f.status == Status::Fail).count();
     if failures > 0 {
-        let what = format!("doctor: {failures} failures; each names the command that mends it");
-        return Err(Fatal::new(ExitCode::CheckFailed, what));
+        let message = format!("doctor: {failures} checks failed; see the `fix:` line of each");
+        return Err(Fatal::new(ExitCode::CheckFailed, message));
     }
     Ok(())
 }
 
-fn examine(host: &Host, plan: &Plan) -> Vec<Finding> {
+fn check(host: &Host, plan: &Plan) -> Vec<Finding> {
     let mut findings = Vec::new();
-    kernel::examine(host, &mut findings);
-    cpu::examine(host, plan, &mut findings);
-    memory::examine(host, plan, &mut findings);
-    network::examine(host, plan, &mut findings);
-    bypass::examine(&plan.bypass, &mut findings);
-    disk::examine(host, plan, &mut findings);
-    group::examine(plan.group.as_ref(), &mut findings);
+    kernel::check(host, &mut findings);
+    cpu::check(host, plan, &mut findings);
+    memory::check(host, plan, &mut findings);
+    network::check(host, plan, &mut findings);
+    bypass::check(&plan.bypass, &mut findings);
+    disk::check(host, plan, &mut findings);
+    group::check(plan.group.as_ref(), &mut findings);
     findings
 }
 
@@ -150,9 +150,9 @@ fn examine(host: &Host, plan: &Plan) -> Vec<Finding> {
 mod tests {
     use super::*;
 
-    /// On any host, each check gives one result, and each bad result has a remedy.
+    /// On any host, each check yields one finding, and each warning or failure has a remedy.
     #[test]
-    fn each_check_answers_on_this_host() {
+    fn each_check_reports_once() {
         let arguments = DoctorArguments {
             config: ConfigFile::default(),
             interface: Vec::new(),
@@ -161,21 +161,21 @@ mod tests {
         };
         let host = Host::new("/");
         let plan = Plan::new(&arguments, &host).unwrap();
-        let findings = examine(&host, &plan);
+        let findings = check(&host, &plan);
         assert!(findings.len() >= 20, "only {} checks", findings.len());
         let mut names: Vec<_> = findings.iter().map(|f| f.name.clone()).collect();
         names.sort();
         names.dedup();
-        assert_eq!(names.len(), findings.len(), "a check answers twice");
+        assert_eq!(names.len(), findings.len(), "duplicate check name");
         for finding in &findings {
             let bad = matches!(finding.status, Status::Fail | Status::Warn);
             assert!(!bad || finding.remedy.is_some(), "{finding:?}");
         }
     }
 
-    /// If the host does not let anything be read, the result is "unknown". It is not healthy, and there is no panic.
+    /// If nothing can be read, checks report "unknown" instead of passing or panicking.
     #[test]
-    fn an_unreadable_host_is_unknown() {
+    fn unreadable_host_is_unknown() {
         let empty = tempfile::tempdir().unwrap();
         let host = Host::new(empty.path());
         let plan = Plan {
@@ -191,11 +191,11 @@ mod tests {
             bypass: BypassPlan::default(),
             group: None,
         };
-        for finding in examine(&host, &plan) {
-            let asks_the_kernel =
+        for finding in check(&host, &plan) {
+            let uses_syscall =
                 ["io_uring", "storage", "disk space"].contains(&finding.name.as_str());
             assert!(
-                asks_the_kernel || finding.status != Status::Pass,
+                uses_syscall || finding.status != Status::Pass,
                 "{finding:?}"
             );
         }

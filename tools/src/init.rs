@@ -18,7 +18,7 @@ const EXAMPLE: &str = include_str!("../../docs/venue.toml");
 const PASSWORD_COMMENT: &str = "\n# Only password hashes are stored here. `lockstep admin hash-password` reads a password and prints its hash.\n";
 /// Replaces the example's comment on its calendar, which is disabled so that the venue can be tried at any hour.
 const CALENDAR_COMMENT: &str = "\n# Trading hours. Without these keys, the venue trades every day from midnight to midnight UTC.\n";
-/// Letters that cannot be confused with each other. Case does not matter in a password.
+/// Characters that are hard to confuse. Passwords are case-insensitive.
 const LETTERS: &[u8; 32] = b"abcdefghjkmnpqrstuvwxyz23456789x";
 const PASSWORD_LENGTH: usize = 10;
 
@@ -39,29 +39,29 @@ pub fn run(arguments: &InitArguments) -> Result<(), Fatal> {
         let advice = match e.kind() {
             ErrorKind::AlreadyExists => "name a file that does not exist yet with --config FILE",
             ErrorKind::NotFound => "create its directory first",
-            _ => "name a file that you may write",
+            _ => "name a writable path",
         };
-        let what = format!("{}: {e}; {advice}", path.display());
-        Fatal::new(ExitCode::Usage, what)
+        let message = format!("{}: {e}; {advice}", path.display());
+        Fatal::new(ExitCode::Usage, message)
     })?;
-    let mut said = format!(
-        "wrote {}\n\nusers and their passwords (shown only now):\n",
+    let mut summary = format!(
+        "wrote {}\n\nusers and passwords (shown only once):\n",
         path.display()
     );
     for (user, password) in passwords {
-        let _ = writeln!(said, "  {user}  {password}");
+        let _ = writeln!(summary, "  {user}  {password}");
     }
     let file = path.display();
     let _ = write!(
-        said,
-        "\nnext:\n  lockstep format --config {file}    # makes the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
+        summary,
+        "\nnext:\n  lockstep format --config {file}    # creates the journal, once\n  lockstep serve --config {file}     # runs the venue\n"
     );
-    crate::output::print(&said)
+    crate::output::print(&summary)
 }
 
-/// The example with a new password for each user, and these passwords.
+/// Returns the example with a new password for each user, and those passwords.
 fn configuration() -> Result<(String, Vec<(String, String)>), Fatal> {
-    let failed = |what: String| Fatal::new(ExitCode::Setup, what);
+    let failed = |message: String| Fatal::new(ExitCode::Setup, message);
     let malformed = || failed("the built-in example configuration is malformed".to_owned());
     let mut document: DocumentMut = EXAMPLE.parse().map_err(|_| malformed())?;
     let day = document["day"].as_table_mut().ok_or_else(malformed)?;
@@ -98,7 +98,7 @@ mod tests {
     const MINIMAL: &str = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"127.0.0.1:0\"";
 
     #[test]
-    fn each_file_is_a_configuration_with_passwords_of_its_own() {
+    fn generates_valid_configuration_with_unique_passwords() {
         let (text, passwords) = configuration().unwrap();
         let config = Config::parse(&text).unwrap();
         assert_eq!(config.sessions.len(), passwords.len());
@@ -117,6 +117,6 @@ mod tests {
         let count = all.len();
         all.sort_unstable();
         all.dedup();
-        assert_eq!(all.len(), count, "a password came twice");
+        assert_eq!(all.len(), count, "duplicate password");
     }
 }

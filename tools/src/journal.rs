@@ -1,9 +1,9 @@
 //! `lockstep journal …`: shows, verifies, replays, exports and repairs a journal.
 //!
-//! Every command works on the folder of a running node, and as far as possible on a damaged one. Only `repair`,
-//! `archive --trim` and `restore` lock the folder or write to it. `buffers` needs no folder.
+//! Every command works on the directory of a running node and, as far as possible, on a damaged
+//! one. Only `repair`, `archive --trim` and `restore` lock or modify it. `buffers` takes no
+//! journal.
 
-mod ahead;
 mod archive;
 mod arguments;
 mod cursor;
@@ -14,13 +14,14 @@ mod features;
 pub mod fields;
 mod filter;
 mod finding;
-mod folder;
 mod inspect;
+mod integrity;
+mod journal_dir;
 mod log_buffers;
 pub mod loss;
 mod output;
 mod progress;
-mod proofs;
+mod read_ahead;
 pub mod readable;
 mod record_line;
 mod repair;
@@ -31,13 +32,13 @@ pub mod snapshots;
 mod start;
 mod stream_hash;
 
+mod log_end;
 mod trace;
-mod verdict;
 mod verify;
 mod walk;
 
 pub use arguments::JournalArguments;
-pub use folder::ArchiveArguments;
+pub use journal_dir::ArchiveArguments;
 
 use clap::Subcommand;
 use lockstep_core::StateMachine;
@@ -84,7 +85,7 @@ pub fn feature_history(
     }
 }
 
-/// Prints what an old site has told its clients and the group does not know.
+/// Prints what an old site acknowledged and the cluster lost in a forced promotion.
 pub fn cluster_loss(arguments: &loss::LossArguments, is_json: bool) -> Result<(), Fatal> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let result = loss::run(arguments, is_json, &mut out);
@@ -98,11 +99,11 @@ pub fn cluster_loss(arguments: &loss::LossArguments, is_json: bool) -> Result<()
 /// The state at the end of a log.
 pub fn last_state(directory: &Path) -> Result<StateMachine, Fatal> {
     let last = || -> Result<StateMachine, Failure> {
-        let opened = folder::open(directory, None)?;
+        let opened = journal_dir::open(directory, None)?;
         let extent = replay::Extent::default();
         let (replayed, _) = replay::replay(&opened, &extent, NullSink)?;
         replayed.result(&extent)?;
-        replayed.tell_torn_tail();
+        replayed.warn_of_torn_tail();
         Ok(replayed.machine)
     };
     last().map_err(|failure| match failure {
@@ -111,7 +112,7 @@ pub fn last_state(directory: &Path) -> Result<StateMachine, Fatal> {
     })
 }
 
-/// Runs a command. An error is printed by `main` on standard error.
+/// Runs a command. `main` prints any error.
 pub fn run(command: &JournalCommand) -> Result<(), Fatal> {
     let mut out = std::io::BufWriter::new(std::io::stdout().lock());
     let result = match command {
@@ -126,7 +127,7 @@ pub fn run(command: &JournalCommand) -> Result<(), Fatal> {
         JournalCommand::Restore(arguments) => archive::restore(arguments, &mut out),
         JournalCommand::Trace(arguments) => trace::run(arguments, &mut out),
     };
-    // Results so far are printed before the error.
+    // Flush partial results before the error is printed.
     let flushed = out.flush().map_err(Failure::from);
     match result.and(flushed) {
         Ok(()) => Ok(()),

@@ -1,6 +1,7 @@
-//! The one binary: `serve`, `format`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`, `counters`.
+//! The `lockstep` binary: `serve`, `format`, `demo`, `journal …`, `bench …`, `admin …`, `doctor`,
+//! `counters`.
 //!
-//! Every command ends with a code of `ExitCode`. A fatal error is printed once, here.
+//! Every command exits with an `ExitCode`. A fatal error is printed once, here.
 
 #![cfg_attr(not(test), warn(clippy::print_stdout))]
 
@@ -81,8 +82,8 @@ fn main() -> std::process::ExitCode {
     let arguments = Arguments::parse();
     let result = match arguments.command {
         Command::Bench(_) | Command::Demo(_) | Command::Sim(_) if arguments.config.is_some() => {
-            let what = "`bench`, `demo` and `sim` read no configuration: omit --config";
-            Err(Fatal::new(ExitCode::Usage, what))
+            let message = "`bench`, `demo` and `sim` read no configuration: omit --config";
+            Err(Fatal::new(ExitCode::Usage, message))
         }
         Command::Init(a) => init::run(&a),
         Command::Serve(a) => serve::serve(&a),
@@ -103,7 +104,7 @@ fn main() -> std::process::ExitCode {
     match result {
         Ok(()) => std::process::ExitCode::SUCCESS,
         Err(fatal) => {
-            lockstep_runtime::event_log::last_words(&format!("lockstep: {fatal}"));
+            lockstep_runtime::event_log::exit_message(&format!("lockstep: {fatal}"));
             std::process::ExitCode::from(fatal.code as u8)
         }
     }
@@ -111,12 +112,13 @@ fn main() -> std::process::ExitCode {
 
 fn sim(arguments: &lockstep_sim::cli::SimArguments) -> Result<(), Fatal> {
     use lockstep_sim::cli::Failure;
-    let failed = |what: String| Fatal::new(ExitCode::CheckFailed, what);
-    let this = std::env::current_exe().map_err(|e| failed(format!("this program's path: {e}")))?;
-    let program = [this.to_string_lossy().into_owned(), "sim".to_owned()];
-    match lockstep_sim::cli::run(arguments, &program, &mut std::io::stdout()) {
+    let failed = |message: String| Fatal::new(ExitCode::CheckFailed, message);
+    let this =
+        std::env::current_exe().map_err(|e| failed(format!("cannot locate this binary: {e}")))?;
+    let command_line = [this.to_string_lossy().into_owned(), "sim".to_owned()];
+    match lockstep_sim::cli::run(arguments, &command_line, &mut std::io::stdout()) {
         Ok(()) => Ok(()),
-        // The reader of the pipe has seen enough.
+        // The reader closed the pipe, as `head` does.
         Err(Failure::Io(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(()),
         Err(failure) => Err(failed(format!("sim: {failure}"))),
     }

@@ -1,8 +1,8 @@
 //! Standard output and standard error of all commands.
 //!
-//! If the reader of a pipe has stopped (`… | head`), the command ends quietly and with success. If the disk is full,
-//! that is reported as an error. The macros `println!` and `eprintln!` would panic in both cases, so clippy forbids
-//! them in the binary (`main.rs`).
+//! On a broken pipe (`… | head`), the command exits silently with success. A full disk is reported
+//! as an error. `println!` and `eprintln!` would panic in both cases, so clippy forbids them in the
+//! binary (`main.rs`).
 
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::fmt::Display;
@@ -17,18 +17,18 @@ pub fn write_code(error: &io::Error) -> ExitCode {
     }
 }
 
-/// Converts the result of writing to standard output. If the reader of a pipe has gone, this is success.
+/// Converts the result of a write to standard output. A broken pipe counts as success.
 pub fn printed(result: io::Result<()>) -> Result<(), Fatal> {
     match result {
         Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            let what = format!("cannot write standard output: {error}");
-            Err(Fatal::new(write_code(&error), what))
+            let message = format!("cannot write standard output: {error}");
+            Err(Fatal::new(write_code(&error), message))
         }
         _ => Ok(()),
     }
 }
 
-/// Prints a command's whole answer.
+/// Prints a command's whole output.
 pub fn print(text: &str) -> Result<(), Fatal> {
     let mut out = io::stdout().lock();
     printed(out.write_all(text.as_bytes()).and_then(|()| out.flush()))
@@ -37,10 +37,10 @@ pub fn print(text: &str) -> Result<(), Fatal> {
 /// Reports which directory a destructive command is about to modify. The operator may not have typed it.
 pub fn announce_target(directory: &Path) {
     let absolute = std::path::absolute(directory).unwrap_or_else(|_| directory.to_owned());
-    complain(format_args!("lockstep: acting on {}", absolute.display()));
+    print_error(format_args!("lockstep: acting on {}", absolute.display()));
 }
 
-/// Prints a line on standard error. If this fails, nobody can be told.
-pub fn complain(line: impl Display) {
+/// Prints a line on standard error. A failure is ignored, because it cannot be reported.
+pub fn print_error(line: impl Display) {
     let _ = writeln!(io::stderr().lock(), "{line}");
 }

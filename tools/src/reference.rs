@@ -14,7 +14,7 @@ These conventions hold for every command ([decision 0068](decisions/0068-one-com
   `/etc/lockstep/venue.toml`. An explicit `DIR` or `--socket` takes precedence over it.
 - A `DURATION` has a unit (`500ms`, `60s`, `5m`), a `PRICE` is a decimal (`101.25`), and a `SIZE` has a unit (`64MiB`).
 - A session is named by its user or its id, a firm by its code or its id. A name of only digits is an id.
-- The options of a command group also apply to its commands. Exit codes are in [operations](operations.md#exit-codes).
+- The options of a command also apply to its subcommands. Exit codes are in [operations](operations.md#exit-codes).
 ";
 
 /// The whole page. It includes the commands that `--help` hides.

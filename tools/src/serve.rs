@@ -18,10 +18,10 @@ use std::path::PathBuf;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-/// The gateway does not call when it has begun to listen, so a start checks again after this time …
-const STARTING: Duration = Duration::from_millis(1);
-/// … and a running venue sleeps until a signal or the node's end wakes it.
-const CALM: Duration = Duration::from_secs(60);
+/// Poll interval during start-up. Order entry does not signal that it has started listening.
+const STARTUP_POLL: Duration = Duration::from_millis(1);
+/// Poll interval afterwards. A signal or the node's exit wakes the main thread earlier.
+const IDLE_POLL: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 pub struct ServeArguments {
@@ -50,8 +50,8 @@ pub struct FormatArguments {
     like: Option<PathBuf>,
 }
 
-/// Prints a line. Standard output may be a pipe whose reader has gone, which must not stop a venue.
-fn say(text: &str) {
+/// Prints a line. A broken pipe must not stop a venue.
+fn print_line(text: &str) {
     let mut out = std::io::stdout().lock();
     let _ = writeln!(out, "{text}").and_then(|()| out.flush());
 }
@@ -59,8 +59,9 @@ fn say(text: &str) {
 /// The journal of the running venue, for the panic hook.
 static JOURNAL: OnceLock<PathBuf> = OnceLock::new();
 
-/// If a record caused the panic, the next start must not apply it. Returns a line for people.
-fn note_poison(why: &str) -> Option<String> {
+/// Marks the record that caused the panic, if any, so that the next start does not apply it.
+/// Returns a line for the log.
+fn mark_poison(why: &str) -> Option<String> {
     let sequence = mark::current()?.0;
     let (journal, machine) = (JOURNAL.get()?, ThisMachine::shared());
     let poison = Poison {
@@ -69,24 +70,28 @@ fn note_poison(why: &str) -> Option<String> {
         boot: machine.boot_id().unwrap_or_default(),
         why: why.to_owned(),
     };
-    let noted = DirectStorage::open(journal).and_then(|journal| write_poison(&journal, &poison));
-    Some(match noted {
+    let written = DirectStorage::open(journal).and_then(|journal| write_poison(&journal, &poison));
+    Some(match written {
         Ok(()) => {
-            format!("it applied record {sequence}, and the next start will not apply it again")
+            format!(
+                "panicked while applying record {sequence}; the next start will not apply it again"
+            )
         }
-        Err(error) => format!("it applied record {sequence}; this could not be noted: {error}"),
+        Err(error) => format!(
+            "panicked while applying record {sequence}; cannot write the poison marker: {error}"
+        ),
     })
 }
 
-/// Makes a panic end the whole process, as in release builds. A failed assertion is a fault of this program, and a
-/// venue that has lost a thread must not continue. The message goes through the event log, so that a stalled reader
-/// cannot prevent the end.
+/// Makes a panic abort the process, as in release builds. A failed assertion is a bug, and a venue
+/// that has lost a thread must not continue. The message goes through the event log, so that a
+/// stalled reader cannot block the abort.
 fn abort_on_panic() {
     std::panic::set_hook(Box::new(|panic| {
         let thread = std::thread::current();
-        let name = thread.name().unwrap_or("without a name").to_owned();
+        let name = thread.name().unwrap_or("<unnamed>").to_owned();
         let mut text = format!("thread {name} {panic}");
-        let poison = note_poison(&text);
+        let poison = mark_poison(&text);
         let backtrace = Backtrace::capture();
         if backtrace.status() == BacktraceStatus::Captured {
             text += &format!("\n{backtrace}");
@@ -94,7 +99,7 @@ fn abort_on_panic() {
         if let Some(line) = poison {
             text += &format!("\n{line}");
         }
-        event_log::last_words(&text);
+        event_log::exit_message(&text);
         std::process::abort();
     }));
 }
@@ -102,16 +107,16 @@ fn abort_on_panic() {
 pub fn format(arguments: &FormatArguments) -> Result<(), Fatal> {
     let config = arguments.config.load()?;
     let folder = lockstep_node::format_journal(&config, arguments.like.as_deref())?;
-    say(&format!("made the journal {}", folder.display()));
+    print_line(&format!("created the journal {}", folder.display()));
     Ok(())
 }
 
-/// The line for an operator who expects a preloaded library to work, for example Onload. A static program has no loader
-/// that would load it.
+/// The warning that a preloaded library, such as Onload, is ignored: a static binary has no dynamic
+/// loader.
 fn preload_line(preloaded: Option<&OsStr>, is_static: bool) -> Option<String> {
     let library = preloaded.filter(|text| !text.is_empty() && is_static)?;
     Some(format!(
-        "warning: LD_PRELOAD={} has no effect, because this program is static; docs/bypass.md says how to build one for Onload",
+        "warning: LD_PRELOAD={} has no effect, because this binary is statically linked; docs/bypass.md describes how to build one for Onload",
         escaped(&library.to_string_lossy())
     ))
 }
@@ -125,29 +130,29 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
         config.effective()
     );
     if arguments.check_config {
-        say(&effective);
+        print_line(&effective);
         return Ok(());
     }
     lockstep_node::refuse_second_start(&config)?;
-    // From here on only the log's thread writes to standard output and standard error.
+    // From here on only the logging thread writes to standard output and standard error.
     event_log::start(&config.log)?;
     let _ = JOURNAL.set(config::journal_directory(&config));
     abort_on_panic();
-    event_log::say(&effective);
+    event_log::print(&effective);
     let preloaded = std::env::var_os("LD_PRELOAD");
     if let Some(line) = preload_line(preloaded.as_deref(), cfg!(target_feature = "crt-static")) {
-        event_log::say(&line);
+        event_log::print(&line);
     }
     signals::install().map_err(|e| Fatal::new(ExitCode::Setup, format!("signal handlers: {e}")))?;
     if arguments.end_with_parent {
         signals::end_with_parent()
-            .map_err(|e| Fatal::new(ExitCode::Setup, format!("parent's end: {e}")))?;
+            .map_err(|e| Fatal::new(ExitCode::Setup, format!("--end-with-parent: {e}")))?;
     }
     if config.cluster.is_enabled()
         && let Err(error) = quick_close::start()
     {
-        event_log::say(&format!(
-            "warning: if this process is killed, the other nodes will notice it later: {error}"
+        event_log::print(&format!(
+            "warning: if this process is killed, its peers will detect that with a delay: {error}"
         ));
     }
     if arguments.create_journal && !config::journal_directory(&config).exists() {
@@ -156,13 +161,13 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     let options = NodeOptions {
         allocation_count: Some(crate::allocation::count),
         accept_clock: arguments.accept_clock,
-        report: event_log::say,
+        report: event_log::print,
     };
     let started = Node::start(&config, &options);
     let mut node = match started {
         Err(fatal) if fatal.is_stop() => {
-            event_log::say(&fatal.message);
-            event_log::finish(event_log::LAST_LINES_PATIENCE);
+            event_log::print(&fatal.message);
+            event_log::finish(event_log::FLUSH_TIMEOUT);
             return Ok(());
         }
         started => started?,
@@ -171,22 +176,22 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
     while !signals::stop_requested() && !node.has_stopped() {
         if !listening && let Some((address, driver)) = node.listening() {
             listening = true;
-            event_log::say(&format!("listening on {address} driver {driver}"));
+            event_log::print(&format!("listening on {address} driver {driver}"));
         }
         if signals::take_reopen_request() {
             event_log::reopen();
         }
-        node.wait(if listening { CALM } else { STARTING });
+        node.wait(if listening { IDLE_POLL } else { STARTUP_POLL });
     }
     if let Some(state) = node.stop()? {
-        event_log::say(&format!(
+        event_log::print(&format!(
             "state hash {} sequence {}",
             hex::encode(state.hash),
             state.sequence.0
         ));
     }
-    event_log::say("stopped cleanly");
-    event_log::finish(event_log::LAST_LINES_PATIENCE);
+    event_log::print("stopped cleanly");
+    event_log::finish(event_log::FLUSH_TIMEOUT);
     Ok(())
 }
 
@@ -194,9 +199,9 @@ pub fn serve(arguments: &ServeArguments) -> Result<(), Fatal> {
 mod tests {
     use super::*;
 
-    /// Story: owners of Solarflare cards started the venue under Onload. It ran as usual, and nothing was faster.
+    /// Regression: Solarflare users ran the venue under Onload, which silently had no effect.
     #[test]
-    fn a_preloaded_library_without_effect_is_told() {
+    fn warns_about_ineffective_ld_preload() {
         let onload = Some(OsStr::new("libonload.so"));
         assert!(preload_line(onload, true).is_some_and(|line| line.contains("libonload.so")));
         assert_eq!(preload_line(onload, false), None);

@@ -41,7 +41,7 @@ pub fn run(arguments: &SnapshotterArguments) -> Result<(), Fatal> {
         log_buffer: arguments.journal.log_buffer.clone(),
     };
     let mut report = |line: &str| {
-        // If the reader of a pipe has gone, the process must not end.
+        // A broken pipe must not stop the process.
         let _ = writeln!(std::io::stdout().lock(), "{line}");
     };
     follow(&storage, &options, &mut report, &signals::stop_requested)

@@ -1,16 +1,17 @@
-//! Opens, verifies and replays a small journal and a snapshot which an earlier build wrote, and compares the state
+//! Opens, verifies and replays a small journal and a snapshot that an earlier build wrote, and compares the state
 //! hash.
 //!
-//! These files guarantee that later builds can read the format, and give the same results. **Once released, they never change.** If
-//! a test here fails, the change that broke it must become a feature (docs/testing.md, "A change to matching"). Only a new version of
-//! the format gets new files, in a directory of its own:
+//! These files guarantee that later builds can read the format and produce the same results. **Once
+//! released, they never change.** If a test here fails, the change that broke it must become a
+//! feature (docs/testing.md, "A change to matching"). Only a new format version gets new files, in
+//! its own directory:
 //!
 //! ```sh
 //! cargo test --workspace --test journal_tools -- --ignored make_the_files_of_a_new_version
 //! ```
 
 use crate::busy::Busy;
-use crate::fixture::{Made, begin_with, fingerprint, run_tool};
+use crate::fixture::{ClosedJournal, begin_with, fingerprint, run_tool};
 use lockstep_journal::FORMAT_VERSION;
 use lockstep_record::event::NullSink;
 use serde_json::{Value, json};
@@ -19,7 +20,7 @@ use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
 const REMEDY: &str =
-    "logs of releases would give other results now; make the change a feature (docs/testing.md)";
+    "released logs would now replay differently; make the change a feature (docs/testing.md)";
 
 fn golden(version: u16) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -28,13 +29,13 @@ fn golden(version: u16) -> PathBuf {
 }
 
 fn tool(directory: &Path, arguments: &[&str]) -> Value {
-    let ran = run_tool(directory, arguments);
+    let output = run_tool(directory, arguments);
     assert_eq!(
-        ran.code, 0,
+        output.code, 0,
         "{arguments:?}: {} {}\n{REMEDY}",
-        ran.out, ran.err
+        output.out, output.err
     );
-    serde_json::from_str(&ran.out).unwrap_or_else(|error| panic!("{error}: {}", ran.out))
+    serde_json::from_str(&output.out).unwrap_or_else(|error| panic!("{error}: {}", output.out))
 }
 
 /// Copies the golden files. No test may write to the folder in the repository, not even a lock file.
@@ -71,7 +72,7 @@ fn facts(directory: &Path) -> Value {
 }
 
 #[test]
-fn the_golden_journal_gives_the_same_state_as_ever() {
+fn golden_journal_replays_to_expected_state() {
     let directory = copy_of_golden(FORMAT_VERSION);
     let text = fs::read_to_string(golden(FORMAT_VERSION).join("expected.json")).unwrap();
     let expected: Value = serde_json::from_str(&text).unwrap();
@@ -103,7 +104,7 @@ fn the_golden_journal_gives_the_same_state_as_ever() {
 
 /// A replay from the snapshot gives the same final state as a replay from the start.
 #[test]
-fn the_golden_snapshot_continues_where_the_journal_does() {
+fn replay_from_golden_snapshot_matches_full_replay() {
     let directory = copy_of_golden(FORMAT_VERSION);
     let whole = tool(directory.path(), &["journal", "replay", "{dir}", "--json"]);
     let snapshots = tool(directory.path(), &["snapshot", "list", "{dir}", "--json"]);
@@ -122,22 +123,23 @@ fn the_golden_snapshot_continues_where_the_journal_does() {
     assert_eq!(behind["digest"], whole["digest"]);
 }
 
-/// Version 1 had wrong matching rules, so a replay would give other trades than its clients were sent.
+/// Version 1 had wrong matching rules, so a replay would produce different trades than its clients
+/// received.
 #[test]
 fn a_journal_of_version_1_is_refused_by_name_and_left_unchanged() {
     let directory = copy_of_golden(1);
     let journal = directory.path().join("journal");
     let before = fingerprint(&journal);
     for command in ["verify", "replay", "inspect"] {
-        let ran = run_tool(directory.path(), &["journal", command, "{dir}"]);
-        assert_eq!(ran.code, 17, "{command}: {}", ran.err);
+        let output = run_tool(directory.path(), &["journal", command, "{dir}"]);
+        assert_eq!(output.code, 17, "{command}: {}", output.err);
         let message = "format version 1 is from before the first release";
-        assert!(ran.err.contains(message), "{command}: {}", ran.err);
+        assert!(output.err.contains(message), "{command}: {}", output.err);
     }
     assert!(fingerprint(&journal) == before);
 }
 
-/// A build must not change files of another format version, and must say which version it needs.
+/// A build must not change files of another format version, and its error must name that version.
 #[test]
 fn another_format_is_refused_by_name() {
     use lockstep_journal::Checksum;
@@ -161,18 +163,18 @@ fn another_format_is_refused_by_name() {
             bytes[CHECKSUM..CHECKSUM + 16].copy_from_slice(&checksum.0);
         });
         for command in commands {
-            let ran = run_tool(directory.path(), &["journal", command, "{dir}"]);
+            let output = run_tool(directory.path(), &["journal", command, "{dir}"]);
             assert!(
-                [code, 17].contains(&ran.code),
+                [code, 17].contains(&output.code),
                 "{name} {command}: {}",
-                ran.err
+                output.err
             );
-            let said = ran.out + &ran.err;
+            let printed = output.out + &output.err;
             let version = format!("version {version}");
-            let is_clear = said.contains(&version) && said.contains(remedy);
-            // Story: the message went on with "restore it from a copy", which does not help.
-            let is_clear = is_clear && !said.contains("from a copy");
-            assert!(is_clear, "{name} {command}: {said}");
+            let is_clear = printed.contains(&version) && printed.contains(remedy);
+            // Story: the message continued with "restore it from a copy", which does not help.
+            let is_clear = is_clear && !printed.contains("from a copy");
+            assert!(is_clear, "{name} {command}: {printed}");
         }
     }
 }
@@ -181,29 +183,29 @@ fn another_format_is_refused_by_name() {
 #[test]
 #[ignore = "creates files that are checked in"]
 fn make_the_files_of_a_new_version() {
-    let made = make();
+    let fixture = make();
     let target = golden(FORMAT_VERSION);
     assert!(!target.exists(), "the files of a version never change");
     let journal = target.join("journal");
     fs::create_dir_all(&journal).unwrap();
-    for entry in fs::read_dir(made.journal()).unwrap() {
+    for entry in fs::read_dir(fixture.journal()).unwrap() {
         let entry = entry.unwrap();
         let name = entry.file_name().into_string().unwrap();
         if !name.ends_with(".lock") && !name.ends_with(".preparing") {
             fs::copy(entry.path(), journal.join(name)).unwrap();
         }
     }
-    let expected = serde_json::to_string_pretty(&facts(made.directory.path())).unwrap();
+    let expected = serde_json::to_string_pretty(&facts(fixture.directory.path())).unwrap();
     fs::write(target.join("expected.json"), expected + "\n").unwrap();
 }
 
-fn make() -> Made {
-    let mut making = begin_with(8 << 10, &mut NullSink);
+fn make() -> ClosedJournal {
+    let mut open_journal = begin_with(8 << 10, &mut NullSink);
     let mut busy = Busy::new(1);
-    busy.batches(&mut making, 20, &mut NullSink);
-    busy.next_day(&mut making, &mut NullSink);
-    busy.batches(&mut making, 10, &mut NullSink);
-    making.builder.drain().unwrap();
+    busy.batches(&mut open_journal, 20, &mut NullSink);
+    busy.next_day(&mut open_journal, &mut NullSink);
+    busy.batches(&mut open_journal, 10, &mut NullSink);
+    open_journal.builder.drain().unwrap();
     let arguments = [
         "snapshot",
         "take",
@@ -212,7 +214,7 @@ fn make() -> Made {
         "--log-buffer",
         "{log}",
     ];
-    tool(making.directory.path(), &arguments);
-    busy.batches(&mut making, 10, &mut NullSink);
-    making.stop()
+    tool(open_journal.directory.path(), &arguments);
+    busy.batches(&mut open_journal, 10, &mut NullSink);
+    open_journal.stop()
 }

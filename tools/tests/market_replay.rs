@@ -1,4 +1,5 @@
-//! Replays recorded markets through a venue, and compares every visible price and size with the venue's answers.
+//! Replays recorded markets through a venue, and compares every visible price and size with the
+//! venue's responses.
 //!
 //! A replay of the journal must give the same state hash. The recorded files are not part of the repository: see
 //! `LOCKSTEP_TEST_DATA` in `docs/testing.md`.
@@ -17,7 +18,7 @@ use std::process::Command;
 
 const LOCKSTEP: &str = env!("CARGO_BIN_EXE_lockstep");
 
-/// A venue process which ends with the test, also if the test fails.
+/// A venue process that is killed at the end of the test, even if it fails.
 struct Venue {
     child: Running,
     address: String,
@@ -71,7 +72,7 @@ impl Venue {
         }
     }
 
-    /// Stops the venue cleanly and returns the state hash which it prints.
+    /// Stops the venue cleanly and returns the state hash that it prints.
     fn stop(&mut self) -> String {
         signals::terminate(self.child.id()).unwrap();
         let line = self.child.wait_for_line("state hash ").unwrap();
@@ -143,7 +144,7 @@ fn apple_ten_levels() {
     replay_through_the_wire(name, "AAPL", "950");
 }
 
-/// Replays every stock of an ITCH file. The command lists the instruments which the venue needs.
+/// Replays every stock of an ITCH file. The command lists the instruments that the venue needs.
 #[test]
 fn every_stock_of_an_itch_file() {
     let Some(file) = test_data::file("data/ritch_example_framed.itch.gz") else {

@@ -1,17 +1,17 @@
-"""A network of its own for each node, so that nodes can be cut off from each other.
+"""A network namespace for each node, so that nodes can be partitioned.
 
-The whole trial runs in one new network namespace (`unshare --net`), and each node in one below it. So nothing on the host
-changes, and everything is gone when the trial ends. Nodes talk over one bridge and clients reach them over another. To cut
-the group in two, the links of one part are moved to a third bridge.
+The whole trial runs in one new network namespace (`unshare --net`), and each node in another. So nothing on the host changes,
+and everything is gone when the trial ends. Nodes are connected by one bridge, and clients reach them over a second. A
+partition moves the links of one side to a third bridge.
 """
 
 import os
 import subprocess
 import time
 
-LINKS, APART, CLIENTS = "links", "apart", "clients"
-# Packets to this hardware address arrive nowhere.
-NOBODY = "02:00:00:00:00:01"
+LINKS, PARTITION, CLIENTS = "links", "partition", "clients"
+# Packets to this MAC address are dropped.
+BLACK_HOLE = "02:00:00:00:00:01"
 
 
 def ip(*words):
@@ -25,7 +25,7 @@ class Network:
         self.holders = {}
         self.muted = []
         ip("link", "set", "lo", "up")
-        for bridge in (LINKS, APART, CLIENTS):
+        for bridge in (LINKS, PARTITION, CLIENTS):
             ip("link", "add", bridge, "type", "bridge")
             ip("link", "set", "dev", bridge, "up")
         ip("address", "add", "10.87.2.254/24", "dev", CLIENTS)
@@ -54,22 +54,22 @@ class Network:
             time.sleep(0.001)
 
     def inside(self, node):
-        """The words before a command that shall run at `node`."""
+        """The command prefix that enters the namespace of `node`."""
         return ["nsenter", "--net", "--target", str(self.holders[node].pid)]
 
     def run(self, node, *words):
         subprocess.run([*self.inside(node), *words], check=True, capture_output=True, text=True)
 
-    def cut(self, nodes):
-        """The nodes reach each other, and no other one. Clients reach all."""
+    def partition(self, nodes):
+        """Partitions `nodes` from the rest of the cluster. Clients still reach all nodes."""
         for node in nodes:
-            ip("link", "set", "dev", f"node{node}", "master", APART)
+            ip("link", "set", "dev", f"node{node}", "master", PARTITION)
 
-    def mute(self, node, *others):
-        """Nothing that `node` sends reaches the others. It still receives what they send."""
-        for other in others:
+    def mute(self, node, *peers):
+        """Drops everything that `node` sends to `peers`. The opposite direction still works."""
+        for other in peers:
             neighbour = [f"10.87.1.{other}", "dev", "node"]
-            self.run(node, "ip", "neighbour", "replace", *neighbour, "lladdr", NOBODY, "nud", "permanent")
+            self.run(node, "ip", "neighbour", "replace", *neighbour, "lladdr", BLACK_HOLE, "nud", "permanent")
             self.muted.append((node, neighbour))
 
     def heal(self):
@@ -83,5 +83,5 @@ class Network:
         for holder in self.holders.values():
             holder.stdin.close()
             holder.wait()
-        for bridge in (LINKS, APART, CLIENTS):
+        for bridge in (LINKS, PARTITION, CLIENTS):
             ip("link", "delete", bridge)

@@ -61,7 +61,7 @@ class Group:
             node.config.write_text(self._configuration(node))
 
     def provision(self, like):
-        """Formats a further node for the cluster of node `like`, and lists it in all files. Returns its id."""
+        """Formats an additional node for the cluster of node `like`, and adds it to all configurations. Returns its id."""
         node = self._create(len(self.addresses) + 1)
         self.network.add(node.number)
         self._configure()
@@ -70,7 +70,7 @@ class Group:
         return node.number
 
     def decommission(self, number):
-        """Kills a node and takes it out of all files."""
+        """Kills a node and removes it from all configurations."""
         self.kill(number)
         del self.nodes[number]
         self._configure()
@@ -89,7 +89,7 @@ class Group:
             "firms_max = 4", "price_levels_max = 10000",
             "[cluster]", f"node = {node.number}", 'key_file = "../cluster.key"',
             f"nodes = [\n  {members},\n]",
-            # One machine runs all nodes: a healthy leader may be silent for a while.
+            # One host runs all nodes, so a healthy leader may be descheduled for a while.
             'heartbeat = "20ms"', 'election_timeout = "300ms"',
             "[[thread]]", 'idle = "park"', 'agents = ["consensus", "journal"]',
             "[[thread]]", 'idle = "park"', 'agents = ["gateway", "sequencer", "engine", "stream"]',
@@ -126,11 +126,11 @@ class Group:
         node.process.terminate()
         code = node.process.wait(WAIT_SECONDS_MAX)
         lines = node.log.read_text().splitlines()
-        assert code == 0, f"node {number} ended with {code}:\n" + "\n".join(lines[-20:])
+        assert code == 0, f"node {number} exited with {code}:\n" + "\n".join(lines[-20:])
         return next(line for line in reversed(lines) if line.startswith("state hash"))
 
     def orders(self, number):
-        """The table of all events of orders, from the log of a node that has stopped."""
+        """Exports the table of order events from the log of a stopped node."""
         node = self.nodes[number]
         out = node.folder / "export"
         words = [self.binary, "journal", "export", node.folder / "data", "--format", "csv", "--table", "orders",
@@ -145,7 +145,7 @@ class Group:
         self.nodes[number].process.send_signal(signal.SIGCONT)
 
     def view(self, number):
-        """What `cluster status` says, or None."""
+        """The output of `cluster status`, or None."""
         node = self.nodes[number]
         if not node.runs:
             return None
@@ -153,7 +153,7 @@ class Group:
         return json.loads(done.stdout) if done.returncode == 0 else None
 
     def leader(self):
-        """The node that leads by its own word, in the highest term."""
+        """The node that reports itself as leader in the highest term."""
         until = time.monotonic() + WAIT_SECONDS_MAX
         while time.monotonic() < until:
             views = [view for number in self.nodes if (view := self.view(number))]
@@ -161,14 +161,14 @@ class Group:
             if leading:
                 return max(leading, key=lambda view: view["term"])["node"]
             time.sleep(0.05)
-        raise AssertionError("no node leads:\n" + self.tails())
+        raise AssertionError("no leader:\n" + self.tails())
 
     def tails(self):
         return "\n".join(f"--- node {node.number}\n" + "\n".join(
             node.log.read_text().splitlines()[-15:]) for node in self.nodes.values() if node.log.exists())
 
-    def await_alike(self):
-        """Waits until all nodes run and have applied the same, with the same digest."""
+    def await_converged(self):
+        """Waits until all nodes run and have the same applied index and digest."""
         until = time.monotonic() + WAIT_SECONDS_MAX
         while time.monotonic() < until:
             views = [self.view(number) for number in self.nodes]
@@ -179,7 +179,7 @@ class Group:
                 if len(seen) == 1:
                     return seen.pop()
             time.sleep(0.1)
-        raise AssertionError("the nodes do not come to one state:\n" + self.tails())
+        raise AssertionError("the nodes did not converge:\n" + self.tails())
 
     def close(self):
         for node in self.nodes.values():

@@ -1,8 +1,8 @@
 """Cluster commands in random order, each interrupted by a random fault, while clients trade.
 
-The operator does what the manual says: if a command fails, the same command goes to the current leader again. Each command
-must then succeed, a further repetition must change nothing, and every node must report the expected membership.
-No fault here destroys a disk, so the judge accepts no loss at all.
+The operator follows the manual: a failed command is repeated on the current leader. Each command must then succeed, a further
+repetition must change nothing, and every node must report the expected membership.
+No fault here destroys a disk, so the checker accepts no loss at all.
 """
 
 import subprocess
@@ -25,18 +25,18 @@ class Operator:
         return self.random.choice(sorted(nodes))
 
     def transfer(self):
-        self.give("transfer", self.any(self.voters - {self.group.leader()}))
+        self.run("transfer", self.any(self.voters - {self.group.leader()}))
 
     def policy(self):
         policy = "durable" if self.group.view(self.group.leader())["policy"] == "replicated" else "replicated"
-        self.give("policy", policy)
+        self.run("policy", policy)
         assert self.group.view(self.group.leader())["policy"] == policy
 
     def add(self, *flags):
         new = self.group.provision(like=self.group.leader())
         self.group.start(new)
         (self.standbys if flags else self.voters).add(new)
-        self.give("add", new, *flags)
+        self.run("add", new, *flags)
 
     def add_standby(self):
         self.add("--standby")
@@ -44,29 +44,29 @@ class Operator:
     def remove(self):
         old = self.any(self.voters)
         self.voters.remove(old)
-        self.give("remove", old)
+        self.run("remove", old)
         self.group.decommission(old)
 
     def remove_standby(self):
         old = self.any(self.standbys)
         self.standbys.remove(old)
-        self.give("remove", old)
+        self.run("remove", old)
         self.group.decommission(old)
 
     def replace(self):
-        """The old node is only cut off, and returns when the fault heals: it must not form a quorum of the old membership."""
+        """The old node is only partitioned, and returns when the fault heals: it must not form a quorum of the old membership."""
         old = self.any(self.voters)
         new = self.group.provision(like=old)
         self.group.start(new)
         self.voters ^= {old, new}
-        self.give("replace", old, "--by", new, isolated=old)
+        self.run("replace", old, "--by", new, isolated=old)
         self.group.decommission(old)
 
     def switch_site(self):
         self.voters, self.standbys = self.standbys, self.voters
-        self.give("switch-site", self.any(self.voters))
+        self.run("switch-site", self.any(self.voters))
 
-    def give(self, *words, isolated=None):
+    def run(self, *words, isolated=None):
         """Runs a command with a fault in its middle, and repeats it until it succeeds."""
         self.isolate(isolated)
         leader = self.group.leader()
@@ -91,10 +91,10 @@ class Operator:
         self.trial.trade(5)
 
     def isolate(self, node):
-        """Waits until the rest has a leader that misses the node, unless the node has left the cluster."""
+        """Partitions the node, and waits until the rest has a leader that is disconnected from it."""
         if node is None:
             return
-        self.trial.network.cut([node])
+        self.trial.network.partition([node])
         while True:
             view = self.group.view(self.group.leader())
             if view and view["node"] != node and not any(m["node"] == node and m["connected"] for m in view["members"]):
@@ -130,9 +130,9 @@ class Operator:
         group, network = self.group, self.trial.network
         running = [number for number, node in group.nodes.items() if node.runs]
         victims = self.random.choice([[leader], [leader], [self.any(running)], running, sorted(self.standbys) or [leader]])
-        kinds = self.random.choice([["kill"], ["freeze"], ["cut"], ["cut", "kill"]])
-        if "cut" in kinds:
-            network.cut(victims)
+        kinds = self.random.choice([["kill"], ["freeze"], ["partition"], ["partition", "kill"]])
+        if "partition" in kinds:
+            network.partition(victims)
         for node in victims:
             if "kill" in kinds:
                 group.kill(node)

@@ -1,8 +1,8 @@
-"""Clients that trade with a group, and write down what they sent and received, and when.
+"""Clients that trade with a cluster and record what they sent and received, and when.
 
 They share no code with the venue: SoupBinTCP is written here, and OUCH in tools/interop/ouch50.py.
 
-The history is one JSON object a line. `at` is the monotonic clock in ns, the same for all clients.
+The history is one JSON object per line. `at` is the monotonic clock in ns, the same for all clients.
 
 | event | fields |
 |---|---|
@@ -28,10 +28,10 @@ import ouch50  # noqa: E402
 PRICES = range(999_000, 1_001_001, 1_000)
 # How many orders are sent at once. A failure then leaves several in doubt.
 BURSTS = [1, 1, 4, 16]
-# So often a client changes one of its orders instead of sending a new one.
+# The probability that a client changes one of its orders instead of sending a new one.
 CHANGES = 0.35
-# A request without an answer for so long is sent again, over a new connection.
-ANSWER_SECONDS_MAX = 5
+# After this timeout a request is resent over a new connection.
+RESPONSE_SECONDS_MAX = 5
 CONNECT_SECONDS_MAX = 0.5
 
 
@@ -49,7 +49,7 @@ class History:
 
 
 class Lost(Exception):
-    """The connection ended, or the node does not lead."""
+    """The connection ended, or the node is not the leader."""
 
 
 class Session:
@@ -61,11 +61,11 @@ class Session:
         except OSError as error:
             raise Lost(str(error)) from error
         self.socket.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-        self.bytes, self.heard_at = b"", time.monotonic()
+        self.bytes = b""
         self._send("L", f"{user:<6}{password.upper():<10}{'':<10}{number:>20}".encode())
-        kind, payload = self.packet(ANSWER_SECONDS_MAX) or (None, b"")
+        kind, payload = self.packet(RESPONSE_SECONDS_MAX) or (None, b"")
         while kind == "+":
-            kind, payload = self.packet(ANSWER_SECONDS_MAX) or (None, b"")
+            kind, payload = self.packet(RESPONSE_SECONDS_MAX) or (None, b"")
         if kind != "A":
             self.close()
             raise Lost(f"{kind} {payload!r}")
@@ -116,8 +116,8 @@ class Trader(threading.Thread):
         self.user, self.password, self.addresses = user, password, addresses
         self.history, self.random = history, random.Random(seed)
         self.next_number, self.ref = 1, 0
-        self.answered = set()
-        # ref -> total and executed shares, and whether a change was asked for.
+        self.acknowledged = set()
+        # ref -> total and executed quantity, and whether a change was requested.
         self.live = {}
         self.session = None
         self.stopping = threading.Event()
@@ -140,7 +140,7 @@ class Trader(threading.Thread):
             self.random.choice(PRICES), time_in_force=self.random.choice("003"), client_order_id=f"{self.ref}")
 
     def change(self, ref):
-        """Cancels or replaces an order. Each order is changed once, so the judge knows which request an answer belongs to."""
+        """Cancels or replaces an order. Each order is changed once, so the checker can match responses to requests."""
         order = self.live[ref]
         order["is_changed"] = True
         if self.random.random() < 0.5:
@@ -148,43 +148,43 @@ class Trader(threading.Thread):
             return {"ref": ref, "cancel": total}, ouch50.encode("X", ref=ref, quantity=total)
         self.ref += 1
         total, price = order["executed"] + 100 * self.random.randint(1, 5), self.random.choice(PRICES)
-        asked = {"ref": self.ref, "original": ref, "total": total, "price": price}
-        return asked, ouch50.replace(ref, self.ref, total, price, client_order_id=f"{self.ref}")
+        request = {"ref": self.ref, "original": ref, "total": total, "price": price}
+        return request, ouch50.replace(ref, self.ref, total, price, client_order_id=f"{self.ref}")
 
     def trade(self):
-        """Sends some requests at once, and sends again what may be lost, until all were processed."""
+        """Sends a burst of requests, and resends those that may be lost until all were processed."""
         requests = []
         for _ in range(self.random.choice(BURSTS)):
             changeable = [ref for ref, order in self.live.items() if not order["is_changed"]]
             changes = changeable and self.random.random() < CHANGES
             requests.append(self.change(self.random.choice(changeable)) if changes else self.enter())
-        # A change may have no answer. But that of an order comes after everything that was sent before it.
+        # A change may get no response, but the response to an order follows everything that was sent before it.
         requests.append(self.enter())
         last = self.ref
-        while last not in self.answered:
+        while last not in self.acknowledged:
             try:
                 if self.session is None:
                     self.log_in()
-                for asked, message in requests:
-                    # A change that was carried out has no second answer, because its order is not live any more.
-                    if "cancel" in asked or asked["ref"] not in self.answered:
-                        self.history.note("send", user=self.user, **asked)
+                for request, message in requests:
+                    # A change that was executed gets no second response, because its order is no longer live.
+                    if "cancel" in request or request["ref"] not in self.acknowledged:
+                        self.history.note("send", user=self.user, **request)
                         self.session.request(message)
-                until = time.monotonic() + ANSWER_SECONDS_MAX
-                while last not in self.answered:
+                until = time.monotonic() + RESPONSE_SECONDS_MAX
+                while last not in self.acknowledged:
                     if time.monotonic() > until:
-                        raise Lost("no answer")
+                        raise Lost("no response")
                     self.receive(0.5)
             except Lost:
                 self.leave()
-        for asked, _ in requests:
-            is_new = "cancel" not in asked and "original" not in asked
-            assert not is_new or asked["ref"] in self.answered, f"{self.user}: order {asked['ref']} has no answer"
-        gone = [asked.get("original", asked["ref"]) for asked, _ in requests if asked.get("cancel") == 0 or "original" in asked]
+        for request, _ in requests:
+            is_new = "cancel" not in request and "original" not in request
+            assert not is_new or request["ref"] in self.acknowledged, f"{self.user}: order {request['ref']} has no response"
+        gone = [request.get("original", request["ref"]) for request, _ in requests if request.get("cancel") == 0 or "original" in request]
         self.history.note("settled", user=self.user, gone=gone, number=self.next_number - 1)
 
     def log_in(self):
-        """Finds the node that leads. First takes all that was sent since the last connection."""
+        """Finds the leader, and receives all messages missed since the last connection."""
         until = time.monotonic() + 120
         while True:
             try:
@@ -197,10 +197,10 @@ class Trader(threading.Thread):
                     raise AssertionError(f"{self.user} finds no leader: {why}") from why
                 time.sleep(0.01)
         self.history.note("login", user=self.user)
-        assert self.session.number == self.next_number, "the stream does not go on where it was"
-        # The answer to this comes after everything that was sent before.
+        assert self.session.number == self.next_number, "the stream does not resume at the requested number"
+        # The response to this query follows everything that was sent before.
         self.session.request(ouch50.encode("Q"))
-        while self.receive(ANSWER_SECONDS_MAX) != "Q":
+        while self.receive(RESPONSE_SECONDS_MAX) != "Q":
             pass
 
     def receive(self, seconds):
@@ -216,7 +216,7 @@ class Trader(threading.Thread):
         self.next_number += 1
         message = ouch50.decode(payload)
         if message.kind in "AJU":
-            self.answered.add(message.ref)
+            self.acknowledged.add(message.ref)
         self.follow(message)
         return message.kind
 
@@ -242,7 +242,7 @@ class Trader(threading.Thread):
             self.history.note("lost", user=self.user)
 
     def read_again(self):
-        """Reads the whole stream once more, as the venue has it at the end. Call it when nobody trades any more."""
+        """Rereads the whole stream from the venue. All clients must have stopped trading."""
         self.leave()
         last, self.next_number = self.next_number, 1
         while self.session is None:
@@ -250,11 +250,11 @@ class Trader(threading.Thread):
                 self.session = Session(self.addresses[self.at], self.user, self.password, 1)
             except Lost:
                 self.at = (self.at + 1) % len(self.addresses)
-        # The answer to this is the last message: the other side of a trade may have come after this client had left.
+        # The response to this query is the last message. A resting order may have traded after this client disconnected.
         self.session.request(ouch50.encode("Q"))
         is_last = False
         while not is_last:
-            packet = self.session.packet(ANSWER_SECONDS_MAX)
+            packet = self.session.packet(RESPONSE_SECONDS_MAX)
             assert packet is not None, f"{self.user}: the stream ends before {last}"
             if packet[0] == "S":
                 self.history.note("again", user=self.user, number=self.next_number,

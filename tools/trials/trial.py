@@ -1,12 +1,12 @@
-"""Trials of a group with real processes: nodes are killed, frozen, cut off and restarted while clients trade.
+"""Trials of a group with real processes: nodes are killed, frozen, partitioned and restarted while clients trade.
 
 Usage: trial.py BINARY FOLDER [TRIAL…] [--seed N]
-Needs root, for a network namespace for each node; otherwise it prints SKIP and the reason. FOLDER is made anew and keeps
+Needs root to create a network namespace for each node; otherwise it prints SKIP and the reason. FOLDER is recreated and keeps
 journals, logs and histories.
 
-The names are those of the field's published trials: isolated events, parallel events, changing variables, partition in
-halves, stop and start. After each trial all nodes have one state and one log, and `judge.py` finds the clients' history
-exact.
+The names are those of published fault injection trials: isolated events, parallel events, changing variables, partition in
+halves, stop and start. After each trial all nodes must have the same state and log, and `checker.py` must find the clients'
+history linearizable.
 Exit code 0 only if nothing failed.
 """
 
@@ -22,7 +22,7 @@ import time
 import traceback
 from pathlib import Path
 
-from judge import judge
+from checker import check_history
 from network import Network
 from nodes import PASSWORD, Group
 from operations import operator_commands
@@ -30,7 +30,7 @@ from traders import History, Trader
 
 USERS = ["ALICE", "BOB", "CAROL", "DAVE"]
 MESSAGES_MIN = 200
-# The exit code of a node without room on its disk.
+# The exit code of a node whose disk is full.
 DISK_FULL = 14
 # One deadline for all waits of a trial, far longer than it needs on a loaded host.
 TRIAL_SECONDS_MAX = 600
@@ -59,21 +59,21 @@ class Trial:
         return self
 
     def trade(self, orders=15):
-        """Until every client has so many more answers. This fails if a client gets none for long."""
-        goals = [len(trader.answered) + orders for trader in self.traders]
+        """Waits until every client has `orders` more responses. Fails after 60 s."""
+        goals = [len(trader.acknowledged) + orders for trader in self.traders]
         until = time.monotonic() + 60
-        while any(len(trader.answered) < goal for trader, goal in zip(self.traders, goals)):
+        while any(len(trader.acknowledged) < goal for trader, goal in zip(self.traders, goals)):
             for trader in self.traders:
                 if trader.failure:
                     raise trader.failure
-            assert time.monotonic() < until, "clients get no answers:\n" + self.group.tails()
+            assert time.monotonic() < until, "clients get no responses:\n" + self.group.tails()
             time.sleep(0.01)
 
     def others(self, *nodes):
         return [number for number in self.group.nodes if number not in nodes]
 
     def finish(self):
-        """Returns what the judge counted."""
+        """Returns the checker's counts."""
         self.network.heal()
         for number, node in self.group.nodes.items():
             if not node.runs:
@@ -88,15 +88,15 @@ class Trial:
             assert not trader.is_alive(), f"{trader.user} still waits for a response"
             trader.read_again()
         self.history.close()
-        self.group.await_alike()
+        self.group.await_converged()
         leader = self.group.leader()
-        # The leader last: it would hand over, and the next one would begin a term.
+        # The leader stops last. Otherwise it would transfer leadership, and its successor would begin a new term.
         ends = {self.group.stop(number) for number in [*self.others(leader), leader]}
         assert len(ends) == 1, f"the nodes have ended with different states: {ends}"
         logs = [self.group.orders(number) for number in self.group.nodes]
         assert all(filecmp.cmp(logs[0], log, shallow=False) for log in logs), f"the logs differ: {logs}"
-        counts = judge(self.folder / "history.jsonl", logs[0])
-        assert counts["messages"] >= MESSAGES_MIN, f"too few messages to say anything: {counts}"
+        counts = check_history(self.folder / "history.jsonl", logs[0])
+        assert counts["messages"] >= MESSAGES_MIN, f"too few messages for a meaningful check: {counts}"
         return counts
 
     def __exit__(self, *_):
@@ -124,7 +124,7 @@ def isolated_events(trial):
         group.thaw(node)
         trial.trade()
         node = victim()
-        trial.network.cut([node])
+        trial.network.partition([node])
         trial.trade()
         trial.network.heal()
         trial.trade()
@@ -136,7 +136,7 @@ def parallel_events(trial):
     leader = group.leader()
     other = trial.others(leader)[0]
     group.kill(leader)
-    trial.network.cut([other])
+    trial.network.partition([other])
     trial.trade()
     trial.network.heal()
     group.start(leader)
@@ -156,9 +156,9 @@ def changing_variables(trial):
     group = trial.group
     for _ in range(8):
         node = trial.random.choice(list(group.nodes))
-        kind = trial.random.choice(["kill", "freeze", "cut", "stop"])
-        if kind == "cut":
-            trial.network.cut([node])
+        kind = trial.random.choice(["kill", "freeze", "partition", "stop"])
+        if kind == "partition":
+            trial.network.partition([node])
             trial.trade(5)
             trial.network.heal()
         elif kind == "freeze":
@@ -173,18 +173,18 @@ def changing_variables(trial):
 
 
 def halves_leader_in_minority(trial):
-    """The leader keeps one other node. The three others go on without it, and it must answer nobody."""
+    """The leader and one follower are partitioned. The majority continues, and the old leader must acknowledge nothing."""
     leader = trial.group.leader()
-    trial.network.cut([leader, trial.others(leader)[0]])
+    trial.network.partition([leader, trial.others(leader)[0]])
     trial.trade(30)
-    assert trial.group.leader() != leader, "the leader of the smaller part still leads"
+    assert trial.group.leader() != leader, "the leader in the minority still leads"
 
 
 def halves_leader_in_majority(trial):
-    """Two nodes without the leader cannot disturb it, also when they come back."""
+    """A minority without the leader cannot disrupt it, even when the partition heals."""
     leader = trial.group.leader()
     term = trial.group.view(leader)["term"]
-    trial.network.cut(trial.others(leader)[:2])
+    trial.network.partition(trial.others(leader)[:2])
     trial.trade(30)
     trial.network.heal()
     trial.trade()
@@ -207,18 +207,18 @@ def links_in_one_direction(trial):
     leader = group.leader()
     network.mute(leader, *trial.others(leader))
     trial.trade()
-    assert group.leader() != leader, "a leader that no node hears still leads"
+    assert group.leader() != leader, "a leader that cannot send is still the leader"
     network.heal()
     trial.trade()
     leader = group.leader()
     for follower in trial.others(leader):
         network.mute(follower, leader)
     trial.trade()
-    assert group.leader() != leader, "a leader that hears no node still leads"
+    assert group.leader() != leader, "a leader that cannot receive is still the leader"
 
 
 def stop_and_start(trial):
-    """Each node is stopped in order and started again, as for an upgrade; then all at once."""
+    """A rolling restart, as for an upgrade; then all nodes are killed at once."""
     group = trial.group
     for number in group.nodes:
         group.stop(number)
@@ -233,7 +233,7 @@ def stop_and_start(trial):
 
 
 def full_disk(trial):
-    """The leader's disk is full. Another node leads, and clients go on, also when the full node has ended."""
+    """The leader's disk fills up. Another node takes over, and clients keep trading after the full node has exited."""
     group = trial.group
     leader = group.leader()
     node = group.nodes[leader]
@@ -247,9 +247,9 @@ def full_disk(trial):
                 pass
     until = time.monotonic() + 60
     while node.runs:
-        assert time.monotonic() < until, "a node goes on without room on its disk"
+        assert time.monotonic() < until, "the node keeps running with a full disk"
         trial.trade()
-    assert node.process.returncode == DISK_FULL, f"the node ended with {node.process.returncode}"
+    assert node.process.returncode == DISK_FULL, f"the node exited with {node.process.returncode}"
     trial.trade()
     assert group.leader() != leader
     filler.unlink()
@@ -292,7 +292,7 @@ def run(binary, folder, chosen, seed):
             with Trial(binary, folder / name, seed, **group) as trial:
                 scenario(trial)
                 counts = trial.finish()
-        except Exception as failure:    # a trial may fail in any way; the others still run
+        except Exception as failure:    # a trial may fail in any way; the rest still run
             failed += 1
             print(f"FAIL {name}, seed {seed}: {type(failure).__name__} {failure}", flush=True)
             traceback.print_exc()

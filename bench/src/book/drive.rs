@@ -4,8 +4,8 @@
 
 use crate::workload::record::{Operation, TradeHash, WorkRecord};
 use lockstep_core::book::{
-    Ahead, BookBounds, BookError, Coming, OrderBook, OrderBooks, OrderKey, TICK_MAX, Trade,
-    TradeSink,
+    BookCapacity, BookError, OrderBook, OrderBooks, OrderKey, PrefetchHint, Prefetcher, TICK_MAX,
+    Trade, TradeSink,
 };
 use std::hint::select_unpredictable;
 use thiserror::Error;
@@ -55,18 +55,18 @@ fn key(record: &WorkRecord) -> OrderKey {
 
 /// One book or many books, which execute records.
 pub trait Driven {
-    fn new(bounds: BookBounds, books: u32) -> Self;
+    fn new(bounds: BookCapacity, books: u32) -> Self;
     /// Executes a record. `at` is its number in the stream, from 0. Returns false if the book refused it.
     fn play(&mut self, at: usize, record: &WorkRecord, trades: &mut Trades) -> bool;
     /// Announces the record with number `at`.
-    fn announce(&self, ahead: &mut Ahead, at: usize, record: &WorkRecord);
+    fn prefetch_for(&self, ahead: &mut Prefetcher, at: usize, record: &WorkRecord);
     fn is_live(&self, key: OrderKey) -> bool;
     fn live(&self) -> u32;
 }
 
 #[inline(always)]
-fn coming(record: &WorkRecord) -> Coming {
-    Coming {
+fn coming(record: &WorkRecord) -> PrefetchHint {
+    PrefetchHint {
         key: key(record),
         side: record.side,
         tick: record.price as u32,
@@ -93,7 +93,7 @@ impl Many {
 }
 
 impl Driven for One {
-    fn new(bounds: BookBounds, _: u32) -> Self {
+    fn new(bounds: BookCapacity, _: u32) -> Self {
         Self(OrderBook::new(bounds))
     }
 
@@ -110,8 +110,8 @@ impl Driven for One {
     }
 
     #[inline(always)]
-    fn announce(&self, ahead: &mut Ahead, _: usize, record: &WorkRecord) {
-        self.0.announce(ahead, &coming(record));
+    fn prefetch_for(&self, ahead: &mut Prefetcher, _: usize, record: &WorkRecord) {
+        self.0.prefetch_for(ahead, &coming(record));
     }
 
     fn is_live(&self, key: OrderKey) -> bool {
@@ -124,7 +124,7 @@ impl Driven for One {
 }
 
 impl Driven for Many {
-    fn new(bounds: BookBounds, books: u32) -> Self {
+    fn new(bounds: BookCapacity, books: u32) -> Self {
         Self {
             books: OrderBooks::new(bounds, books),
             count: books,
@@ -149,12 +149,12 @@ impl Driven for Many {
     }
 
     #[inline(always)]
-    fn announce(&self, ahead: &mut Ahead, at: usize, record: &WorkRecord) {
+    fn prefetch_for(&self, ahead: &mut Prefetcher, at: usize, record: &WorkRecord) {
         // A cancel does not name its book. There is no branch on the kind of operation, because it would be
         // unpredictable.
         let rests = matches!(record.operation, Operation::Add | Operation::Aggress);
         let book = select_unpredictable(rests, self.book_of(at), 0);
-        self.books.announce(ahead, book, &coming(record));
+        self.books.prefetch_for(ahead, book, &coming(record));
     }
 
     fn is_live(&self, key: OrderKey) -> bool {
@@ -179,7 +179,7 @@ pub struct Checked {
 /// Checks whether the book accepts every record. `bounds` are only for this pass.
 pub fn check<B: Driven>(
     records: &[WorkRecord],
-    bounds: BookBounds,
+    bounds: BookCapacity,
     books: u32,
 ) -> Result<(B, Checked), StreamError> {
     let mut book = B::new(bounds, books);

@@ -9,7 +9,7 @@ use crate::measure::stats::{median, per_second};
 use crate::measure::ticks::{TickHistogram, Ticks};
 use crate::runner::Report;
 use crate::runner::table::{Table, cells, decimal};
-use lockstep_core::book::{BookBounds, OrderBook};
+use lockstep_core::book::{BookCapacity, OrderBook};
 use serde::Serialize;
 use std::fmt;
 use std::time::Instant;
@@ -84,7 +84,7 @@ pub(super) struct Stream {
     pub operations: u64,
     pub checked: Checked,
     pub final_book: FinalBook,
-    pub bounds: BookBounds,
+    pub bounds: BookCapacity,
 }
 
 #[derive(Clone, Debug, Serialize)]

@@ -4,7 +4,7 @@
 
 use crate::workload::generate::{Away, Generator, Path, StreamShape, generate_shape};
 use crate::workload::record::{Operation, TradeHash, WorkRecord};
-use lockstep_core::book::BookBounds;
+use lockstep_core::book::BookCapacity;
 use lockstep_record::Side;
 use lockstep_testkit::random::Random;
 
@@ -17,7 +17,7 @@ pub struct Shape {
     /// Number of the first records, which only fill the books.
     pub filling: usize,
     pub books: u32,
-    pub bounds: BookBounds,
+    pub bounds: BookCapacity,
     /// The expected trades. Their hash counts if there is one book.
     pub trades: TradeHash,
 }
@@ -304,8 +304,8 @@ fn many_instruments(sizes: &Sizes, seed: u64) -> Shape {
     }
 }
 
-fn bounds(orders_max: u32, levels_max: u32) -> BookBounds {
-    BookBounds {
+fn bounds(orders_max: u32, levels_max: u32) -> BookCapacity {
+    BookCapacity {
         orders_max,
         levels_max,
     }

@@ -113,7 +113,7 @@ fn shapes_are_played_right() {
 #[test]
 fn streams_that_cannot_be_played_are_named() {
     let good = generate_shape(100, 1, Default::default()).records;
-    let bounds = BookBounds {
+    let bounds = BookCapacity {
         orders_max: 1_000,
         levels_max: 1_000,
     };

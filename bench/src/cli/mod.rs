@@ -94,7 +94,7 @@ enum BenchCommand {
 /// Runs a bench and prints its report. The error has the exit code.
 pub fn run(args: &BenchArgs) -> Result<(), Fatal> {
     // As `serve` does. If this fails, the page faults show in the figures.
-    let _ = lockstep_runtime::mlock::populate_program();
+    let _ = lockstep_runtime::mlock::prefault_binary();
     progress::enable();
     let outcome = run_to(args, &mut io::stdout());
     progress::clear();

@@ -22,7 +22,7 @@ use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::clock::SteadyClock;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::recovery::Finish;
 use std::fmt::Write;
@@ -118,7 +118,7 @@ impl<S: Storage> Node<S> {
             digests,
             time: ClusterTime::new(Arc::new(SteadyClock::new(Arc::clone(&platform))), true),
             logins: Arc::new(SharedLogins::new(0)),
-            report: capabilities::of_this_program(config.cluster.node, &*platform),
+            report: capabilities::of_this_binary(config.cluster.node, &*platform),
             operator: Waker::new()?,
             counters: LinkCounters::new(&counters),
         };
@@ -165,7 +165,7 @@ impl<S: Storage> Node<S> {
         let now = self.now();
         let mut has_more = false;
         for helper in &mut self.helpers {
-            has_more |= matches!(helper.do_work(now), Turn::AtOnce | Turn::Paced);
+            has_more |= matches!(helper.do_work(now), Wake::AtOnce | Wake::Paced);
         }
         has_more
     }

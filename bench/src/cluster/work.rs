@@ -10,7 +10,7 @@ use anyhow::{Result, bail};
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_net::MemoryNetwork;
 use lockstep_order_entry::MemoryHost;
-use lockstep_runtime::platform::MachineByHand;
+use lockstep_runtime::platform::SimulatedMachine;
 use serde::Serialize;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::Path;
@@ -36,7 +36,7 @@ pub struct Work {
 
 struct Trio {
     network: MemoryNetwork,
-    machines: Vec<Arc<MachineByHand>>,
+    machines: Vec<Arc<SimulatedMachine>>,
     nodes: Vec<Node<MemoryStorage>>,
     now: Duration,
     /// Time that the leader's consensus took in each step, in ns.
@@ -83,7 +83,7 @@ impl Trio {
             let folder = folder.join(format!("work-{}", at + 1));
             std::fs::create_dir(&folder)?;
             let config = config(&folder, at + 1, &nodes, "replicated")?;
-            let machine = Arc::new(MachineByHand::new(at as u64 + 1, BEGIN_NS, &folder));
+            let machine = Arc::new(SimulatedMachine::new(at as u64 + 1, BEGIN_NS, &folder));
             let network = MemoryHost {
                 network: trio.network.clone(),
                 address: host(at),

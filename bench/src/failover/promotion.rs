@@ -42,7 +42,7 @@ impl Run {
         };
         self.clients
             .await_leader("after the promotion", Some(0), TIMEOUT)?;
-        let answered = self.clients.answered_ns();
+        let answered = self.clients.first_ack_ns();
         let waited: Vec<u64> = answered.map(|at| at.saturating_sub(begun_ns)).collect();
         let first = waited.iter().copied().min();
         self.first.record(first.unwrap_or_default());

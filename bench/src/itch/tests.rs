@@ -542,7 +542,7 @@ proptest::proptest! {
         while let Ok(Some(_)) = recording.plan_row(replay.planner()) {}
         let mut out = [0; REQUEST_LENGTH_MAX];
         while replay.poll_request(&mut out).is_some() {
-            replay.handle_answer(0, b"?");
+            replay.handle_response(0, b"?");
         }
     }
 }

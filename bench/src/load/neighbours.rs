@@ -446,7 +446,7 @@ struct Refused {
 impl Listener for Refused {
     fn logged_in(&mut self, _: usize, _: StreamNumber) {}
 
-    fn answer(&mut self, _: usize, _: StreamNumber, _: &[u8], _: u64) {}
+    fn response(&mut self, _: usize, _: StreamNumber, _: &[u8], _: u64) {}
 
     fn ended(&mut self, session: usize, why: SessionEnd) {
         self.count += u64::from(matches!(why, SessionEnd::LoginRejected(_)));

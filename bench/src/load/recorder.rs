@@ -165,11 +165,11 @@ impl Listener for Recorder {
     }
 
     #[inline]
-    fn answer(&mut self, session: usize, _: StreamNumber, payload: &[u8], now_ns: u64) {
+    fn response(&mut self, session: usize, _: StreamNumber, payload: &[u8], now_ns: u64) {
         if !matches!(self.ready[session], Ready::At(_)) {
             return self.handle_early(session, payload);
         }
-        match self.in_flight[session].handle_answer(payload) {
+        match self.in_flight[session].handle_response(payload) {
             Outcome::Answered(pending) => {
                 self.counts.answered += 1;
                 self.end(pending, now_ns);

@@ -5,7 +5,7 @@
 //! each).
 
 use crate::runner::table::{Table, cells};
-use lockstep_runtime::counters::{CounterId, CounterPlace, CounterValue, CountersView};
+use lockstep_runtime::counters::{CounterId, CounterOffset, CounterValue, CountersView};
 use serde::Serialize;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,7 +16,7 @@ const LOOK_EVERY_NS: u64 = 10_000_000;
 /// Counters that show a state and not a number of events.
 const LEVELS: [CounterId; 5] = [
     CounterId::ConnectionsOpen,
-    CounterId::SessionsBehind,
+    CounterId::SessionsReplaying,
     CounterId::OpenOrders,
     CounterId::ResidentBytes,
     CounterId::UptimeMs,
@@ -111,7 +111,7 @@ struct Stages {
 
 /// The places of these three counters in the counters file.
 #[derive(Clone, Copy, Debug)]
-struct Places([Option<CounterPlace>; 3]);
+struct Places([Option<CounterOffset>; 3]);
 
 impl Places {
     fn find(view: &CountersView) -> Self {

@@ -70,7 +70,7 @@ impl InFlight {
 
     /// Handles one answer.
     #[inline]
-    pub fn handle_answer(&mut self, payload: &[u8]) -> Outcome {
+    pub fn handle_response(&mut self, payload: &[u8]) -> Outcome {
         let Ok(answer) = Outbound::parse(payload) else {
             return Outcome::Unreadable;
         };
@@ -163,32 +163,32 @@ mod tests {
         in_flight.push(pending(Class::Cancel, 1));
         in_flight.push(pending(Class::Cross, 2));
         in_flight.push(pending(Class::Cross, 3));
-        assert_eq!(in_flight.handle_answer(&executed(2)), Outcome::Aside);
+        assert_eq!(in_flight.handle_response(&executed(2)), Outcome::Aside);
         assert_eq!(
-            in_flight.handle_answer(&canceled(3, b'I')),
+            in_flight.handle_response(&canceled(3, b'I')),
             Outcome::OutOfOrder
         );
         let first = pending(Class::Cancel, 1);
         assert_eq!(
-            in_flight.handle_answer(&canceled(1, b'U')),
+            in_flight.handle_response(&canceled(1, b'U')),
             Outcome::Answered(first)
         );
         let second = pending(Class::Cross, 2);
         assert_eq!(
-            in_flight.handle_answer(&executed(2)),
+            in_flight.handle_response(&executed(2)),
             Outcome::Answered(second)
         );
         let third = pending(Class::Cross, 3);
         assert_eq!(
-            in_flight.handle_answer(&canceled(3, b'I')),
+            in_flight.handle_response(&canceled(3, b'I')),
             Outcome::Unfilled(third)
         );
         assert!(in_flight.is_empty());
         assert_eq!(
-            in_flight.handle_answer(&canceled(3, b'I')),
+            in_flight.handle_response(&canceled(3, b'I')),
             Outcome::OutOfOrder
         );
-        assert_eq!(in_flight.handle_answer(b"?"), Outcome::Unreadable);
+        assert_eq!(in_flight.handle_response(b"?"), Outcome::Unreadable);
     }
 
     #[test]
@@ -208,9 +208,9 @@ mod tests {
         let mut in_flight = InFlight::new(1);
         in_flight.push(pending(Class::Enter, 9));
         assert!(!in_flight.has_room());
-        assert_eq!(in_flight.handle_answer(&rejected(8)), Outcome::OutOfOrder);
+        assert_eq!(in_flight.handle_response(&rejected(8)), Outcome::OutOfOrder);
         assert_eq!(
-            in_flight.handle_answer(&rejected(9)),
+            in_flight.handle_response(&rejected(9)),
             Outcome::Refused(pending(Class::Enter, 9), 2)
         );
     }

@@ -24,7 +24,7 @@ pub trait Conversation {
     /// Writes the next request that may be sent into `message`. Returns its session and length.
     fn poll_request(&mut self, message: &mut [u8; REQUEST_LENGTH_MAX]) -> Option<(usize, usize)>;
 
-    fn handle_answer(&mut self, session: usize, payload: &[u8]);
+    fn handle_response(&mut self, session: usize, payload: &[u8]);
 }
 
 /// Sends the requests that may be sent, and handles the answers that have arrived. Returns whether there were any.
@@ -39,7 +39,7 @@ pub fn exchange(
         is_busy = true;
     }
     let answers =
-        link.poll(&mut |session, payload| conversation.handle_answer(session, payload))?;
+        link.poll(&mut |session, payload| conversation.handle_response(session, payload))?;
     Ok(is_busy || answers > 0)
 }
 

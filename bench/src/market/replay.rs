@@ -307,7 +307,7 @@ impl Conversation for Replay {
         Some((session, length))
     }
 
-    fn handle_answer(&mut self, session: usize, payload: &[u8]) {
+    fn handle_response(&mut self, session: usize, payload: &[u8]) {
         self.answers += 1;
         let Some(role) = Role::ALL.get(session).copied() else {
             return self.note(0, format!("session {session}: nothing was asked of it"));
@@ -317,7 +317,7 @@ impl Conversation for Replay {
             Ok(answer) => answer,
             Err(error) => return self.note(row, format!("{role:?}: unreadable answer: {error}")),
         };
-        match self.orders[session].handle_answer(&answer) {
+        match self.orders[session].handle_response(&answer) {
             Ok(change) => {
                 self.answered.handle_change(&change);
                 self.progress(role, &change);

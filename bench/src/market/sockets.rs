@@ -130,10 +130,10 @@ impl VenueLink for SocketLink {
         self.client.send(session, message, now_ns).map_err(refused)
     }
 
-    fn poll(&mut self, answer: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
+    fn poll(&mut self, response: &mut dyn FnMut(usize, &[u8])) -> Result<usize, LinkError> {
         self.client.flush();
         let mut forward = Forward {
-            answer,
+            response,
             answers: 0,
             ended: None,
         };
@@ -158,7 +158,7 @@ impl VenueLink for SocketLink {
 }
 
 struct Forward<'a> {
-    answer: &'a mut dyn FnMut(usize, &[u8]),
+    response: &'a mut dyn FnMut(usize, &[u8]),
     answers: usize,
     ended: Option<(usize, SessionEnd)>,
 }
@@ -166,9 +166,9 @@ struct Forward<'a> {
 impl Listener for Forward<'_> {
     fn logged_in(&mut self, _: usize, _: StreamNumber) {}
 
-    fn answer(&mut self, session: usize, _: StreamNumber, payload: &[u8], _: u64) {
+    fn response(&mut self, session: usize, _: StreamNumber, payload: &[u8], _: u64) {
         self.answers += 1;
-        (self.answer)(session, payload);
+        (self.response)(session, payload);
     }
 
     fn ended(&mut self, session: usize, why: SessionEnd) {

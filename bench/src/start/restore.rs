@@ -117,7 +117,7 @@ fn copy_all(binary: &Path, folder: &VenueDir) -> Result<u64> {
     let mut process = start(binary, folder)?;
     let counter = |id| read_counter(&folder.counters(), id).unwrap_or(0);
     let applied = counter(CounterId::AppliedSequence);
-    while counter(CounterId::CopiedSequence) < applied && process.is_running()? {
+    while counter(CounterId::BackupSequence) < applied && process.is_running()? {
         std::thread::sleep(PAUSE);
     }
     process.stop()?;

@@ -515,7 +515,7 @@ impl Generator {
 mod tests {
     use super::*;
     use crate::book::drive::Trades;
-    use lockstep_core::book::{BookBounds, LiveOrder, OrderBook, OrderKey};
+    use lockstep_core::book::{BookCapacity, LiveOrder, OrderBook, OrderKey};
     use sha2::{Digest, Sha256};
 
     fn sha256(records: &[WorkRecord]) -> String {
@@ -564,7 +564,7 @@ mod tests {
     /// Plays a stream through the engine's order book, and compares each result and the final depth with the reference book.
     fn check_order_book(operations: usize, seed: u64, published: TradeHash, live: u32) {
         let mut generator = Generator::new(seed, StreamShape::default());
-        let mut book = OrderBook::new(BookBounds {
+        let mut book = OrderBook::new(BookCapacity {
             orders_max: 12_000,
             levels_max: 600,
         });

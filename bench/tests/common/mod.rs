@@ -144,7 +144,7 @@ impl Gateway<'_> {
             };
             let stream = &self.durable.streams[session];
             while connection.sent < stream.len()
-                && out.send_room(*id) >= stream[connection.sent].len()
+                && out.send_capacity(*id) >= stream[connection.sent].len()
             {
                 out.send(*id, &stream[connection.sent]);
                 connection.sent += 1;

@@ -11,7 +11,7 @@
 use crate::fencing::timeline::TimelineRank;
 use crate::protocol::capabilities::BuildVersion;
 use crate::protocol::members;
-use lockstep_journal::folder::{Acknowledged, GroupMembers, MemberStart, NodeNumbers};
+use lockstep_journal::folder::{Acknowledged, NodeIds, NodeStart, StoredMembership};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::{ClusterId, JournalId};
 use lockstep_raft::{AcknowledgePolicy, NodeId, NodeSet};
@@ -152,13 +152,13 @@ pub struct Identity {
     /// Of the log buffer, in bytes.
     pub ring_length: u64,
     /// Who belongs to the group, as this node knows it.
-    pub group: GroupMembers,
+    pub group: StoredMembership,
     /// Which history of the group this node has; `None`: it has never been part of a group.
     pub lineage: Option<u64>,
     /// See [`TimelineRank::records_log2`].
     pub records_log2: u8,
     /// Of this process.
-    pub start: MemberStart,
+    pub start: NodeStart,
     pub key: SealKey,
 }
 
@@ -179,11 +179,11 @@ pub struct Hello {
     /// Length of the sender's log buffer in blocks; 0 = it does not say.
     ring_blocks: u32,
     /// The batch that changed the group's members last, and the voters since then.
-    pub group_index: u64,
-    voters: NodeNumbers,
-    pub start: MemberStart,
+    pub membership_index: u64,
+    voters: NodeIds,
+    pub start: NodeStart,
     /// The last start of the receiver on which the sender has relied.
-    pub known_start: MemberStart,
+    pub known_start: NodeStart,
     /// How far the sender has seen the receiver acknowledge the log.
     pub acknowledged: Acknowledged,
     lineage: Option<u64>,
@@ -208,7 +208,7 @@ impl Hello {
         bytes[80..96].copy_from_slice(&self.journal_id.0);
         let starts = [self.start, self.known_start];
         let starts = starts.into_iter().flat_map(|s| [s.generation, s.id]);
-        let numbers = [self.group_index].into_iter().chain(self.voters);
+        let numbers = [self.membership_index].into_iter().chain(self.voters);
         let lineage = self.lineage.map_or(0, |number| number.saturating_add(1));
         let numbers = numbers.chain(starts).chain([lineage]);
         let numbers = numbers.chain([self.acknowledged.term, self.acknowledged.index]);
@@ -244,13 +244,13 @@ impl Hello {
             journal_id: JournalId(bytes[80..96].try_into().expect("sixteen bytes")),
             policy: bytes[11],
             ring_blocks: u32::from_le_bytes(bytes[12..16].try_into().expect("four bytes")),
-            group_index: number(96),
+            membership_index: number(96),
             voters: std::array::from_fn(|at| number(104 + at * 8)),
-            start: MemberStart {
+            start: NodeStart {
                 generation: number(160),
                 id: number(168),
             },
-            known_start: MemberStart {
+            known_start: NodeStart {
                 generation: number(176),
                 id: number(184),
             },
@@ -316,7 +316,7 @@ impl Hello {
                 HandshakeError::Superseded(self.timeline_rank())
             }
             true if self.refusal == 13 => HandshakeError::ByPeer(13),
-            true => HandshakeError::Removed(self.group_index),
+            true => HandshakeError::Removed(self.membership_index),
             false => HandshakeError::ByPeer(self.refusal),
         })
     }
@@ -335,7 +335,7 @@ impl Hello {
 }
 
 impl Identity {
-    pub fn hello(&self, to: NodeId, random: [u8; 16], known_start: MemberStart) -> Hello {
+    pub fn hello(&self, to: NodeId, random: [u8; 16], known_start: NodeStart) -> Hello {
         Hello {
             from: self.node,
             to,
@@ -343,11 +343,11 @@ impl Identity {
             cluster_id: self.cluster_id,
             journal_id: self.journal_id,
             segment_data_length: self.segment_data_length,
-            version: BuildVersion::of_this_program(),
+            version: BuildVersion::of_this_binary(),
             random,
             policy: policy_number(&self.group),
             ring_blocks: u32::try_from(self.ring_length / BLOCK_LENGTH).unwrap_or(u32::MAX),
-            group_index: self.group.index,
+            membership_index: self.group.index,
             voters: self.group.voters,
             start: self.start,
             known_start,
@@ -397,17 +397,17 @@ impl Identity {
             Err(HandshakeError::SameNodeId(hello.from))
         } else if self.lineage.is_some()
             && hello.lineage.is_none()
-            && !self.admits(hello.from, hello.group_index)
+            && !self.admits(hello.from, hello.membership_index)
         {
             // A new node comes to a group that has traded, and names itself as a member because its file does.
             Err(HandshakeError::NotAMember(hello.from))
-        } else if hello.group_index == self.group.index && hello.voters != self.group.voters {
+        } else if hello.membership_index == self.group.index && hello.voters != self.group.voters {
             Err(HandshakeError::OtherMembers(members::set(&hello.voters)))
-        } else if hello.group_index == self.group.index
+        } else if hello.membership_index == self.group.index
             && hello.policy != policy_number(&self.group)
         {
             Err(HandshakeError::OtherPolicy)
-        } else if !self.admits(hello.from, hello.group_index) {
+        } else if !self.admits(hello.from, hello.membership_index) {
             Err(HandshakeError::NotAMember(hello.from))
         } else if hello.to != self.node {
             Err(HandshakeError::WrongNode(hello.to))
@@ -423,8 +423,8 @@ impl Identity {
     }
 
     /// Whether a node may be a member, although this one does not know it: if it knows of a later change of the members.
-    pub fn admits(&self, node: NodeId, group_index: u64) -> bool {
-        members::is_member(&self.group, node) || group_index > self.group.index
+    pub fn admits(&self, node: NodeId, membership_index: u64) -> bool {
+        members::is_member(&self.group, node) || membership_index > self.group.index
     }
 
     /// Proves that this node has the key. `connecting` and `listening`: the hellos of both sides.
@@ -479,7 +479,7 @@ pub fn are_equal(expected: &[u8; MAC_LENGTH], mac: &[u8]) -> bool {
     subtle::ConstantTimeEq::ct_eq(&expected[..], mac).into()
 }
 
-fn policy_number(group: &GroupMembers) -> u8 {
+fn policy_number(group: &StoredMembership) -> u8 {
     match members::policy(group) {
         AcknowledgePolicy::Durable => 1,
         AcknowledgePolicy::Replicated => 2,
@@ -509,13 +509,13 @@ mod tests {
             journal_id: JournalId([node as u8; 16]),
             segment_data_length: 1 << 20,
             ring_length: 1 << 20,
-            group: GroupMembers {
+            group: StoredMembership {
                 voters: [1, 2, 3, 0, 0, 0, 0],
-                ..GroupMembers::default()
+                ..StoredMembership::default()
             },
             lineage: Some(0),
             records_log2: 0,
-            start: MemberStart {
+            start: NodeStart {
                 generation: 3,
                 id: node,
             },
@@ -525,7 +525,7 @@ mod tests {
 
     #[test]
     fn a_hello_round_trips() {
-        let mut hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
+        let mut hello = identity(1).hello(NodeId(2), [5; 16], NodeStart::default());
         hello.acknowledged = Acknowledged { term: 8, index: 9 };
         assert_eq!(Hello::decode(&hello.encode()), Ok(hello));
         assert_eq!(hello.ring_length(), Some(1 << 20));
@@ -536,7 +536,7 @@ mod tests {
         // After a change of the members, one of two nodes knows it first.
         let later = Hello {
             from: NodeId(4),
-            group_index: 7,
+            membership_index: 7,
             voters: [1, 2, 4, 0, 0, 0, 0],
             ..hello
         };
@@ -546,7 +546,7 @@ mod tests {
     #[test]
     fn each_foreign_node_is_refused_with_its_reason() {
         let check = |change: fn(&mut Hello), refused| {
-            let mut hello = identity(1).hello(NodeId(2), [5; 16], MemberStart::default());
+            let mut hello = identity(1).hello(NodeId(2), [5; 16], NodeStart::default());
             change(&mut hello);
             assert_eq!(identity(2).check(&hello), Err(refused));
         };
@@ -565,7 +565,7 @@ mod tests {
         check(|h| h.voters = [1, 2, 3, 4, 5, 0, 0], refused);
 
         let mut bytes = identity(1)
-            .hello(NodeId(2), [5; 16], MemberStart::default())
+            .hello(NodeId(2), [5; 16], NodeStart::default())
             .encode();
         // A newer program that still speaks this version is welcome.
         bytes[8] = 3;
@@ -589,10 +589,10 @@ mod tests {
         };
         let old = identity(1);
         for to in [1, 2, 9].map(NodeId) {
-            let hello = newer.hello(to, [5; 16], MemberStart::default());
+            let hello = newer.hello(to, [5; 16], NodeStart::default());
             assert_eq!(old.check(&hello), Ok(()));
             assert!(!old.has_timeline_of(&hello));
-            let answer = old.hello(NodeId(1), [6; 16], MemberStart::default());
+            let answer = old.hello(NodeId(1), [6; 16], NodeStart::default());
             assert_eq!(newer.check(&answer), Err(HandshakeError::OlderTimeline));
         }
     }
@@ -601,14 +601,14 @@ mod tests {
     #[test]
     fn a_mac_is_valid_for_one_handshake_one_key_and_one_side() {
         let (one, two) = (identity(1), identity(2));
-        let connecting = one.hello(NodeId(2), [5; 16], MemberStart::default());
-        let listening = two.hello(NodeId(1), [6; 16], MemberStart::default());
+        let connecting = one.hello(NodeId(2), [5; 16], NodeStart::default());
+        let listening = two.hello(NodeId(1), [6; 16], NodeStart::default());
         let mac = one.mac(Side::Connecting, &connecting, &listening);
         let check =
             |side, listening: &Hello, mac: &[u8]| two.verify_mac(side, &connecting, listening, mac);
         assert_eq!(check(Side::Connecting, &listening, &mac), Ok(()));
         let refused = Err(HandshakeError::OtherKey);
-        let later = two.hello(NodeId(1), [7; 16], MemberStart::default());
+        let later = two.hello(NodeId(1), [7; 16], NodeStart::default());
         assert_eq!(check(Side::Connecting, &later, &mac), refused);
         assert_eq!(check(Side::Listening, &listening, &mac), refused);
         assert_eq!(check(Side::Connecting, &listening, &mac[..31]), refused);
@@ -624,7 +624,7 @@ mod tests {
     #[test]
     fn a_refusal_says_only_why_and_a_member_that_was_removed_can_believe_it() {
         let (one, mut two) = (identity(1), identity(2));
-        let hello = one.hello(NodeId(2), [5; 16], MemberStart::default());
+        let hello = one.hello(NodeId(2), [5; 16], NodeStart::default());
         two.group.index = 77;
         for why in [HandshakeError::OtherCluster, HandshakeError::OtherKey] {
             let bytes = refusal(&why, &two);
@@ -641,7 +641,7 @@ mod tests {
         // Nobody else can end a node with it: not without the key, and not with an old refusal.
         let unauthenticated = Some(HandshakeError::ByPeer(5));
         assert_eq!(read(&[0; 32], &hello), unauthenticated);
-        let later = one.hello(NodeId(2), [6; 16], MemberStart::default());
+        let later = one.hello(NodeId(2), [6; 16], NodeStart::default());
         assert_eq!(read(&mac, &later), unauthenticated);
     }
 }

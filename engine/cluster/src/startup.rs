@@ -15,7 +15,7 @@ use crate::transport::{LinkCounters, PeerEndpoint};
 use lockstep_api::config::Config;
 use lockstep_journal::filling::Offer;
 use lockstep_journal::folder::{
-    AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, MemberStart, OWED_UNKNOWN,
+    AcknowledgementPolicy, JournalMeta, LOSS_TERM_NEXT, NodeStart, OWED_UNKNOWN,
 };
 use lockstep_journal::reader::{JournalReader, ReadError, ReadOptions, oldest_index};
 use lockstep_journal::seal::SealKey;
@@ -37,14 +37,14 @@ use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::helper::Helper;
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_storage::drill::Drill;
-use lockstep_storage::recovery::MemberLog;
+use lockstep_storage::recovery::ReplicaLog;
 use std::sync::Arc;
 
 /// Share of the log buffer's length that the newest batches take again, for other nodes.
 const WINDOW_SHARE: u64 = 4;
 
 /// Shortest content of `cluster.key_file`.
-const GROUP_KEY_LENGTH_MIN: usize = 32;
+const CLUSTER_KEY_LENGTH_MIN: usize = 32;
 
 /// A replica that is ready to start, and its worker threads.
 #[allow(missing_debug_implementations)]
@@ -95,7 +95,7 @@ pub struct LogEnds {
 pub fn prepare<S: Storage>(
     config: &Config,
     status: Arc<Status>,
-    mut recovered: MemberLog<S>,
+    mut recovered: ReplicaLog<S>,
     ends: LogEnds,
     log: &LogFiles<S>,
     shared: SharedParts,
@@ -111,7 +111,7 @@ pub fn prepare<S: Storage>(
     };
     let stored = *recovered.hard_state.state();
     let [id, _] = halves(stored.log_buffer_id.0);
-    let start = MemberStart {
+    let start = NodeStart {
         generation: recovered.hard_state.generation(),
         id,
     };
@@ -119,7 +119,7 @@ pub fn prepare<S: Storage>(
     let is_member_in_log = logged.contains(&NodeId(this.node));
     let mut assumed = configured_membership(config);
     // The hard state of a restored node names no members, and neither does the snapshot that it starts from.
-    if is_member_in_log && !stored.group.is_group() && recovered.members.is_none() {
+    if is_member_in_log && !stored.group.is_cluster() && recovered.members.is_none() {
         recovered.members = last_membership(ends, log).unwrap_or_else(|error| {
             tracing::warn!(%error, "cluster: cannot search the log for its members; `cluster.nodes` is used");
             None
@@ -132,15 +132,15 @@ pub fn prepare<S: Storage>(
     }
     let (changed_at, membership) = membership(assumed, &recovered)?;
     let lineage = log.meta.lineage.numbered(membership.lineage);
-    let truncate_after = match stored.group.is_group() || is_member_in_log {
+    let truncate_after = match stored.group.is_cluster() || is_member_in_log {
         true => truncate_after(changed_at, lineage, ends, log)?,
         false => None,
     };
     let previous_id = previous_node_id(config);
-    let may_bootstrap = may_bootstrap(config, previous_id, stored.group.is_group())?;
+    let may_bootstrap = may_bootstrap(config, previous_id, stored.group.is_cluster())?;
     let superseded_by = marker::read(&log.storage)?;
     // Batches that a node has although it never connected to a peer, and that name no cluster, were written by a single node.
-    let was_single = !stored.group.is_group()
+    let was_single = !stored.group.is_cluster()
         && logged.is_empty()
         && stored.members.highest() == 0
         && ends.tail.index != 0;
@@ -256,7 +256,7 @@ pub fn prepare<S: Storage>(
 ///
 /// The evidence stays in the hard state until consensus replaces it by the result, in one write.
 fn resolve_loss<S: Storage>(
-    recovered: &mut MemberLog<S>,
+    recovered: &mut ReplicaLog<S>,
     log_term: u64,
     is_only_copy: bool,
 ) -> u64 {
@@ -281,7 +281,7 @@ fn halves(id: [u8; 16]) -> [u64; 2] {
 /// first start. Otherwise two nodes with different files could count two majorities that have no node in common.
 fn membership<S: Storage>(
     configured: Membership,
-    recovered: &MemberLog<S>,
+    recovered: &ReplicaLog<S>,
 ) -> Result<(u64, Membership), Fatal> {
     let stored = recovered.hard_state.state().group;
     let (index, membership) = match (&recovered.members, members::of_stored(&stored)) {
@@ -380,7 +380,7 @@ fn membership_of(kind: u8, records: &[u8]) -> Result<Option<Membership>, Fatal> 
 /// What recovery has found, in the words of the consensus core.
 fn log_state<S: Storage>(
     (changed_at, membership): (u64, Membership),
-    recovered: &MemberLog<S>,
+    recovered: &ReplicaLog<S>,
     ends: LogEnds,
     log: &LogFiles<S>,
 ) -> Result<LogState, Fatal> {
@@ -525,9 +525,9 @@ pub fn read_key(config: &Config) -> Result<Option<SealKey>, Fatal> {
         })?;
     // Who connects, or answers in the place of a node, can try keys against a proof on machines of his own. No one can try all of 32
     // random bytes.
-    if bytes.len() < GROUP_KEY_LENGTH_MIN {
+    if bytes.len() < CLUSTER_KEY_LENGTH_MIN {
         let what = format!(
-            "cluster.key_file: {} has {} bytes, and the key of a group needs {GROUP_KEY_LENGTH_MIN}, chosen at random: {hint}",
+            "cluster.key_file: {} has {} bytes, and the key of a group needs {CLUSTER_KEY_LENGTH_MIN}, chosen at random: {hint}",
             path.display(),
             bytes.len()
         );

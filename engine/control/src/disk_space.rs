@@ -14,7 +14,7 @@ use lockstep_record::command::SetEntryState;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_storage::recovery::OpenLog;
-use lockstep_storage::streams::{date_count, day_bytes, day_folders};
+use lockstep_storage::streams::{date_count, day_bytes, day_directories};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -128,7 +128,7 @@ impl<S: Storage> Place for StreamsPlace<S> {
 
     /// Streams grow only at first. Later one day is removed for each new one.
     fn day_growth(&self, _: &Look) -> u64 {
-        let days = day_folders(&self.folder).unwrap_or_default();
+        let days = day_directories(&self.folder).unwrap_or_default();
         match days.first() {
             Some(today) if date_count(&days) <= self.keep_days => day_bytes(&self.folder, today),
             _ => 0,

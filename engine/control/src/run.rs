@@ -13,7 +13,7 @@ use lockstep_record::{LogIndex, Term};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::clock::ClockWatch;
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_runtime::poll::SharedInterests;
 use lockstep_runtime::signals;
 use lockstep_runtime::sleeper::Sleeper;
@@ -89,7 +89,7 @@ impl Helper for OperatorHelper {
         "operator"
     }
 
-    fn do_work(&mut self, now: Now) -> Turn {
+    fn do_work(&mut self, now: Now) -> Wake {
         self.task.do_work(now)
     }
 
@@ -215,9 +215,9 @@ impl Side {
         begun: LogIndex,
     ) {
         let mut has_begun = false;
-        let is_group = context.config.cluster.is_enabled();
+        let is_cluster = context.config.cluster.is_enabled();
         let mut prepared = None;
-        if is_group {
+        if is_cluster {
             // Clients are told who leads.
             context.status.set_logins_settled();
             prepared = Some(Prepared {
@@ -232,7 +232,7 @@ impl Side {
         let mut has_said_hangup = false;
         let mut next_look_ns = 0;
         while !self.stop.is_requested() {
-            if is_group {
+            if is_cluster {
                 // While the engine waits before a record, the leader cannot serve clients. It only takes the operator's decision.
                 if term != context.status.leading() && context.status.held().is_none() {
                     term = self
@@ -243,8 +243,8 @@ impl Side {
                 context.watch_group(self.now()).await;
             }
             let now = self.now();
-            if !is_group || now.monotonic_ns >= next_look_ns {
-                let until_next = match is_group && term.is_none() {
+            if !is_cluster || now.monotonic_ns >= next_look_ns {
+                let until_next = match is_cluster && term.is_none() {
                     true => context.watch_disks(now),
                     false if !self.look(&mut context, &mut clock).await => return,
                     false => pause(&context),
@@ -253,7 +253,7 @@ impl Side {
             }
             context.submitter.report_late();
             // The term's first batch carries out what was due before it.
-            if !has_begun && !is_group && context.status.applied().index > begun {
+            if !has_begun && !is_cluster && context.status.applied().index > begun {
                 has_begun = true;
                 context.say_what_is_closed().await;
             }
@@ -270,7 +270,7 @@ impl Side {
             if let Some(server) = &mut self.server {
                 server.serve(&mut context).await;
             }
-            let at_most = if is_group { TERM_PAUSE } else { PERIOD };
+            let at_most = if is_cluster { TERM_PAUSE } else { PERIOD };
             self.steps.pause(pause(&context).min(at_most)).await;
         }
         context.submitter.report_late();
@@ -308,7 +308,7 @@ impl Side {
     /// Puts in order what is due by the calendar and by the disks. False if the node stops first.
     async fn look(&self, context: &mut CommandContext, clock: &mut ClockWatch) -> bool {
         let due = context.schedule.due(context.venue_now_ns());
-        clock.look(context.clock_ahead_ns());
+        clock.check(context.clock_ahead_ns());
         let now = self.now();
         if !context.submitter.push(&due).await {
             return false;

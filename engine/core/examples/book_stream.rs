@@ -4,7 +4,7 @@
 //! `bench/src/workload`: operation u8, side u8, u16, quantity u32, order id u64, price i64 in ticks, little-endian.
 //! Without a file, it replays three built-in orders.
 
-use lockstep_core::book::{BookBounds, OrderBook, OrderKey, Side, Trade, TradeSink};
+use lockstep_core::book::{BookCapacity, OrderBook, OrderKey, Side, Trade, TradeSink};
 
 /// Trade totals. The book calls its listener through static dispatch.
 #[derive(Default)]
@@ -65,7 +65,7 @@ fn main() {
         ]
         .concat(),
     };
-    let bounds = BookBounds {
+    let bounds = BookCapacity {
         orders_max: 1 << 16,
         levels_max: 1 << 12,
     };

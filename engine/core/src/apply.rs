@@ -27,14 +27,14 @@ impl StateMachine {
         records: &[u8],
         sink: &mut dyn EventSink,
     ) -> Result<(), ApplyError> {
-        self.apply_before(batch, records, &[], sink)
+        self.apply_with_prefetch(batch, records, &[], sink)
     }
 
     /// Like [`Self::apply`], with the next batch's bytes as a prefetch hint.
     ///
     /// `next_batch` is prefetched while the last records are applied, which makes a replay faster. It may hold any bytes and
     /// never changes the result.
-    pub fn apply_before(
+    pub fn apply_with_prefetch(
         &mut self,
         batch: &BatchInfo,
         records: &[u8],
@@ -44,7 +44,7 @@ impl StateMachine {
         self.apply_for(batch, records, next_batch, &mut sink)
     }
 
-    /// Like [`Self::apply_before`], monomorphized for one sink type.
+    /// Like [`Self::apply_with_prefetch`], monomorphized for one sink type.
     ///
     /// Each sink type instantiates all rules again: several seconds of build time and 200 KB of
     /// code. Use it only on the order path and in benches that measure that path.

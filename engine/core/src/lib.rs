@@ -47,16 +47,17 @@ pub use rules::confirmation::CONFIRMATION_TIME;
 pub use rules::feature::Changes;
 pub use rules::revert::UNDO_TIME;
 pub use state::active::{
-    Active, Earlier, FeatureState, OVERRIDES_MAX, Override, Planned, Since, WITH_THE_DAY,
+    AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
 };
 pub use state::bounds::{Bounds, Capacity};
-pub use state::confirmation::Asked;
+pub use state::confirmation::UnconfirmedChange;
 pub use state::features::Features;
+pub use state::features::{PRICE_CEILING, QUANTITY_CEILING};
 pub use state::guard::{FirmCount, GUARD_FIRMS_MAX, GUARDS_MAX, Guard, Guarded, Guards};
 pub use state::handover::Handover;
 pub use state::machine::{Counters, StateMachine};
-pub use state::member::{MEMBERS_MAX, Member, known_features};
-pub use state::registry::{Feature, FeatureType, PRICE_CEILING, QUANTITY_CEILING, REGISTRY};
+pub use state::member::{MEMBERS_MAX, Member, supported_features};
+pub use state::registry::{Feature, FeatureType, REGISTRY};
 pub use state::risk::bounds::{POSITIONS_MAX, PROTECTIONS_MAX, TRADES_MAX};
 pub use state::risk::limits::Limits;
 pub use state::risk::{EntryState, Exposure, RiskBounds, Scope};

@@ -1,11 +1,11 @@
 //! The limits of the public order book. `bench/src/workload/generate.rs` compares it with a reference book on long streams.
 
-use lockstep_core::book::{BookBounds, BookError, LiveOrder, OrderBook, OrderKey, Side, Trade};
+use lockstep_core::book::{BookCapacity, BookError, LiveOrder, OrderBook, OrderKey, Side, Trade};
 
 /// A refused operation leaves the book as it was.
 #[test]
 fn the_book_refuses_what_it_cannot_hold() {
-    let mut book = OrderBook::new(BookBounds {
+    let mut book = OrderBook::new(BookCapacity {
         orders_max: 2,
         levels_max: 1,
     });

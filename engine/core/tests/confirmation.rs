@@ -13,7 +13,7 @@ fn refusal(driver: &mut Driver, who: &str, command: Command) -> Option<Refusal> 
     let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
     let request = request.option(PartTag::OPERATOR, who);
     match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
+        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
         other => panic!("no result: {other:?}"),
     }
 }
@@ -48,8 +48,8 @@ fn an_activation_has_no_effect_until_another_user_confirms_it() {
     // The same user from another shell, with a note.
     let same = Some(Refusal::FeatureSameOperator);
     assert_eq!(refusal(&mut driver, "uid 1 pid 6: yes", confirm(1)), same);
-    let (other, none) = ("uid 12 pid 7", Some(Refusal::FeatureNotAsked));
-    let first = Some(Refusal::FeatureAsked);
+    let (other, none) = ("uid 12 pid 7", Some(Refusal::FeatureNotPending));
+    let first = Some(Refusal::FeaturePending);
     assert_eq!(refusal(&mut driver, other, limit(200)), first);
     assert_eq!(refusal(&mut driver, other, confirm(2)), none);
     assert_eq!(refusal(&mut driver, other, confirm(1)), None);
@@ -64,7 +64,7 @@ fn an_activation_has_no_effect_until_another_user_confirms_it() {
 #[test]
 fn unconfirmed_change_expires_and_can_be_withdrawn() {
     let mut driver = venue();
-    let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotAsked));
+    let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotPending));
     let limit = || activate("quantity_max", 100);
     refusal(&mut driver, one, operators(2));
     refusal(&mut driver, one, limit());
@@ -117,7 +117,7 @@ fn one_operator_cannot_make_a_feature_final() {
 #[test]
 fn revert_removes_active_and_pending_values() {
     let mut driver = venue();
-    let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotAsked));
+    let (one, two, none) = ("uid 1", "uid 2", Some(Refusal::FeatureNotPending));
     refusal(&mut driver, one, activate("quantity_max", 100));
     refusal(&mut driver, one, operators(2));
     for waiting in [activate("quantity_max", 200), finalise("quantity_max")] {

@@ -2,7 +2,7 @@
 
 use crate::common::*;
 use lockstep_core::image::LoadError;
-use lockstep_core::inspect::OrderTrial;
+use lockstep_core::inspect::DryRunResult;
 use lockstep_core::{ApplyError, Capacity, Feature, Guard, Guarded, REGISTRY, StateMachine};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::*;
@@ -23,7 +23,7 @@ fn of_one_firm(counts: Guarded, reason: u16, most: u32, window: u64) -> Guard {
 fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
     let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
     match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
+        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
         other => panic!("no result: {other:?}"),
     }
 }
@@ -118,7 +118,10 @@ fn orders_above_a_new_value_stay_trade_and_survive_a_snapshot() {
     driver.reload().unwrap();
     // The order releases the exposure that it added, although the maximum price has changed since.
     driver.send(&[command(1, 1, cancel(1, 0))]);
-    let exposure = driver.machine.session_counted(SessionId(1)).unwrap();
+    let exposure = driver
+        .machine
+        .tracked_session_exposure(SessionId(1))
+        .unwrap();
     assert_eq!((exposure.open_orders, exposure.open_notional), (0, 0));
 }
 
@@ -534,7 +537,7 @@ fn a_price_limit_below_a_tick_and_an_unknown_node_are_refused() {
     assert_eq!(refused(activate("price_max", 100)), None);
     let coarse = define_instrument(2, b"BBBB    ", 200, 10);
     assert_eq!(refused(coarse), Some(Refusal::Value));
-    let without = activate("looks_max", 5).option(PartTag::FEATURE_WITHOUT, 9u64.to_le_bytes());
+    let without = activate("looks_max", 5).option(PartTag::FEATURE_EXEMPT_NODE, 9u64.to_le_bytes());
     assert_eq!(refused(without), Some(Refusal::FeatureNode));
 }
 
@@ -559,10 +562,13 @@ fn revert_cancels_feature_only_orders() {
     ]);
     assert_eq!(lines(&output)[0], "1: rejected #1 0x0F");
     let feature = Feature::of_name(name).unwrap();
-    let places = 0..driver.machine.order_places();
-    let tried = places.filter_map(|place| driver.machine.try_order(feature, place));
+    let places = 0..driver.machine.order_slots();
+    let tried = places.filter_map(|place| driver.machine.dry_run_order(feature, place));
     let count = |wanted| tried.clone().filter(|tried| *tried == wanted).count();
-    assert_eq!([OrderTrial::Kept, OrderTrial::NoOldForm].map(count), [1, 2]);
+    assert_eq!(
+        [DryRunResult::Kept, DryRunResult::FeatureOnly].map(count),
+        [1, 2]
+    );
     let output = driver.send(&[revert(name)]);
     assert_eq!(
         lines(&output),

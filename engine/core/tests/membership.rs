@@ -2,7 +2,7 @@
 //! feature.
 
 use crate::common::*;
-use lockstep_core::{Capacity, known_features};
+use lockstep_core::{Capacity, supported_features};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::ReportMember;
 use lockstep_record::event::*;
@@ -21,14 +21,14 @@ fn report(node: u64, features: [u8; 256]) -> Command {
 fn refusal(driver: &mut Driver, command: Command) -> Option<Refusal> {
     let request = command.option(PartTag::OPERATOR_REQUEST, 7u64.to_le_bytes());
     match driver.send(&[request]).last() {
-        Some(Output::Control(Control::OperatorAnswered { refusal, .. })) => *refusal,
+        Some(Output::Control(Control::OperatorResult { refusal, .. })) => *refusal,
         other => panic!("no result: {other:?}"),
     }
 }
 
 /// The features that this binary supports.
 fn known() -> [u8; 256] {
-    known_features(&Capacity::default())
+    supported_features(&Capacity::default())
 }
 
 /// A cluster of three in which node 3 has not reported.
@@ -40,7 +40,7 @@ fn group() -> Driver {
 }
 
 fn without(command: Command, node: u64) -> Command {
-    command.option(PartTag::FEATURE_WITHOUT, node.to_le_bytes())
+    command.option(PartTag::FEATURE_EXEMPT_NODE, node.to_le_bytes())
 }
 
 fn at(command: Command, time: u64) -> Command {

@@ -374,7 +374,11 @@ fn the_check_of_an_auction_reports_progress() {
     set_state(1, b'T').write(&mut records);
     let batch = driver.batch(BatchKind::Commands, records.count);
     let mut steps = Steps::default();
-    let applied = records.with(|bytes| driver.machine.apply_before(&batch, bytes, &[], &mut steps));
+    let applied = records.with(|bytes| {
+        driver
+            .machine
+            .apply_with_prefetch(&batch, bytes, &[], &mut steps)
+    });
     applied.unwrap();
     assert!(steps.0 >= 2 * SELLS, "{} steps", steps.0);
 }

@@ -11,7 +11,7 @@ fn with_request(command: Command, request: u64) -> Command {
 fn result_of(driver: &mut Driver, command: Command) -> Option<Refusal> {
     let sequence = Sequence(driver.machine.last_sequence().0 + 1);
     let output = driver.send(&[with_request(command, 77)]);
-    let Some(Output::Control(Control::OperatorAnswered {
+    let Some(Output::Control(Control::OperatorResult {
         request,
         sequence: at,
         refusal,
@@ -120,7 +120,7 @@ fn break_trade_reports_the_specific_reason() {
     driver.send(&[risk_bounds(0, 8, 0)]);
     assert_eq!(break_trade(&mut driver, 4), Some(Refusal::TradeBroken));
     assert_eq!(break_trade(&mut driver, 2), Some(Refusal::TradeCapacity));
-    assert_eq!(break_trade(&mut driver, 5), Some(Refusal::NotKnown));
+    assert_eq!(break_trade(&mut driver, 5), Some(Refusal::UnknownTrade));
     driver.send(&[close_day(), open_day(20_250_102)]);
     assert_eq!(
         break_trade(&mut driver, 3),

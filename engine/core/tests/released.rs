@@ -20,7 +20,7 @@ use crate::common::released::{Stream, all, directory, encode};
 use crate::common::scenario;
 use crate::common::*;
 use crate::scenarios;
-use lockstep_core::{Capacity, StateMachine, known_features};
+use lockstep_core::{Capacity, StateMachine, supported_features};
 use lockstep_record::command::{
     ClusterCommand, ConfirmFeature, Handover, ReportMember, SetFeatureOperators, SkipRecord,
 };
@@ -212,7 +212,7 @@ fn rare() -> Log {
         let report = ReportMember {
             node,
             program: [node as u8; 16],
-            features: known_features(&Capacity::default()),
+            features: supported_features(&Capacity::default()),
             release: [0, 1, 0],
             image_version: lockstep_core::image::IMAGE_VERSION as u16,
         };

@@ -544,14 +544,14 @@ fn only_the_latest_trades_of_the_day_can_be_broken() {
     }
     let known: Vec<u64> = driver
         .machine
-        .known_trades()
+        .breakable_trades()
         .map(|number| number.0)
         .collect();
     assert_eq!(known, [3, 4, 5, 6]);
     assert_eq!(driver.send(&[break_trade(2)]), []);
     assert_eq!(driver.send(&[break_trade(3)]).len(), 2);
     driver.send(&[close_day(), break_trade(4), open_day(20_250_102)]);
-    assert_eq!(driver.machine.known_trades().count(), 0);
+    assert_eq!(driver.machine.breakable_trades().count(), 0);
     assert_eq!(driver.send(&[break_trade(5)]), []);
     assert_eq!(position(&driver.machine, 1, 1).net, 5);
 }

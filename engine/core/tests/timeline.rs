@@ -52,7 +52,11 @@ fn trade(driver: &mut Driver, epoch: u32, user_ref: u32) {
 }
 
 fn breakable(driver: &Driver) -> Vec<u64> {
-    driver.machine.known_trades().map(|trade| trade.0).collect()
+    driver
+        .machine
+        .breakable_trades()
+        .map(|trade| trade.0)
+        .collect()
 }
 
 /// Regression: a client had received a message that was lost in a promotion. Once its stream had
@@ -140,7 +144,7 @@ fn the_latest_trades_can_be_broken_across_the_fork() {
     let known = breakable(&driver);
     assert!(known[..3] == [2, 3, 4] && known[3] > FIRST, "{known:?}");
     // An overwritten trade and a lost one get the same refusal, whose text names both causes.
-    let refusal = |number| driver.machine.known_trade(MatchNumber(number)).err();
+    let refusal = |number| driver.machine.breakable_trade(MatchNumber(number)).err();
     assert_eq!(refusal(1), Some(Refusal::TradeCapacity));
     assert_eq!(refusal(5), Some(Refusal::TradeCapacity));
     assert!(Refusal::TradeCapacity.text().contains("a recovery lost it"));

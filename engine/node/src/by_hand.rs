@@ -11,7 +11,7 @@ use lockstep_journal::storage::Storage;
 use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_runtime::agent::{Now, Stop};
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_storage::recovery::Finish;
 use lockstep_storage::snapshot::SnapshotRequest;
 use std::sync::Arc;
@@ -49,9 +49,9 @@ impl HandHelper {
     pub fn do_work(&mut self, now: Now) {
         if self.due_ns.is_some() {
             self.due_ns = match self.helper.do_work(now) {
-                Turn::AtOnce | Turn::Paced | Turn::WhenCalled => Some(now.monotonic_ns),
-                Turn::After(pause) => Some(now.monotonic_ns + pause.as_nanos() as u64),
-                Turn::Over => None,
+                Wake::AtOnce | Wake::Paced | Wake::WhenWoken => Some(now.monotonic_ns),
+                Wake::After(pause) => Some(now.monotonic_ns + pause.as_nanos() as u64),
+                Wake::Over => None,
             };
         }
     }

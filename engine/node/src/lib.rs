@@ -23,7 +23,6 @@ use lockstep_pipeline::journal;
 use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_runtime::agent::Stop;
 use lockstep_runtime::capabilities::{self, Retain};
-use lockstep_runtime::clock::system_time_ns;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::event_log;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -31,6 +30,7 @@ use lockstep_runtime::helper::Helper;
 use lockstep_runtime::helper::start_helper;
 use lockstep_runtime::housekeeping::{AllocationCount, Housekeeping};
 use lockstep_runtime::notation::escaped;
+use lockstep_runtime::platform::system_time_ns;
 use lockstep_runtime::platform::{SharedPlatform, ThisMachine};
 use lockstep_runtime::sleeper::Sleeper;
 use lockstep_runtime::{affinity, mlock, signals};
@@ -96,7 +96,7 @@ pub fn format_journal(config: &Config, like: Option<&Path>) -> Result<PathBuf, F
         (options.cluster_id, options.lineage) = (meta.cluster_id, meta.lineage);
         options.segment_data_length = meta.segment_data_length;
     }
-    folder::format(&storage, &options).map_err(|e| journal::folder_fatal(&e))?;
+    folder::format(&storage, &options).map_err(|e| journal::directory_fatal(&e))?;
     Ok(path)
 }
 
@@ -204,7 +204,7 @@ impl Node {
         let mut recovered = parts.recover(config, &data)?;
         recovered.streams.keep_open(descriptors.open_writers_max);
         let are_helpers_apart = keep_helpers_off_pinned_cores(config);
-        if let Err(error) = mlock::populate_program() {
+        if let Err(error) = mlock::prefault_binary() {
             tracing::warn!(%error, "the program's code is read as it is first used");
         }
         if config.memory.lock {

@@ -27,7 +27,7 @@ use lockstep_runtime::counters::{CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::platform::SharedPlatform;
 use lockstep_runtime::ring;
-use lockstep_storage::recovery::{MemberLog, OpenLog};
+use lockstep_storage::recovery::{OpenLog, ReplicaLog};
 use std::sync::Arc;
 
 const OPERATOR_RING_BYTES: usize = 4 << 20;
@@ -41,7 +41,7 @@ pub struct OrderPath<S: Storage = DirectStorage> {
     /// The consensus of a standalone node.
     pub alone: Solo,
     /// What a member of a group has of its log, and its engine's digests; `None`: the node runs alone.
-    pub member: Option<(MemberLog<S>, Arc<DigestHistory>)>,
+    pub member: Option<(ReplicaLog<S>, Arc<DigestHistory>)>,
     pub engine: EngineAgent,
     pub ends: PathEnds,
     pub log: LogShare<S>,
@@ -114,7 +114,7 @@ impl<S: Storage> OrderPath<S> {
             None => Leadership::default(),
         });
         let policy = config.acknowledge.policy;
-        status.set_may_write_late(policy != AcknowledgementPolicy::Durable);
+        status.set_may_defer_writes(policy != AcknowledgementPolicy::Durable);
         let bounds = BatchLimits {
             records_max: config.journal.batch_records_max,
             // The journal's segments may be shorter than the present configuration would make them.

@@ -121,7 +121,7 @@ impl<S: Storage> Pipeline<S> {
                     digests,
                     time,
                     logins: venue.logins,
-                    report: capabilities::of_this_program(config.cluster.node, &*platform),
+                    report: capabilities::of_this_binary(config.cluster.node, &*platform),
                     operator: operator_waker.clone(),
                     counters: LinkCounters::new(counters),
                     logged_members,

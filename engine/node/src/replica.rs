@@ -13,7 +13,7 @@ use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::helper::Helper;
 use lockstep_runtime::platform::SharedPlatform;
-use lockstep_storage::recovery::MemberLog;
+use lockstep_storage::recovery::ReplicaLog;
 use std::sync::Arc;
 
 /// The consensus agent of a replica, and its worker threads.
@@ -28,7 +28,7 @@ pub struct ReplicaAgent {
 pub fn build<S: Storage, N: Network + 'static>(
     config: &Config,
     consensus: ConsensusParts,
-    recovered: MemberLog<S>,
+    recovered: ReplicaLog<S>,
     ends: LogEnds,
     log: &LogShare<S>,
     shared: SharedParts,

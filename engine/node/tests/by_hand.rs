@@ -15,7 +15,7 @@ use lockstep_order_entry::MemoryHost;
 use lockstep_pipeline::status::FinalState;
 use lockstep_record::Price;
 use lockstep_runtime::counters::Counters;
-use lockstep_runtime::platform::MachineByHand;
+use lockstep_runtime::platform::SimulatedMachine;
 use lockstep_wire::ouch::inbound::EnterOrder;
 use lockstep_wire::ouch::{AppendageBuffer, OptionTag};
 use lockstep_wire::soup::{
@@ -71,7 +71,7 @@ pub fn formatted(cluster: u8, journal: u8) -> MemoryStorage {
 pub struct Place<'a> {
     pub config: &'a Config,
     pub disk: &'a MemoryStorage,
-    pub machine: &'a Arc<MachineByHand>,
+    pub machine: &'a Arc<SimulatedMachine>,
     pub host: &'a MemoryHost,
     pub memory: &'a TempDir,
     pub archive: Option<MemoryStorage>,
@@ -107,7 +107,7 @@ impl Place<'_> {
 struct Venue {
     config: Config,
     disk: MemoryStorage,
-    machine: Arc<MachineByHand>,
+    machine: Arc<SimulatedMachine>,
     host: MemoryHost,
     node: Option<NodeByHand<MemoryStorage>>,
     /// Counters and the log buffer are real files in memory.
@@ -119,7 +119,7 @@ struct Venue {
 impl Venue {
     fn new(number: u8, network: &MemoryNetwork) -> Self {
         let (disk, memory) = (formatted(number, number), tempfile::tempdir().unwrap());
-        let machine = MachineByHand::new(u64::from(number), TEN_O_CLOCK_NS, memory.path());
+        let machine = SimulatedMachine::new(u64::from(number), TEN_O_CLOCK_NS, memory.path());
         let host = MemoryHost {
             network: network.clone(),
             address: Ipv4Addr::new(10, 0, 0, number).into(),

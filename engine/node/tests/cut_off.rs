@@ -237,7 +237,7 @@ fn a_node_that_has_heard_it_tells_those_that_start_later() {
 fn assert_no_refusals(group: &mut Group) {
     let refusals = |group: &Group| -> Vec<_> {
         let running = group.nodes.iter().filter(|node| node.running.is_some());
-        let count = running.map(|node| (node.number, node.counter(CounterId::MembersRefused)));
+        let count = running.map(|node| (node.number, node.counter(CounterId::PeerRejections)));
         count.collect()
     };
     group.run_for(Duration::from_secs(1));

@@ -7,7 +7,7 @@ use lockstep_journal::storage::MemoryStorage;
 use lockstep_net::MemoryNetwork;
 use lockstep_node::by_hand::NodeByHand;
 use lockstep_order_entry::MemoryHost;
-use lockstep_runtime::platform::MachineByHand;
+use lockstep_runtime::platform::SimulatedMachine;
 use serde_json::Value;
 use std::net::Ipv4Addr;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ const WITH_SNAPSHOTS: &str = "[[thread]]\nidle = \"park\"\n\
 
 struct Venue {
     node: NodeByHand<MemoryStorage>,
-    machine: Arc<MachineByHand>,
+    machine: Arc<SimulatedMachine>,
     network: MemoryNetwork,
     _memory: TempDir,
 }
@@ -34,7 +34,7 @@ impl Venue {
             address: Ipv4Addr::new(10, 0, 0, 1).into(),
         };
         let config = Config::parse(&config_text(host.address, more)).unwrap();
-        let machine = Arc::new(MachineByHand::new(1, TEN_O_CLOCK_NS, memory.path()));
+        let machine = Arc::new(SimulatedMachine::new(1, TEN_O_CLOCK_NS, memory.path()));
         let place = Place {
             config: &config,
             disk: &formatted(1, 1),

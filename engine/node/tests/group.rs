@@ -13,7 +13,7 @@ use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_pipeline::status::{FinalState, Status};
 use lockstep_runtime::counters::{CounterId, read_counter};
 use lockstep_runtime::fatal::Fatal;
-use lockstep_runtime::platform::{MachineByHand, Platform};
+use lockstep_runtime::platform::{Platform, SimulatedMachine};
 use serde_json::Value;
 use std::any::Any;
 use std::net::{Ipv4Addr, SocketAddr};
@@ -32,7 +32,7 @@ pub struct Node {
     pub number: u8,
     pub config: Config,
     pub disk: MemoryStorage,
-    pub machine: Arc<MachineByHand>,
+    pub machine: Arc<SimulatedMachine>,
     host: MemoryHost,
     pub running: Option<NodeByHand<MemoryStorage>>,
     /// This part does nothing, as if its disk or its core hung.
@@ -52,7 +52,7 @@ pub struct Node {
 }
 
 /// What the panic hook of a process does. Other panics are faults that the test has found.
-fn note_poison(disk: &MemoryStorage, machine: &MachineByHand, panic: Box<dyn Any + Send>) {
+fn note_poison(disk: &MemoryStorage, machine: &SimulatedMachine, panic: Box<dyn Any + Send>) {
     let Some(sequence) = mark::current() else {
         resume_unwind(panic);
     };
@@ -94,7 +94,7 @@ impl Node {
         let text = config_text(host(number).into(), &cluster);
         let mut config = Config::parse(&text).unwrap();
         change(&mut config);
-        let machine = MachineByHand::new(u64::from(number), TEN_O_CLOCK_NS, memory.path());
+        let machine = SimulatedMachine::new(u64::from(number), TEN_O_CLOCK_NS, memory.path());
         let mut node = Self {
             number,
             config,
@@ -129,7 +129,7 @@ impl Node {
         self.edit_file(|_| file);
         let wall_ns = self.machine.wall_ns();
         let seed = wall_ns ^ u64::from(self.number);
-        let booted = MachineByHand::new(seed, wall_ns, self.memory.path());
+        let booted = SimulatedMachine::new(seed, wall_ns, self.memory.path());
         booted.advance(Duration::from_nanos(self.machine.monotonic_ns()));
         booted.set_wall_ns(wall_ns);
         self.machine = Arc::new(booted);

@@ -113,7 +113,7 @@ impl Stranger {
 }
 
 fn refused(group: &Group, at: usize) -> u64 {
-    group.nodes[at].counter(CounterId::MembersRefused)
+    group.nodes[at].counter(CounterId::PeerRejections)
 }
 
 const KEY: &[u8] = b"the key of this group";
@@ -282,7 +282,7 @@ fn s9_a_term_that_was_only_seen_is_no_vote() {
     // A message of the dead leader's number names a term in which nobody has asked for a vote.
     let number = |at: usize| at as u64 + 1;
     group.run("the end of its connection", |group| {
-        group.nodes[whole].counter(CounterId::MembersConnected) == 0
+        group.nodes[whole].counter(CounterId::PeersConnected) == 0
     });
     let ours = hello(number(leader), number(whole));
     let mut stranger = Stranger::new(&group, whole);
@@ -324,7 +324,7 @@ fn a_stranger_with_many_connections_does_not_keep_nodes_apart() {
     (0..100).for_each(|_| pass(&mut group));
     group.nodes[2].start();
     (0..500).for_each(|_| pass(&mut group));
-    assert_eq!(group.nodes[2].counter(CounterId::MembersConnected), 2);
+    assert_eq!(group.nodes[2].counter(CounterId::PeersConnected), 2);
     group.agree();
 }
 
@@ -401,7 +401,7 @@ fn refused_connections_that_stay_open_do_not_delay_a_peer() {
     assert!(refused(&group, 0) > 60, "the flood has arrived");
     group.nodes[2].start();
     (0..50).for_each(|_| step(&mut group));
-    assert_eq!(group.nodes[2].counter(CounterId::MembersConnected), 2);
+    assert_eq!(group.nodes[2].counter(CounterId::PeersConnected), 2);
 }
 
 /// Story: a node stalled for two seconds, and its peers connected again meanwhile. It still had their old connections, refused the
@@ -412,7 +412,7 @@ fn a_peer_that_reconnects_is_not_taken_for_a_second_node() {
     group.await_leader();
     group.nodes[0].hanging = Some(AgentName::Consensus);
     group.run_for(Duration::from_millis(2_500));
-    assert_eq!(group.nodes[2].counter(CounterId::MembersConnected), 1);
+    assert_eq!(group.nodes[2].counter(CounterId::PeersConnected), 1);
     group.nodes[0].hanging = None;
     group.run_for(Duration::from_secs(1));
     group.nodes[2].running = None;

@@ -199,7 +199,7 @@ fn a_drill_neither_fences_nor_joins_production() {
         group.run_for(2 * LONG);
         // A node that exits fails the test.
         assert!(serves(group, drill) && (serves(group, 1) || serves(group, 2)));
-        let refused = group.nodes[1].counter(CounterId::MembersRefused);
+        let refused = group.nodes[1].counter(CounterId::PeerRejections);
         assert_eq!(refused > 0, address == 1, "only production dials");
         assert!(group.view(drill).drill);
         let refused = step(group, drill, &add_standby(None)).unwrap_err();

@@ -201,8 +201,8 @@ fn counters_of_standbys_are_zero_when_the_last_one_was_removed() {
     let counters = |venue: &Venue| {
         [
             CounterId::StandbysReady,
-            CounterId::StandbyLacksRecords,
-            CounterId::StandbyLacksMs,
+            CounterId::StandbyLagRecords,
+            CounterId::StandbyLagMs,
         ]
         .map(|id| venue.group.nodes[leader].counter(id))
     };

@@ -259,7 +259,7 @@ fn a_power_loss_of_a_joining_node_keeps_the_session() {
     group.nodes[STANDBY].hanging_helper = None;
     group.nodes[STANDBY].start();
     let stored = hard_state(&group, STANDBY);
-    assert!(!stored.group.is_group() && stored.owed_index != 0);
+    assert!(!stored.group.is_cluster() && stored.owed_index != 0);
     until_done(&mut group, leader, &add, ChangeState::Done);
     assert_eq!(session_after_failover(&mut group), old);
 }

@@ -199,14 +199,14 @@ impl<S: StreamSource> Handler for Callbacks<'_, S> {
 impl Out for Connections {
     #[inline]
     fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool {
-        if Connections::send_room(self, connection) < bytes.len() {
+        if Connections::send_capacity(self, connection) < bytes.len() {
             return false;
         }
         self.send(connection, bytes) == bytes.len()
     }
 
-    fn send_room(&self, connection: ConnectionId) -> usize {
-        Connections::send_room(self, connection)
+    fn send_capacity(&self, connection: ConnectionId) -> usize {
+        Connections::send_capacity(self, connection)
     }
 
     fn send_pending(&self, connection: ConnectionId) -> usize {

@@ -4,7 +4,7 @@
 use super::{OrderEntry, StreamSource, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::SessionId;
-use lockstep_runtime::event_log::{Bucket, Happening, LoginRefusal, Parting, tell};
+use lockstep_runtime::event_log::{Bucket, DisconnectCause, LogEvent, LoginRefusal, emit};
 use std::net::SocketAddr;
 
 const SECOND_NS: u64 = 1_000_000_000;
@@ -26,12 +26,12 @@ impl ClientLog {
     }
 }
 
-fn disconnect_reason(why: u8) -> Parting {
+fn disconnect_reason(why: u8) -> DisconnectCause {
     match why {
-        reason::TIMED_OUT => Parting::Silent,
-        reason::VIOLATION => Parting::Violation,
-        reason::IO_ERROR => Parting::NetworkError,
-        _ => Parting::ClientClosed,
+        reason::TIMED_OUT => DisconnectCause::Silent,
+        reason::VIOLATION => DisconnectCause::Violation,
+        reason::IO_ERROR => DisconnectCause::NetworkError,
+        _ => DisconnectCause::ClientClosed,
     }
 }
 
@@ -44,14 +44,14 @@ impl<S: StreamSource> OrderEntry<S> {
         first_number: u64,
         earlier: Option<[u8; 10]>,
     ) {
-        if let Some(unsaid) = self.client_log.participants.take(self.now_ns) {
-            tell(Happening::LoggedIn {
+        if let Some(suppressed) = self.client_log.participants.take(self.now_ns) {
+            emit(LogEvent::LoggedIn {
                 user,
                 session: session.0,
                 address,
                 first_number,
                 earlier,
-                unsaid,
+                suppressed,
             });
         }
     }
@@ -74,12 +74,12 @@ impl<S: StreamSource> OrderEntry<S> {
                 &mut self.client_log.participants
             }
         };
-        if let Some(unsaid) = bucket.take(self.now_ns) {
-            tell(Happening::LoginRefused {
+        if let Some(suppressed) = bucket.take(self.now_ns) {
+            emit(LogEvent::LoginRefused {
                 user,
                 address,
                 why,
-                unsaid,
+                suppressed,
             });
         }
     }
@@ -93,14 +93,14 @@ impl<S: StreamSource> OrderEntry<S> {
         &mut self,
         session: SessionId,
         address: SocketAddr,
-        why: Parting,
+        why: DisconnectCause,
     ) {
-        if let Some(unsaid) = self.client_log.participants.take(self.now_ns) {
-            tell(Happening::Disconnected {
+        if let Some(suppressed) = self.client_log.participants.take(self.now_ns) {
+            emit(LogEvent::Disconnected {
                 session: session.0,
                 address,
                 why,
-                unsaid,
+                suppressed,
             });
         }
     }
@@ -110,11 +110,11 @@ impl<S: StreamSource> OrderEntry<S> {
         if ![reason::TIMED_OUT, reason::VIOLATION].contains(&why) {
             return;
         }
-        if let Some(unsaid) = self.client_log.unauthenticated.take(self.now_ns) {
-            tell(Happening::StrangerClosed {
+        if let Some(suppressed) = self.client_log.unauthenticated.take(self.now_ns) {
+            emit(LogEvent::ClosedBeforeLogin {
                 address,
                 why: disconnect_reason(why),
-                unsaid,
+                suppressed,
             });
         }
     }

@@ -7,7 +7,7 @@ use lockstep_net::ConnectionId;
 use lockstep_pipeline::egress::{self, Message, TAG_CONTROL, TAG_MESSAGE};
 use lockstep_record::SessionId;
 use lockstep_record::event::{ConnectionEnd, Control, LoginRejectReason};
-use lockstep_runtime::event_log::{LoginRefusal, Parting};
+use lockstep_runtime::event_log::{DisconnectCause, LoginRefusal};
 use lockstep_runtime::fatal::Fatal;
 use lockstep_wire::soup;
 use std::collections::VecDeque;
@@ -104,14 +104,16 @@ impl<S: StreamSource> OrderEntry<S> {
                 if let Some(ended) = self.connection(id) {
                     let (session, peer) = (ended.session, ended.peer);
                     let why = match why {
-                        ConnectionEnd::Superseded => Parting::Superseded,
-                        ConnectionEnd::Operator => Parting::Operator,
-                        ConnectionEnd::Logout => ended.leaving.unwrap_or(Parting::LoggedOut),
+                        ConnectionEnd::Superseded => DisconnectCause::Superseded,
+                        ConnectionEnd::Operator => DisconnectCause::Operator,
+                        ConnectionEnd::Logout => {
+                            ended.leaving.unwrap_or(DisconnectCause::LoggedOut)
+                        }
                     };
                     self.log_session_end(session, peer, why);
                     if let Some(slow) = self.connection(id)
-                        && why != Parting::Operator
-                        && slow.leaving == Some(Parting::ClientClosed)
+                        && why != DisconnectCause::Operator
+                        && slow.leaving == Some(DisconnectCause::ClientClosed)
                         && slow.lagging
                     {
                         // The client is still reading. Close the connection once it has caught up.
@@ -251,7 +253,7 @@ impl<S: StreamSource> OrderEntry<S> {
             }
             return Ok(Replay::Done);
         }
-        let capacity = out.send_room(id).min(self.scratch.len());
+        let capacity = out.send_capacity(id).min(self.scratch.len());
         if capacity < REPLAY_CAPACITY_MIN {
             // The connection costs nothing until its client reads again, so many such clients do no
             // harm.

@@ -257,7 +257,7 @@ impl<S: StreamSource> OrderEntry<S> {
         let Some(cursor) = reader.cursor else {
             return true;
         };
-        let capacity = out.send_room(id);
+        let capacity = out.send_capacity(id);
         if reader.buffer.is_none() {
             return true;
         }

@@ -5,7 +5,7 @@ use super::{Connection, OrderEntry, Out, StreamSource, Waiting, reason};
 use lockstep_net::ConnectionId;
 use lockstep_record::command::Logout;
 use lockstep_record::{ConnectionEpoch, RECORD_LENGTH_MAX, RecordWriter, SessionId, Source};
-use lockstep_runtime::event_log::Parting;
+use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_wire::ouch::Inbound;
 use lockstep_wire::soup::{self, Input, State};
 
@@ -52,7 +52,7 @@ impl<S: StreamSource> OrderEntry<S> {
                 Ok(taken) => taken,
                 Err(violation) => {
                     let mut response = [0; soup::DEBUG_PACKET_LENGTH_MAX];
-                    let length = violation.encode_answer(&mut response);
+                    let length = violation.encode_response(&mut response);
                     self.violate(id, &response[..length], out);
                     return bytes.len();
                 }
@@ -151,7 +151,7 @@ impl<S: StreamSource> OrderEntry<S> {
             self.drop_connection(id, reason::PEER_CLOSED, false, out);
             return;
         }
-        self.leave(id, Parting::LoggedOut, out);
+        self.leave(id, DisconnectCause::LoggedOut, out);
     }
 
     /// Called when a client has shut down its sending side and all its input has been read. It may
@@ -162,13 +162,13 @@ impl<S: StreamSource> OrderEntry<S> {
             // It is closed once the rest of the ended day has been sent.
             Some(connection) if connection.ending => {}
             Some(connection) if connection.session != SessionId::NONE => {
-                self.leave(id, Parting::ClientClosed, out);
+                self.leave(id, DisconnectCause::ClientClosed, out);
             }
             _ => self.close(id, true, out),
         }
     }
 
-    fn leave(&mut self, id: ConnectionId, why: Parting, out: &mut impl Out) {
+    fn leave(&mut self, id: ConnectionId, why: DisconnectCause, out: &mut impl Out) {
         let Some(connection) = self.connection(id) else {
             return;
         };

@@ -38,7 +38,7 @@ use lockstep_net::ConnectionId;
 use lockstep_record::command::{Disconnect, Login};
 use lockstep_record::{ConnectionEpoch, Gateway as GatewayId, RecordWriter, SessionId, Source};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
-use lockstep_runtime::event_log::Parting;
+use lockstep_runtime::event_log::DisconnectCause;
 use lockstep_runtime::fatal::Fatal;
 use lockstep_runtime::keyed_hash::KeyedHash;
 use lockstep_runtime::ring;
@@ -55,7 +55,7 @@ use zeroize::Zeroizing;
 pub trait Out {
     /// Sends all of `bytes`, or nothing if they do not fit into the connection's send buffer.
     fn send_all(&mut self, connection: ConnectionId, bytes: &[u8]) -> bool;
-    fn send_room(&self, connection: ConnectionId) -> usize;
+    fn send_capacity(&self, connection: ConnectionId) -> usize;
     /// Number of bytes in the send buffer that the kernel has not accepted yet.
     fn send_pending(&self, connection: ConnectionId) -> usize;
     fn pause(&mut self, connection: ConnectionId);
@@ -105,7 +105,7 @@ struct Connection {
     ending: bool,
     closing: Closing,
     /// Set once the client has finished sending. Its logout follows all its orders into the log.
-    leaving: Option<Parting>,
+    leaving: Option<DisconnectCause>,
     paused: bool,
     /// The time until which its requests so far have consumed its rate limit (monotonic ns, see
     /// `rate_limit.rs`).
@@ -201,13 +201,13 @@ impl OrderEntryCounters {
             messages_out: counters.counter(CounterId::MessagesOut),
             replayed: counters.counter(CounterId::MessagesReplayed),
             ingress_full: counters.counter(CounterId::IngressFull),
-            lagging: counters.counter(CounterId::SessionsBehind),
+            lagging: counters.counter(CounterId::SessionsReplaying),
             heartbeats: counters.counter(CounterId::HeartbeatsOut),
             timed_out: counters.counter(CounterId::PeersTimedOut),
             earlier: counters.counter(CounterId::EarlierDayReaders),
-            evicted: counters.counter(CounterId::ConnectionsMadeWay),
+            evicted: counters.counter(CounterId::ConnectionsEvicted),
             refused: counters.counter(CounterId::ConnectionsRefused),
-            slowed: counters.counter(CounterId::ConnectionsSlowed),
+            slowed: counters.counter(CounterId::ConnectionsThrottled),
         }
     }
 }

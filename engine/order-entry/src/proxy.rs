@@ -6,7 +6,7 @@
 
 use super::{OrderEntry, Out, StreamSource};
 use lockstep_net::ConnectionId;
-use lockstep_wire::proxy::{PROXY_HEADER_DECIDED, ProxyHeader};
+use lockstep_wire::proxy::{PROXY_HEADER_PREFIX_LENGTH, ProxyHeader};
 use lockstep_wire::soup::CLIENT_FRAME_LENGTH_MAX;
 
 /// What must come before the first packet.
@@ -20,7 +20,7 @@ pub(super) enum Prelude {
 }
 
 // The driver can keep this much of an incomplete message (`node::limits`).
-const _: () = assert!(PROXY_HEADER_DECIDED <= 2 * CLIENT_FRAME_LENGTH_MAX);
+const _: () = assert!(PROXY_HEADER_PREFIX_LENGTH <= 2 * CLIENT_FRAME_LENGTH_MAX);
 
 impl<S: StreamSource> OrderEntry<S> {
     /// Skips what comes before the first packet. Returns the number of skipped bytes, and whether packets follow.

@@ -37,7 +37,7 @@ struct FakeOut {
 
 impl Out for FakeOut {
     fn send_all(&mut self, c: ConnectionId, bytes: &[u8]) -> bool {
-        if self.send_room(c) < bytes.len() {
+        if self.send_capacity(c) < bytes.len() {
             return false;
         }
         if let Some(capacity) = self.capacity.get_mut(&c.0) {
@@ -46,7 +46,7 @@ impl Out for FakeOut {
         self.sent.entry(c.0).or_default().extend_from_slice(bytes);
         true
     }
-    fn send_room(&self, c: ConnectionId) -> usize {
+    fn send_capacity(&self, c: ConnectionId) -> usize {
         self.capacity_queries.set(self.capacity_queries.get() + 1);
         self.capacity.get(&c.0).copied().unwrap_or(1 << 20)
     }

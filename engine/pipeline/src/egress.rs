@@ -155,7 +155,7 @@ fn flatten(control: &Control) -> Flat {
             name: session_name,
             ..Flat::default()
         },
-        Control::OperatorAnswered {
+        Control::OperatorResult {
             request,
             sequence,
             refusal,
@@ -291,7 +291,7 @@ pub fn read_control(payload: &[u8]) -> Option<Control> {
             session_name,
         },
         5 => Control::DayClosed { session_name },
-        6 => Control::OperatorAnswered {
+        6 => Control::OperatorResult {
             request: wide,
             sequence: Sequence(u64_at(payload, 24)?),
             refusal: refusal(u16::try_from(small).ok()?)?,
@@ -363,12 +363,12 @@ mod tests {
                 session_name,
             },
             Control::DayClosed { session_name },
-            Control::OperatorAnswered {
+            Control::OperatorResult {
                 request: u64::MAX,
                 sequence: Sequence(9),
                 refusal: None,
             },
-            Control::OperatorAnswered {
+            Control::OperatorResult {
                 request: 1,
                 sequence: Sequence(10),
                 refusal: Some(Refusal::BoundLowered),

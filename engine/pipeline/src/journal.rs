@@ -63,7 +63,7 @@ impl<S: Storage> JournalAgent<S> {
 
     fn action(&mut self, now: Now) -> WriteAction {
         // During a truncation, this node accepts no batches and cannot be elected.
-        if !self.status.may_write_late() || self.buffer.is_truncating() {
+        if !self.status.may_defer_writes() || self.buffer.is_truncating() {
             return WriteAction::Write;
         }
         let pending = self.buffer.published_position().0 - self.buffer.durable_position().0;
@@ -150,7 +150,7 @@ pub fn storage_code(error: &StorageError) -> ExitCode {
     }
 }
 
-pub fn folder_fatal(error: &FolderError) -> Fatal {
+pub fn directory_fatal(error: &FolderError) -> Fatal {
     let code = match error {
         FolderError::NotEmpty { .. } => ExitCode::Configuration,
         FolderError::NotAJournal { .. } => ExitCode::JournalMissing,
@@ -192,7 +192,7 @@ pub fn read_fatal(error: &ReadError) -> Fatal {
 /// The fatal error for a journal that cannot be opened.
 pub fn open_fatal(error: &OpenError) -> Fatal {
     let code = match error {
-        OpenError::Folder(source) => return folder_fatal(source),
+        OpenError::Folder(source) => return directory_fatal(source),
         OpenError::LogBuffer(source) => log_buffer_fatal(source).code,
         OpenError::Recovery(source) => recovery_code(source),
         OpenError::HardState(source) => hard_state_code(source),

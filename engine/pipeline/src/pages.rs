@@ -5,7 +5,7 @@
 //! the lock.
 
 use lockstep_core::StateMachine;
-use lockstep_core::image::{PagePlace, StatePage};
+use lockstep_core::image::{PageCursor, StatePage};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, MutexGuard};
 
@@ -14,13 +14,13 @@ use std::sync::{Mutex, MutexGuard};
 pub struct PageChecksum {
     /// Index of the batch.
     pub index: u64,
-    pub place: PagePlace,
+    pub place: PageCursor,
     pub page: StatePage,
 }
 
 #[derive(Debug, Default)]
 struct Request {
-    place: PagePlace,
+    place: PageCursor,
     /// Number of pages still to be checksummed.
     wanted: usize,
     done: Vec<PageChecksum>,
@@ -39,7 +39,7 @@ impl StatePages {
     }
 
     /// Requests `wanted` consecutive pages, or fewer if the pass ends. Only the scrub calls this.
-    pub fn ask(&self, place: PagePlace, wanted: usize) {
+    pub fn ask(&self, place: PageCursor, wanted: usize) {
         let mut request = self.lock();
         request.done.clear();
         // The engine must not allocate.
@@ -76,7 +76,7 @@ impl StatePages {
         });
         request.place = page.next;
         request.wanted = request.wanted.saturating_sub(1);
-        if request.wanted == 0 || page.next == PagePlace::default() {
+        if request.wanted == 0 || page.next == PageCursor::default() {
             self.is_requested.store(false, Ordering::Release);
         }
     }

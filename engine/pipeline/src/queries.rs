@@ -202,7 +202,7 @@ impl RecordResultReceiver {
         self.ring.advance();
         self.ring.publish();
         match control {
-            Some(Control::OperatorAnswered {
+            Some(Control::OperatorResult {
                 request,
                 sequence,
                 refusal,
@@ -231,7 +231,7 @@ mod tests {
     use super::*;
     use lockstep_core::Capacity;
     use lockstep_runtime::agent::Now;
-    use lockstep_runtime::helper::Turn;
+    use lockstep_runtime::helper::Wake;
     use lockstep_runtime::task::Task;
     use std::sync::mpsc::{Receiver, channel};
 
@@ -251,7 +251,7 @@ mod tests {
 
     fn step(task: &mut Task, ms: u64) -> bool {
         let monotonic_ns = ms * 1_000_000;
-        task.do_work(Now { monotonic_ns }) == Turn::Over
+        task.do_work(Now { monotonic_ns }) == Wake::Over
     }
 
     #[test]
@@ -295,7 +295,7 @@ mod tests {
                 sequence,
                 refusal,
             } = result(request);
-            sender.send(&Control::OperatorAnswered {
+            sender.send(&Control::OperatorResult {
                 request,
                 sequence,
                 refusal,

@@ -4,7 +4,7 @@ use lockstep_journal::segment::SegmentPreparer;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::affinity;
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use std::time::Duration;
 
 /// Retry interval while the disk is full. Otherwise the worker sleeps until the writer needs a
@@ -45,20 +45,20 @@ where
         self.preparer.wake_this_thread();
     }
 
-    fn do_work(&mut self, now: Now) -> Turn {
+    fn do_work(&mut self, now: Now) -> Wake {
         if now.monotonic_ns.saturating_sub(self.tried_ns) >= RETRY.as_nanos() as u64 {
             self.tried_ns = now.monotonic_ns;
             self.preparer.try_again();
         }
         if self.preparer.do_work() == 0 {
             match self.preparer.has_failed() {
-                true => Turn::After(RETRY),
-                false => Turn::WhenCalled,
+                true => Wake::After(RETRY),
+                false => Wake::WhenWoken,
             }
         } else if self.preparer.is_urgent() {
-            Turn::AtOnce
+            Wake::AtOnce
         } else {
-            Turn::Paced
+            Wake::Paced
         }
     }
 }

@@ -13,7 +13,7 @@ use lockstep_api::config::definition::record;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::{LogIndex, Record, Sequence, Term, Timestamp};
 use lockstep_runtime::agent::{Agent, Now};
-use lockstep_runtime::clock::{BatchClock, LEAP_NS_MAX, WallClock};
+use lockstep_runtime::clock::{BatchClock, CLOCK_STEP_NS_MAX, WallClock};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::ring::Consumer;
@@ -120,7 +120,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
                 log_full: counters.counter(CounterId::LogBufferFull),
                 malformed: counters.counter(CounterId::RecordsMalformed),
                 outdated: counters.counter(CounterId::RecordsOutdated),
-                clock_steps: counters.counter(CounterId::ClockLeaps),
+                clock_steps: counters.counter(CounterId::ClockSteps),
                 steps_back: counters.counter(CounterId::ClockStepsBack),
             },
         }
@@ -261,7 +261,7 @@ impl<L: BatchLog, C: WallClock> Sequencer<L, C> {
                  synchronisation (`timedatectl`, `chronyc tracking`) and restart",
                 if step.by_ns < 0 { "back" } else { "forward" },
                 step.by_ns.unsigned_abs() / 1_000_000,
-                LEAP_NS_MAX / 1_000_000
+                CLOCK_STEP_NS_MAX / 1_000_000
             );
             Fatal::new(ExitCode::Clock, what)
         })?;

@@ -172,7 +172,7 @@ impl EventSink for EgressSink {
 
     fn control(&mut self, control: &Control) {
         self.events += 1;
-        if let Control::OperatorAnswered { .. } = control {
+        if let Control::OperatorResult { .. } = control {
             if let Some(results) = &mut self.results {
                 results.send(control);
             }

@@ -67,7 +67,7 @@ pub struct Status {
     confirmed_index: AtomicU64,
     /// Batches are acknowledged before they are on disk, so the journal may defer and coalesce
     /// writes.
-    may_write_late: AtomicBool,
+    may_defer_writes: AtomicBool,
     /// The address where clients are served, and the name of the driver.
     listening: OnceLock<(SocketAddr, &'static str)>,
     final_state: OnceLock<FinalState>,
@@ -107,7 +107,7 @@ impl Status {
             serving_term: AtomicU64::new(0),
             is_silent: AtomicBool::new(false),
             confirmed_index: AtomicU64::new(0),
-            may_write_late: AtomicBool::new(false),
+            may_defer_writes: AtomicBool::new(false),
             listening: OnceLock::new(),
             final_state: OnceLock::new(),
             is_leader_silent: AtomicBool::new(false),
@@ -276,15 +276,16 @@ impl Status {
 
     /// In a cluster, consensus calls this whenever the policy changes. A standalone node sets it
     /// once.
-    pub fn set_may_write_late(&self, may_write_late: bool) {
-        if may_write_late != self.may_write_late() {
-            self.may_write_late.store(may_write_late, Ordering::Relaxed);
+    pub fn set_may_defer_writes(&self, may_defer_writes: bool) {
+        if may_defer_writes != self.may_defer_writes() {
+            self.may_defer_writes
+                .store(may_defer_writes, Ordering::Relaxed);
         }
     }
 
     #[inline]
-    pub fn may_write_late(&self) -> bool {
-        self.may_write_late.load(Ordering::Relaxed)
+    pub fn may_defer_writes(&self) -> bool {
+        self.may_defer_writes.load(Ordering::Relaxed)
     }
 
     /// Only order entry calls this, once.

@@ -195,7 +195,7 @@ pub enum ChangeRefused {
 impl Membership {
     /// A group with these voters. `None` if there are none, if there are more than [`VOTERS_MAX`], or if one has number
     /// 0.
-    pub fn of_voters(voters: &[NodeId]) -> Option<Self> {
+    pub fn with_voters(voters: &[NodeId]) -> Option<Self> {
         let voters = NodeSet::new(voters).filter(|set| !set.is_empty())?;
         Some(Self {
             voters,
@@ -382,7 +382,7 @@ mod tests {
     }
 
     fn group() -> Membership {
-        Membership::of_voters(&nodes(&[3, 1, 2])).unwrap()
+        Membership::with_voters(&nodes(&[3, 1, 2])).unwrap()
     }
 
     #[test]
@@ -475,16 +475,16 @@ mod tests {
             MembershipChange::RemoveVoter(nine),
             ChangeRefused::NotVoter(nine),
         );
-        let alone = Membership::of_voters(&nodes(&[2])).unwrap();
+        let alone = Membership::with_voters(&nodes(&[2])).unwrap();
         check(
             alone,
             MembershipChange::RemoveVoter(two),
             ChangeRefused::NoVoter,
         );
-        let full = Membership::of_voters(&nodes(&[1, 2, 3, 4, 5, 6, 7])).unwrap();
+        let full = Membership::with_voters(&nodes(&[1, 2, 3, 4, 5, 6, 7])).unwrap();
         let more = full.with(MembershipChange::AddLearner(nine)).unwrap();
         check(more, MembershipChange::Promote(nine), ChangeRefused::Full);
-        assert_eq!(Membership::of_voters(&[]), None);
-        assert_eq!(Membership::of_voters(&nodes(&[0, 1])), None);
+        assert_eq!(Membership::with_voters(&[]), None);
+        assert_eq!(Membership::with_voters(&nodes(&[0, 1])), None);
     }
 }

@@ -35,7 +35,7 @@ impl Trio {
         let log = LogState {
             terms: Vec::new(),
             committed: LogEnd::default(),
-            membership: Membership::of_voters(&[node(0), node(1), node(2)])
+            membership: Membership::with_voters(&[node(0), node(1), node(2)])
                 .unwrap()
                 .with_policy(policy),
             committed_membership: LogIndex(0),

@@ -157,7 +157,9 @@ fn listen(seed: u64) -> usize {
     let log = LogState {
         terms: Vec::new(),
         committed: LogEnd::default(),
-        membership: Membership::of_voters(&voters).unwrap().with_policy(policy),
+        membership: Membership::with_voters(&voters)
+            .unwrap()
+            .with_policy(policy),
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 0,

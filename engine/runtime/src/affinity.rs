@@ -32,7 +32,7 @@ pub fn keep_off(taken: &[u32]) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Sets the nice value of the calling thread, if one is wanted. If the host refuses, this is logged.
+/// Sets the nice value of the calling thread, if one is configured. A refusal is logged.
 pub fn take_nice(wanted: Option<i32>) {
     if let Some(nice) = wanted
         && let Err(error) = set_nice(nice)

@@ -1,4 +1,4 @@
-//! Agents: the stages of the pipeline, each with one duty cycle that is called again and again.
+//! Agents: the stages of the pipeline, each with a duty cycle that its thread calls in a loop.
 //!
 //! An agent has one task and no thread of its own. The configured layout assigns agents to threads with an idle
 //! strategy; the simulator calls the same agents step by step.
@@ -19,7 +19,7 @@ pub struct Now {
 pub trait Agent {
     fn name(&self) -> &'static str;
 
-    /// Runs one duty cycle and never blocks. Returns how much was done; 0 = nothing.
+    /// Runs one duty cycle and never blocks. Returns the work count; 0 means idle.
     fn do_work(&mut self, now: Now) -> Result<usize, Fatal>;
 
     /// Like [`Self::do_work`], for the engine, whose duty cycle can take seconds. It calls `yield_now` at short intervals, so that
@@ -46,7 +46,7 @@ pub trait Agent {
         Ok(true)
     }
 
-    /// What [`Self::on_stop`] still waits for, in the operator's words. It is reported if a stop takes long.
+    /// Describes what [`Self::on_stop`] still waits for. It is logged if the shutdown is slow.
     fn awaits(&self) -> String {
         "the end of its work".to_owned()
     }
@@ -56,18 +56,18 @@ pub trait Agent {
 #[derive(Debug, Default)]
 pub struct Stop {
     requested: AtomicBool,
-    /// Number of agents that know of the request. None finishes before all know.
+    /// The number of agents that have seen the request. None finishes before all have.
     notified: AtomicUsize,
     agents: AtomicUsize,
     /// One flag for each stage. A stage may finish when all earlier stages have.
     finished: [AtomicBool; STAGES_MAX],
     failed: AtomicBool,
     fatal: std::sync::Mutex<Option<Fatal>>,
-    /// Wakers of threads that sleep until they are called.
+    /// Wakers of the threads that sleep until woken.
     wakers: OnceLock<Vec<Waker>>,
 }
 
-/// Highest number of stages. A node has fewer agents.
+/// Maximum number of stages. A node has fewer agents.
 pub const STAGES_MAX: usize = 16;
 
 impl Stop {
@@ -107,7 +107,7 @@ impl Stop {
         self.fatal.lock().unwrap_or_else(|e| e.into_inner()).take()
     }
 
-    /// Counts one more agent that knows of the request.
+    /// Counts one more agent that has seen the request.
     pub fn set_notified(&self) {
         self.notified.fetch_add(1, Ordering::AcqRel);
     }

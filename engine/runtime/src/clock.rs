@@ -7,19 +7,21 @@ mod at_start;
 mod steady;
 mod watch;
 
+use crate::platform::SharedPlatform;
 pub use at_start::{ClockRefusal, compare_with_log, signed_span};
 use lockstep_record::Timestamp;
-use std::time::{SystemTime, UNIX_EPOCH};
 pub use steady::{OFFSET_NS_MAX, SKEW_NS_MAX, SteadyClock};
 pub use watch::ClockWatch;
 
-/// If changes of the wall clock add up to more than this in either direction, the node ends.
-pub const LEAP_NS_MAX: u64 = 10 * 1_000_000_000;
+/// The node exits if steps of the wall clock add up to more than this in either direction.
+pub const CLOCK_STEP_NS_MAX: u64 = 10 * 1_000_000_000;
 /// While venue time is ahead of the wall clock, it loses one second in this many.
 pub const CATCH_UP: u64 = 8;
-/// Without sudden changes, the wall clock drifts from the monotonic clock by less than one part in this many.
+/// Without steps, the wall clock drifts from the monotonic clock by less than one part in this
+/// many.
 const DRIFT: u64 = 1000;
-/// Smaller differences do not count as changes: the thread may have been interrupted between reading the two clocks.
+/// Smaller differences do not count as steps: the thread may have been preempted between reading
+/// the two clocks.
 const STEP_NS_MIN: u64 = 50_000_000;
 
 /// The source of wall time. The simulator has its own.
@@ -33,14 +35,15 @@ pub trait WallClock: Send {
     }
 }
 
-/// Reads the host's wall clock: ns since the Unix epoch, UTC.
-#[inline]
-#[expect(clippy::disallowed_methods, reason = "the wall clock of `ThisMachine`")]
-pub fn system_time_ns() -> u64 {
-    // A clock before 1970 counts as a change beyond the limit, and is refused.
-    SystemTime::now()
-        .duration_since(UNIX_EPOCH)
-        .map_or(0, |d| d.as_nanos() as u64)
+impl WallClock for SharedPlatform {
+    #[inline]
+    fn now_ns(&self) -> u64 {
+        self.wall_ns()
+    }
+
+    fn steady_ns(&self) -> Option<u64> {
+        Some(self.monotonic_ns())
+    }
 }
 
 /// Creates the timestamps of batches.
@@ -59,8 +62,8 @@ pub struct BatchClock<C> {
 #[derive(Clone, Copy, Debug)]
 struct Reading {
     monotonic_ns: u64,
-    /// Wall time minus monotonic time, from which changes are measured. It follows a clock that drifts, but not one
-    /// that jumps.
+    /// Wall time minus monotonic time, against which steps are measured. It follows drift, but not
+    /// steps.
     offset_ns: i128,
 }
 
@@ -70,9 +73,10 @@ pub fn ahead_at(wall_ns: u64, agrees_at_ns: u64) -> u64 {
     agrees_at_ns.saturating_sub(wall_ns) / CATCH_UP
 }
 
-/// The error if the wall clock's changes, compared with the monotonic clock, add up to more than `LEAP_NS_MAX`.
+/// The wall clock's steps, measured against the monotonic clock, add up to more than
+/// [`CLOCK_STEP_NS_MAX`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct ClockLeap {
+pub struct ClockStep {
     pub by_ns: i128,
 }
 
@@ -98,19 +102,20 @@ impl<C: WallClock> BatchClock<C> {
     }
 
     /// The timestamp for a batch that is closed at `monotonic_ns`.
-    pub fn stamp(&mut self, monotonic_ns: u64) -> Result<Timestamp, ClockLeap> {
+    pub fn stamp(&mut self, monotonic_ns: u64) -> Result<Timestamp, ClockStep> {
         let stamped = self.stamp_at(monotonic_ns);
         if stamped.is_ok() {
             return stamped;
         }
-        // The process may have stood still since the caller read the monotonic clock. That is no leap.
+        // The process may have stalled since the caller read the monotonic clock. That is not a
+        // clock step.
         match self.clock.steady_ns() {
             Some(now_ns) if now_ns > monotonic_ns => self.stamp_at(now_ns),
             _ => stamped,
         }
     }
 
-    fn stamp_at(&mut self, monotonic_ns: u64) -> Result<Timestamp, ClockLeap> {
+    fn stamp_at(&mut self, monotonic_ns: u64) -> Result<Timestamp, ClockStep> {
         let wall = self.clock.now_ns();
         let offset = i128::from(wall) - i128::from(monotonic_ns);
         let last = self.last.unwrap_or(Reading {
@@ -120,10 +125,10 @@ impl<C: WallClock> BatchClock<C> {
         let drift = i128::from(monotonic_ns.saturating_sub(last.monotonic_ns) / DRIFT);
         let reference = last.offset_ns + (offset - last.offset_ns).clamp(-drift, drift);
         let by_ns = offset - reference;
-        if by_ns.unsigned_abs() > u128::from(LEAP_NS_MAX) {
-            return Err(ClockLeap { by_ns });
+        if by_ns.unsigned_abs() > u128::from(CLOCK_STEP_NS_MAX) {
+            return Err(ClockStep { by_ns });
         }
-        let at = self.reckoned(wall, monotonic_ns).max(self.previous.0 + 1);
+        let at = self.estimate(wall, monotonic_ns).max(self.previous.0 + 1);
         let ahead_ns = at.saturating_sub(wall);
         if ahead_ns > self.ahead_ns.saturating_add(STEP_NS_MIN) {
             self.steps_back += 1;
@@ -139,7 +144,7 @@ impl<C: WallClock> BatchClock<C> {
 
     /// Venue time when the wall clock shows `wall`. It always rises, whatever the wall clock does.
     #[inline]
-    fn reckoned(&self, wall: u64, monotonic_ns: u64) -> u64 {
+    fn estimate(&self, wall: u64, monotonic_ns: u64) -> u64 {
         let since = self.last.map_or(monotonic_ns, |last| last.monotonic_ns);
         let elapsed = monotonic_ns.saturating_sub(since);
         wall.max(self.previous.0.saturating_add(elapsed - elapsed / CATCH_UP))
@@ -147,7 +152,7 @@ impl<C: WallClock> BatchClock<C> {
 
     /// Present venue time, for deadlines. This is not a batch's timestamp.
     pub fn now(&self, monotonic_ns: u64) -> Timestamp {
-        Timestamp(self.reckoned(self.clock.now_ns(), monotonic_ns))
+        Timestamp(self.estimate(self.clock.now_ns(), monotonic_ns))
     }
 
     /// How far venue time is ahead of the wall clock, in ns; 0 = not ahead.
@@ -188,10 +193,10 @@ mod tests {
         BatchClock::new(Fake(Cell::new(wall_s * S)), Timestamp(log_s * S))
     }
 
-    /// Story: a leader was frozen for ten seconds, between a look at the monotonic clock and one at the wall clock. It took this for a
-    /// leap, and its process ended when it went on.
+    /// Regression: a leader was frozen for ten seconds between reading the monotonic clock and the
+    /// wall clock. It took this for a clock step, and exited when it resumed.
     #[test]
-    fn a_process_that_stood_still_has_no_wrong_clock() {
+    fn process_stall_is_not_a_clock_step() {
         struct Frozen;
         impl WallClock for Frozen {
             fn now_ns(&self) -> u64 {
@@ -217,7 +222,7 @@ mod tests {
         assert_eq!(clock.stamp(0), Ok(Timestamp(1000 * S + 1)));
         clock.clock.0.set(4600 * S);
         let idle = clock.stamp(3600 * S);
-        assert_eq!(idle, Ok(Timestamp(4600 * S)), "an idle hour is no leap");
+        assert_eq!(idle, Ok(Timestamp(4600 * S)), "an idle hour is not a step");
         assert_eq!((clock.ahead_ns(), clock.steps_back()), (0, 0));
         clock.clock.0.set(4600 * S - 11 * S);
         assert!(clock.stamp(3600 * S).is_err());
@@ -252,16 +257,16 @@ mod tests {
     /// the next day before its midnight in venue time. The state machine refused this, and the venue had no trading
     /// day.
     #[test]
-    fn others_reckon_venue_time_without_a_batch_and_are_never_ahead_of_it() {
+    fn estimate_without_a_batch_is_never_ahead_of_venue_time() {
         let mut clock = at(6400, 10_000);
         clock.stamp(0).unwrap();
         let agrees_at_ns = clock.agrees_at_ns();
         for minute in [0, 1, 60, 479, 480, 481, 6000] {
             let wall_ns = (6400 + 60 * minute) * S;
             clock.clock.0.set(wall_ns);
-            let reckoned = wall_ns + ahead_at(wall_ns, agrees_at_ns);
+            let estimate = wall_ns + ahead_at(wall_ns, agrees_at_ns);
             let batch = clock.now(60 * minute * S).0;
-            assert!((batch - 10..=batch).contains(&reckoned), "{minute}");
+            assert!((batch - 10..=batch).contains(&estimate), "{minute}");
         }
         clock.stamp(6000 * 60 * S).unwrap();
         assert_eq!(clock.agrees_at_ns(), 0);
@@ -284,12 +289,12 @@ mod tests {
             last = next;
         }
         let sum = clock.stamp(12 * S).unwrap_err();
-        assert!(sum.by_ns < -i128::from(LEAP_NS_MAX), "{sum:?}");
+        assert!(sum.by_ns < -i128::from(CLOCK_STEP_NS_MAX), "{sum:?}");
     }
 
     /// A clock that time synchronisation corrects by 500 parts in a million for a week must not be refused.
     #[test]
-    fn a_clock_that_drifts_does_not_leap() {
+    fn drift_is_not_a_step() {
         let mut clock = at(1000, 0);
         for minute in 0..7 * 24 * 60 {
             let monotonic_ns = minute * 60 * S;

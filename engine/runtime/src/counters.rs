@@ -50,30 +50,30 @@ counter_ids! {
     MessagesOut = 7, "messages_sent_total", "Sequenced messages sent live";
     MessagesReplayed = 8, "replayed_bytes_total", "Bytes replayed to clients from stream files";
     IngressFull = 9, "ingress_ring_full_total", "Times the ingress ring was full";
-    SessionsBehind = 10, "sessions_replaying", "Sessions currently reading from stream files";
+    SessionsReplaying = 10, "sessions_replaying", "Sessions currently reading from stream files";
     HeartbeatsOut = 11, "heartbeats_sent_total", "Heartbeats sent to clients";
     PeersTimedOut = 12, "connection_timeouts_total", "Client connections that timed out";
     LoginsLimited = 13, "logins_rate_limited_total", "Logins rejected by a rate limit";
     EarlierDayReaders = 14, "previous_day_readers", "Connections currently reading an earlier trading day";
     PasswordsHashed = 15, "password_hashes_total", "Passwords hashed; other logins hit the login cache or were rejected without hashing";
-    ConnectionsMadeWay = 16, "connections_evicted_total", "Unauthenticated connections closed to free a slot";
+    ConnectionsEvicted = 16, "connections_evicted_total", "Unauthenticated connections closed to free a slot";
     ConnectionsRefused = 17, "connections_refused_total", "Connections refused because all slots were in use";
     BypassRefused = 18, "bypass_unavailable", "1 if kernel bypass is configured but this host does not allow it";
-    ConnectionsSlowed = 19, "connections_throttled_total", "Times a connection exceeded requests_per_second_max";
+    ConnectionsThrottled = 19, "connections_throttled_total", "Times a connection exceeded requests_per_second_max";
     BypassFallbacksFailed = 29, "bypass_fallback_failures_total", "Failed attempts of bypassed connections to fall back to the kernel";
     Batches = 20, "batches_sealed_total", "Batches sealed by the sequencer";
     Records = 21, "records_sequenced_total", "Records sequenced";
     LogBufferFull = 22, "log_buffer_full_total", "Times the log buffer was full";
     RecordsMalformed = 23, "records_malformed_total", "Malformed records rejected by the sequencer";
     RecordsOutdated = 26, "records_stale_term_total", "Records dropped because they belong to another term";
-    ClockLeaps = 24, "clock_steps_total", "Clock steps detected by the sequencer";
+    ClockSteps = 24, "clock_steps_total", "Clock steps detected by the sequencer";
     ClockStepsBack = 25, "clock_steps_backward_total", "Times the wall clock was set back";
     CommitIndex = 30, "commit_index", "Highest committed batch index";
-    MembersConnected = 31, "peers_connected", "Cluster peers currently connected";
-    MembersRefused = 32, "peer_rejections_total", "Peer handshakes and messages rejected";
+    PeersConnected = 31, "peers_connected", "Cluster peers currently connected";
+    PeerRejections = 32, "peer_rejections_total", "Peer handshakes and messages rejected";
     StandbysReady = 33, "standbys_ready", "Standbys that could take over now";
-    StandbyLacksRecords = 34, "standby_lag_records", "Records lost if the best standby were promoted now (RPO)";
-    StandbyLacksMs = 35, "standby_lag_ms", "The same lag as time, from the oldest of those records (RPO)";
+    StandbyLagRecords = 34, "standby_lag_records", "Records lost if the best standby were promoted now (RPO)";
+    StandbyLagMs = 35, "standby_lag_ms", "The same lag as time, from the oldest of those records (RPO)";
     DurablePosition = 40, "journal_durable_position_bytes", "Log position up to which the journal is durable";
     JournalWrites = 41, "journal_writes_total", "Journal writes completed";
     JournalStalls = 42, "journal_stalls_total", "Duty cycles in which the journal waited for a segment";
@@ -86,7 +86,7 @@ counter_ids! {
     SnapshotIndex = 56, "snapshot_index", "Batch index of the newest snapshot";
     SnapshotFailures = 57, "snapshot_failures_total", "Failed snapshots";
     ScrubPasses = 58, "scrub_passes_total", "Scrub passes in which the engine's memory matched the log";
-    CopiedSequence = 59, "backup_sequence", "Sequence number of the last record in the continuous backup";
+    BackupSequence = 59, "backup_sequence", "Sequence number of the last record in the continuous backup";
     StreamBytes = 60, "stream_written_bytes_total", "Bytes written to stream files";
     Allocations = 70, "heap_allocations_total", "Heap allocations of the process";
     ResidentBytes = 71, "resident_memory_bytes", "Resident set size, including mapped pages";
@@ -127,7 +127,8 @@ impl Counters {
         // The zeros are written, instead of only setting the length. So a full disk causes an error here, and not a
         // SIGBUS later.
         file.write_all(&[0; LINE * (1 + COUNTERS.len())])?;
-        // SAFETY: the file was just created by us and nobody truncates it while we run.
+        // SAFETY: this process has just created the file, and nothing truncates it while the node
+        // runs.
         let mut map = unsafe { MmapMut::map_mut(&file)? };
         map[0..8].copy_from_slice(MAGIC);
         map[12..16].copy_from_slice(&(COUNTERS.len() as u32).to_le_bytes());
@@ -189,9 +190,9 @@ pub struct CounterValue {
     pub value: u64,
 }
 
-/// The place of a counter in a [`CountersView`].
+/// The offset of a counter in a [`CountersView`].
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct CounterPlace(usize);
+pub struct CounterOffset(usize);
 
 /// A mapped counters file of a running or ended node. Reading a counter allocates nothing and does not disturb the
 /// node.
@@ -237,14 +238,14 @@ impl CountersView {
 
     /// Finds a counter. `None`: the node that wrote the file did not have it. Finding it reads a cache line of every
     /// counter, which the writing threads then need back; reading its value needs only one. So find it once.
-    pub fn find(&self, id: CounterId) -> Option<CounterPlace> {
+    pub fn find(&self, id: CounterId) -> Option<CounterOffset> {
         let line = self.lines().find(|line| self.word(line + 8) == id as u32);
-        line.map(CounterPlace)
+        line.map(CounterOffset)
     }
 
-    /// The value at a place that this view returned.
-    pub fn value(&self, place: CounterPlace) -> u64 {
-        self.value_at(place.0)
+    /// The value at an offset that [`Self::find`] returned.
+    pub fn value(&self, offset: CounterOffset) -> u64 {
+        self.value_at(offset.0)
     }
 
     /// All counters. Damaged labels are skipped.
@@ -271,7 +272,7 @@ pub fn read_counters(path: &Path) -> io::Result<Vec<CounterValue>> {
 /// The value of one counter in a file.
 pub fn read_counter(path: &Path, id: CounterId) -> io::Result<u64> {
     let view = CountersView::open(path)?;
-    let found = view.find(id).map(|place| view.value(place));
+    let found = view.find(id).map(|offset| view.value(offset));
     found.ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, "no such counter in the file"))
 }
 

@@ -1,4 +1,4 @@
-//! The exit codes of the process, so that operators and supervisors can tell errors apart.
+//! The exit codes of the process, by which operators and supervisors distinguish errors.
 
 use std::fmt;
 
@@ -30,11 +30,11 @@ pub enum ExitCode {
     VolatileStorage = 16,
     /// The journal has a newer format, or uses features that this binary does not have.
     NewerFormat = 17,
-    /// The journal is damaged where nothing may be cut.
+    /// The journal is corrupt at a position where it must not be truncated.
     JournalDamaged = 18,
     /// Replay disagrees with a digest in the log.
     Diverged = 19,
-    /// The logged bounds exceed what this node can hold.
+    /// The capacities in the log exceed what this node supports.
     BoundsExceedNode = 20,
     /// The driver, a ring or memory could not be set up.
     Setup = 21,
@@ -48,11 +48,11 @@ pub enum ExitCode {
     NotPermitted = 25,
     /// A command was sent to a node, and its result is not known.
     Unconfirmed = 26,
-    /// A journal tool's answer lacks what was trimmed from the log.
+    /// A journal tool's result is incomplete, because retention has removed part of the log.
     Incomplete = 27,
-    /// The group knows this node by another journal, which was lost.
+    /// The cluster has recorded a different journal for this node id; that journal was lost.
     OtherJournal = 28,
-    /// An operator has taken this node out of its group.
+    /// This node was removed from its cluster, or fenced.
     Removed = 29,
     /// Applying a record aborts the process, and no operator has decided yet whether to skip it.
     PoisonRecord = 30,
@@ -88,7 +88,8 @@ impl ExitCode {
     ];
 }
 
-/// An error of the environment which ends the process. It says what is wrong, where, and what to do.
+/// An error of the environment that ends the process. The message states what is wrong, where, and
+/// the remedy.
 #[derive(Debug)]
 pub struct Fatal {
     pub code: ExitCode,
@@ -103,7 +104,7 @@ impl Fatal {
         }
     }
 
-    /// The process was asked to stop before the node ran. This is no error.
+    /// A shutdown was requested before the node was running. This is not an error.
     pub fn stop(message: impl Into<String>) -> Self {
         Self::new(ExitCode::Success, message)
     }

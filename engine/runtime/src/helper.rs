@@ -1,4 +1,4 @@
-//! Helpers: background work outside the path of an order, done in steps.
+//! Workers: background work off the order path, done in steps.
 //!
 //! A helper has no thread of its own. It never waits for another part of the node inside a step, but a step may take as
 //! long as the disk does. A node runs each helper on a thread off the pinned cores; the simulator calls it step by
@@ -13,17 +13,17 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-/// When a helper wants to run again.
+/// When a worker is to run again.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Turn {
+pub enum Wake {
     AtOnce,
     /// After a pause that depends on how long this step took ([`lockstep_journal::pace::pause`]), so that the journal
     /// can use the disk most of the time.
     Paced,
     After(Duration),
-    /// When it is called because there is work.
-    WhenCalled,
-    /// Never again: it has finished.
+    /// When it is woken because there is work.
+    WhenWoken,
+    /// Never: it has finished.
     Over,
 }
 
@@ -35,7 +35,7 @@ pub trait Helper: Send {
     fn begin(&mut self) {}
 
     /// Runs one bounded step. A failure is reported, but does not end the node.
-    fn do_work(&mut self, now: Now) -> Turn;
+    fn do_work(&mut self, now: Now) -> Wake;
 
     /// Blocks until there may be work, at most `timeout`. Called only between two steps, and only if the helper has a
     /// thread. By default, unparking the thread ends it.
@@ -58,7 +58,7 @@ impl Helper for Box<dyn Helper> {
         (**self).begin();
     }
 
-    fn do_work(&mut self, now: Now) -> Turn {
+    fn do_work(&mut self, now: Now) -> Wake {
         (**self).do_work(now)
     }
 
@@ -71,8 +71,8 @@ impl Helper for Box<dyn Helper> {
     }
 }
 
-/// A helper that waits for a call runs again after this time in any case.
-const CALM: Duration = Duration::from_secs(3_600);
+/// A worker that waits to be woken runs again after this time in any case.
+const SLEEP_MAX: Duration = Duration::from_secs(3_600);
 
 /// Runs a helper on a thread, until it has finished or `done` is set. To end it, set `done`, then unpark the thread.
 /// Start helpers before the agents' threads are pinned, so that they stay off those cores.
@@ -97,14 +97,14 @@ pub fn start_helper(
             while !done.load(Ordering::Acquire) {
                 let begun = now();
                 match helper.do_work(begun) {
-                    Turn::AtOnce => {}
-                    Turn::Paced => {
+                    Wake::AtOnce => {}
+                    Wake::Paced => {
                         let took = now().monotonic_ns - begun.monotonic_ns;
                         std::thread::sleep(pause(Duration::from_nanos(took)));
                     }
-                    Turn::After(wait) => helper.sleep(wait),
-                    Turn::WhenCalled => helper.sleep(CALM),
-                    Turn::Over => return,
+                    Wake::After(wait) => helper.sleep(wait),
+                    Wake::WhenWoken => helper.sleep(SLEEP_MAX),
+                    Wake::Over => return,
                 }
             }
             helper.finish(now());

@@ -1,24 +1,25 @@
-//! Housekeeping: a helper that writes figures about the process into counters, once a second and at the end.
+//! Housekeeping: a worker that writes process statistics into counters, once a second and at
+//! shutdown.
 //!
 //! It may share a core with a client of the venue, so each run is short. It allocates nothing after its start and opens
 //! no files, which alone took about 60 µs each time.
 
 use crate::agent::Now;
 use crate::counters::{Counter, CounterId, Counters};
-use crate::helper::{Helper, Turn};
+use crate::helper::{Helper, Wake};
 use crate::{event_log, mlock};
 use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
 
-/// Highest age of a figure.
+/// The update interval.
 pub const PERIOD: Duration = Duration::from_secs(1);
 const STATM: &str = "/proc/self/statm";
 
 /// Reads how many heap allocations the process has made. The binary's counting allocator provides it.
 pub type AllocationCount = fn() -> u64;
 
-/// Writes figures about the process into counters.
+/// Writes process statistics into counters.
 #[derive(Debug)]
 pub struct Housekeeping {
     allocations: Counter,
@@ -75,9 +76,9 @@ impl Helper for Housekeeping {
         "housekeeping"
     }
 
-    fn do_work(&mut self, now: Now) -> Turn {
+    fn do_work(&mut self, now: Now) -> Wake {
         self.update(now);
-        Turn::After(PERIOD)
+        Wake::After(PERIOD)
     }
 
     fn finish(&mut self, now: Now) {

@@ -1,4 +1,4 @@
-//! A hash with a secret key, so that an attacker cannot choose addresses that share a place in a table.
+//! A keyed hash, so that an attacker cannot choose addresses that collide in a table.
 
 use siphasher::sip::SipHasher13;
 

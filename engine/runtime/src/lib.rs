@@ -1,4 +1,5 @@
-//! The basis of all agents: rings, clocks, counters, exit codes, the event log. It knows nothing of trading.
+//! The foundation of the engine crates: agents, workers, rings, clocks, counters, exit codes and
+//! the event log. It has no trading logic.
 #![cfg_attr(test, allow(clippy::disallowed_methods))]
 
 pub mod affinity;

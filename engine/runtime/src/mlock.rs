@@ -3,7 +3,7 @@
 //!
 //! Pages are locked when they are first used, so mapped files are not read without need. This also locks later
 //! mappings. With a limit on locked memory such a mapping could fail in the middle of the day, so the start refuses a
-//! limit. This module also loads the program's own pages, and counts the first uses of pages.
+//! limit. This module also loads the binary's own pages, and counts page faults.
 #![expect(
     clippy::disallowed_methods,
     reason = "reads /proc about the real process"
@@ -31,27 +31,27 @@ pub enum LockError {
 /// CAP_IPC_LOCK (linux/capability.h). With it, no limit on locked memory applies.
 const IPC_LOCK: u32 = 14;
 
-/// Loads and maps the program's own code and constants. So a function that is seldom used (a halt, a kill) waits
+/// Loads and maps the binary's own code and constants. So a function that is seldom used (a halt, a kill) waits
 /// neither for the disk nor for a page fault. Needs Linux 5.14 (`MADV_POPULATE_READ`).
-pub fn populate_program() -> io::Result<()> {
+pub fn prefault_binary() -> io::Result<()> {
     let maps = std::fs::read_to_string("/proc/self/maps")?;
-    let here = populate_program as *const () as usize;
-    for (begin, end) in program_ranges(&maps, here) {
-        // SAFETY: the range is a mapping of this process that is only read, and stays: it is the program itself.
+    let here = prefault_binary as *const () as usize;
+    for (begin, end) in binary_ranges(&maps, here) {
+        // SAFETY: the range is a mapping of this process that is only read, and stays: it is the binary itself.
         unsafe { madvise(begin as *mut _, end - begin, Advice::LinuxPopulateRead) }?;
     }
     Ok(())
 }
 
 /// The read-only mappings (proc_pid_maps(5)) of the file which has `here` in one of its mappings.
-fn program_ranges(maps: &str, here: usize) -> Vec<(usize, usize)> {
+fn binary_ranges(maps: &str, here: usize) -> Vec<(usize, usize)> {
     let lines: Vec<_> = maps.lines().filter_map(mapping).collect();
-    let program = lines
+    let binary = lines
         .iter()
         .find(|(begin, end, _, _)| (*begin..*end).contains(&here))
         .map(|(_, _, _, inode)| *inode);
     let is_wanted = |rights: &str, inode: &str| {
-        rights.starts_with("r-") && inode != "0" && Some(inode) == program
+        rights.starts_with("r-") && inode != "0" && Some(inode) == binary
     };
     lines
         .iter()
@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn locking_works_or_says_what_to_do() {
+    fn locking_succeeds_or_names_the_remedy() {
         match lock() {
             Ok(()) => rustix::mm::munlockall().unwrap(),
             Err(error) => assert!(error.to_string().contains("ulimit -l unlimited"), "{error}"),
@@ -120,7 +120,7 @@ mod tests {
 
     /// Story: `bench engine` counted one page fault in each run, on the page of a function that is seldom called.
     #[test]
-    fn the_program_is_in_memory_before_it_is_needed() {
+    fn binary_is_prefaulted() {
         const MAPS: &str = "\
             1000-2000 r--p 00000000 fe:00 77 /bin/lockstep\n\
             2000-5000 r-xp 00001000 fe:00 77 /bin/lockstep\n\
@@ -129,20 +129,20 @@ mod tests {
             8000-9000 r--p 00000000 00:00 0\n\
             9000-a000 r-xp 00000000 00:00 0 [vdso]\n";
         let both = vec![(0x1000, 0x2000), (0x2000, 0x5000)];
-        assert_eq!(program_ranges(MAPS, 0x2fff), both);
-        assert_eq!(program_ranges(MAPS, 0x7000), vec![(0x7000, 0x8000)]);
+        assert_eq!(binary_ranges(MAPS, 0x2fff), both);
+        assert_eq!(binary_ranges(MAPS, 0x7000), vec![(0x7000, 0x8000)]);
         for elsewhere in [0x8000, 0x9000, 0xf000] {
-            assert!(program_ranges(MAPS, elsewhere).is_empty());
+            assert!(binary_ranges(MAPS, elsewhere).is_empty());
         }
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
-        let here = populate_program as *const () as usize;
-        let ranges = program_ranges(&maps, here);
+        let here = prefault_binary as *const () as usize;
+        let ranges = binary_ranges(&maps, here);
         assert!(
             ranges
                 .iter()
                 .any(|(begin, end)| (*begin..*end).contains(&here))
         );
-        match populate_program() {
+        match prefault_binary() {
             Ok(()) => assert!(minor_faults().unwrap() > 0),
             // The kernel is older than 5.14.
             Err(error) => assert_eq!(error.raw_os_error(), Some(libc::EINVAL)),

@@ -4,7 +4,6 @@
 //! repeated.
 
 use crate::agent::Now;
-use crate::clock::{WallClock, system_time_ns};
 use crate::signals;
 use lockstep_core::Capacity;
 use lockstep_journal::{BootId, random_id};
@@ -16,14 +15,14 @@ use std::io::{self, Read};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::{Duration, Instant};
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 /// Gives a node its clocks, random numbers and the id of the boot.
 pub trait Platform: Send + Sync + Debug {
-    /// The wall clock: ns since the Unix epoch, UTC. People and programs may set it forward or back.
+    /// The wall clock: ns since the Unix epoch, UTC. It may step in either direction.
     fn wall_ns(&self) -> u64;
 
-    /// The monotonic clock, which nobody can set: ns since some moment before the node's start.
+    /// The monotonic clock: ns since some moment before the node's start.
     fn monotonic_ns(&self) -> u64;
 
     /// Sixteen random bytes. Keys and ids depend on them, so they must not be predictable.
@@ -39,18 +38,19 @@ pub trait Platform: Send + Sync + Debug {
     /// If the system does not report it.
     fn boot_id(&self) -> io::Result<BootId>;
 
-    /// The first 16 bytes of the SHA-256 of the program that runs; zeros if it cannot be read.
+    /// The first 16 bytes of the SHA-256 of the running binary; zeros if it cannot be read.
     fn program(&self) -> [u8; 16];
 
     /// A folder in memory. Its files survive the process, but not a restart of the machine.
     fn memory_folder(&self) -> &Path;
 
-    /// Whether the process was asked to stop. A start that takes long looks for it.
+    /// Whether a shutdown has been requested. A long recovery polls this.
     fn must_stop(&self) -> bool {
         false
     }
 
-    /// What the program can hold and has. Only the simulator changes it, for nodes of different releases.
+    /// The capacities and features that this binary supports. Only the simulator changes it, for
+    /// nodes of different releases.
     fn capacity(&self) -> Capacity {
         Capacity::default()
     }
@@ -59,15 +59,14 @@ pub trait Platform: Send + Sync + Debug {
 /// A platform that the parts of a node share.
 pub type SharedPlatform = Arc<dyn Platform>;
 
-impl WallClock for SharedPlatform {
-    #[inline]
-    fn now_ns(&self) -> u64 {
-        self.wall_ns()
-    }
-
-    fn steady_ns(&self) -> Option<u64> {
-        Some(self.monotonic_ns())
-    }
+/// Reads the host's wall clock: ns since the Unix epoch, UTC.
+#[inline]
+#[expect(clippy::disallowed_methods, reason = "the wall clock of `ThisMachine`")]
+pub fn system_time_ns() -> u64 {
+    // A clock before 1970 counts as a change beyond the limit, and is refused.
+    SystemTime::now()
+        .duration_since(UNIX_EPOCH)
+        .map_or(0, |d| d.as_nanos() as u64)
 }
 
 /// The machine that this process runs on.
@@ -107,7 +106,7 @@ impl Platform for ThisMachine {
     }
 
     fn program(&self) -> [u8; 16] {
-        // The link leads to the running program, also if its file was replaced or removed.
+        // The link leads to the running binary, even if its file was replaced or removed.
         static HASH: OnceLock<[u8; 16]> = OnceLock::new();
         *HASH.get_or_init(|| hash_of(Path::new("/proc/self/exe")).unwrap_or_default())
     }
@@ -137,7 +136,7 @@ fn hash_of(file: &Path) -> io::Result<[u8; 16]> {
 
 /// A machine for tests and the simulator: the caller moves its clocks, and its random numbers follow from a seed.
 #[derive(Debug)]
-pub struct MachineByHand {
+pub struct SimulatedMachine {
     wall_ns: AtomicU64,
     monotonic_ns: AtomicU64,
     /// State of a [`Random`].
@@ -148,7 +147,7 @@ pub struct MachineByHand {
     features_max: AtomicU32,
 }
 
-impl MachineByHand {
+impl SimulatedMachine {
     /// Creates a machine that has just booted. `memory_folder` must be a real folder which no other machine or boot
     /// uses.
     pub fn new(seed: u64, wall_ns: u64, memory_folder: &Path) -> Self {
@@ -172,7 +171,7 @@ impl MachineByHand {
         self.monotonic_ns.fetch_add(by_ns, Ordering::Relaxed);
     }
 
-    /// Installs a program whose last feature has this number. The next start runs it.
+    /// Installs a release whose last feature has this number. The next start runs it.
     pub fn install(&self, features_max: u32) {
         self.features_max.store(features_max, Ordering::Relaxed);
     }
@@ -182,7 +181,7 @@ impl MachineByHand {
         self.wall_ns.store(wall_ns, Ordering::Relaxed);
     }
 
-    /// Asks the process to stop, as SIGTERM does, or takes that back.
+    /// Requests a shutdown, as SIGTERM does, or withdraws the request.
     pub fn set_must_stop(&self, must_stop: bool) {
         self.must_stop.store(must_stop, Ordering::Relaxed);
     }
@@ -205,7 +204,7 @@ impl MachineByHand {
     }
 }
 
-impl Platform for MachineByHand {
+impl Platform for SimulatedMachine {
     fn wall_ns(&self) -> u64 {
         self.wall_ns.load(Ordering::Relaxed)
     }

@@ -1,7 +1,6 @@
 //! Waits for several file descriptors at once.
 #![allow(unsafe_code)]
 
-use crate::sleeper::Sleeper;
 use std::os::fd::RawFd;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
@@ -9,7 +8,7 @@ use std::time::Duration;
 /// Descriptors to wait for, and which of them are ready. The memory is used again for each wait, so an idle node
 /// allocates nothing.
 pub struct Interests {
-    polled: Vec<libc::pollfd>,
+    pub(crate) polled: Vec<libc::pollfd>,
 }
 
 impl std::fmt::Debug for Interests {
@@ -56,8 +55,8 @@ impl Interests {
     }
 }
 
-/// Descriptors shared between a helper and its task: the task says which ones it needs, and the helper waits for them
-/// between its steps.
+/// Descriptors shared between a worker and its task: the task registers them, and the worker polls
+/// them between its steps.
 #[derive(Clone, Debug)]
 pub struct SharedInterests(Arc<Mutex<Interests>>);
 
@@ -74,19 +73,10 @@ impl SharedInterests {
         ))))
     }
 
-    /// Locks the list for a short time. The helper does not sleep while its task runs, so nobody waits.
+    /// Locks the list briefly. The worker does not sleep while its task runs, so the lock is never
+    /// contended.
     pub fn get(&self) -> MutexGuard<'_, Interests> {
         self.0.lock().unwrap_or_else(|e| e.into_inner())
-    }
-
-    /// Sleeps until a descriptor is ready, `sleeper` is called, or `timeout` has passed.
-    pub fn sleep(&self, sleeper: &Sleeper, timeout: Duration) {
-        let mut interests = self.get();
-        let count = interests.polled.len();
-        interests.push(sleeper.descriptor(), false);
-        interests.wait(timeout);
-        interests.polled.truncate(count);
-        sleeper.listen_again();
     }
 }
 

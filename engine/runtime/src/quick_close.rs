@@ -13,7 +13,7 @@ use std::os::fd::{AsRawFd, FromRawFd, OwnedFd};
 const STACK_BYTES: usize = 64 << 10;
 /// The kernel gives out the lowest free number, so after a gap of this length there is no further descriptor.
 const GAP_MAX: u32 = 4_096;
-/// After so many failed calls, the system does not allow to wait for the first process.
+/// After this many failed calls, the system evidently does not allow waiting for the first process.
 const FAILURES_MAX: u32 = 100;
 
 /// Starts the second process, and returns its id. Call it once. It costs nothing while this process lives.
@@ -31,7 +31,7 @@ pub fn start() -> io::Result<u32> {
     if this < 0 {
         return Err(io::Error::last_os_error());
     }
-    // SAFETY: a new descriptor that nobody else owns.
+    // SAFETY: the descriptor is new and has no other owner.
     let this = unsafe { OwnedFd::from_raw_fd(this as libc::c_int) };
     let stack = Box::leak(vec![0u8; STACK_BYTES].into_boxed_slice());
     // The stack grows down from an address that is a multiple of 16.
@@ -93,26 +93,26 @@ extern "C" fn end_connections(watched: *mut libc::c_void) -> libc::c_int {
         descriptor += 1;
     }
     // This also unlocks the journal. The memory is freed when this process ends, which may take long.
-    // SAFETY: nobody else uses these descriptors any more.
+    // SAFETY: the process that shared these descriptors is dead.
     unsafe { libc::syscall(libc::SYS_close_range, 0, libc::c_uint::MAX, 0) };
     0
 }
 
-/// Returns true when the first process is dead. False: the system does not say so, and nothing may be closed. `wait`: as `ppoll`
-/// without a time limit.
+/// Returns true once the first process is dead, and false if that cannot be determined, in which
+/// case nothing may be closed. `wait` behaves as `ppoll` without a timeout.
 fn await_death(
     watched: &mut libc::pollfd,
     mut wait: impl FnMut(&mut libc::pollfd) -> libc::c_long,
 ) -> bool {
     let mut failures = 0;
-    // A return without an event says nothing about that process.
+    // A return without an event is spurious.
     while watched.revents == 0 && failures < FAILURES_MAX {
         failures += u32::from(wait(watched) < 0);
     }
     watched.revents & libc::POLLIN != 0
 }
 
-/// Ends the connection, or the listening, of an internet socket. Other sockets may be shared with other programs. Returns whether
+/// Ends the connection, or the listening, of an internet socket. Other sockets may be shared with other processes. Returns whether
 /// the descriptor exists.
 fn end_connection(descriptor: libc::c_int) -> bool {
     let mut domain: libc::c_int = 0;

@@ -1,7 +1,7 @@
 //! A bounded queue with one producer and one or two consumers, in memory that processes can share.
 //!
-//! If it is full, `claim` returns `None`, and the producer keeps its input and tries again. Nothing is dropped, nobody
-//! blocks, and each consumer sees every frame.
+//! If it is full, `claim` returns `None`, and the producer keeps its input and retries. Nothing is
+//! dropped, neither side blocks, and each consumer sees every frame.
 //!
 //! ```text
 //! memory: line 0 tail u64 · line 1 head of consumer 0 · line 2 head of consumer 1 · (128 bytes each)
@@ -31,7 +31,7 @@ const HEADER: usize = 3 * LINE;
 const FRAME_HEADER: usize = 8;
 const PADDING: u32 = u32::MAX;
 
-/// Highest number of consumers.
+/// Maximum number of consumers.
 pub const CONSUMERS_MAX: usize = 2;
 
 #[derive(Debug)]
@@ -133,7 +133,7 @@ pub fn create(capacity: usize, consumers: usize) -> io::Result<(Producer, Vec<Co
 }
 
 impl Producer {
-    /// Largest payload that can be claimed: a quarter of the ring, so that there is always room for it with its
+    /// Largest payload that can be claimed: a quarter of the ring, so that there is always space for it with its
     /// padding.
     pub fn payload_max(&self) -> usize {
         (self.memory.capacity / 4) as usize - FRAME_HEADER
@@ -148,7 +148,7 @@ impl Producer {
         let claim = self.tail.claim(&*self.memory, needed)?;
         if let Some(padding) = claim.padding {
             // SAFETY: at least 8 bytes remain to the end (frames are multiples of 8) and the claim
-            // says that no consumer still reads them.
+            // guarantees that no consumer still reads them.
             unsafe { self.memory.data(padding).cast::<u32>().write(PADDING) };
         }
         self.claimed = payload_max;

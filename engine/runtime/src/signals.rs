@@ -84,7 +84,7 @@ pub fn take_reopen_request() -> bool {
     REOPEN_LOG.swap(false, Ordering::AcqRel)
 }
 
-/// Asks another process to stop cleanly (SIGTERM). Use it only for a child that has not been waited for, because
+/// Requests a clean shutdown of another process (SIGTERM). Use it only for a child that has not been waited for, because
 /// otherwise its id may belong to another process.
 pub fn terminate(process_id: u32) -> io::Result<()> {
     send(process_id, Signal::TERM)
@@ -100,7 +100,7 @@ pub fn freeze(process_id: u32) -> io::Result<()> {
     send(process_id, Signal::STOP)
 }
 
-/// Lets a frozen child go on.
+/// Resumes a frozen child (SIGCONT).
 pub fn thaw(process_id: u32) -> io::Result<()> {
     send(process_id, Signal::CONT)
 }

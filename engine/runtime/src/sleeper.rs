@@ -1,16 +1,16 @@
-//! Lets a helper thread sleep until it is needed: because of a signal, the end of the node, or a peer at a socket.
+//! Lets a worker thread sleep until it is woken by a signal, a shutdown, or a ready socket.
 //!
-//! A helper that wakes up regularly to look for work would interrupt other work on its core, such as a client of the
+//! A worker that polled for work would interrupt other work on its core, such as a client of the
 //! venue.
 
-use crate::poll::Interests;
+use crate::poll::{Interests, SharedInterests};
 use lockstep_net::Waker;
 use std::io;
 use std::os::fd::{AsRawFd, RawFd};
 use std::time::Duration;
 
-/// The side that sleeps, owned by one thread. If a call comes while the thread is awake, its next sleep ends at once,
-/// so that no call is lost.
+/// The sleeping side, owned by one thread. A wake-up that arrives while the thread is awake ends
+/// its next sleep at once, so none is lost.
 #[derive(Debug)]
 pub struct Sleeper {
     waker: Waker,
@@ -34,25 +34,37 @@ impl Sleeper {
         self.waker.clone()
     }
 
-    /// Sleeps until somebody calls, at most `timeout`. Afterwards the thread must check everything for which it could
-    /// have been called.
+    /// Sleeps until woken, at most `timeout`. Afterwards the thread must check every condition for
+    /// which it could have been woken.
     pub fn sleep(&mut self, timeout: Duration) {
         self.interests.clear();
         self.interests.push(self.descriptor(), false);
         self.interests.wait(timeout);
-        self.listen_again();
+        self.rearm();
     }
 
-    /// A descriptor which is readable after a call, for a thread that also waits for other descriptors. Call
-    /// [`Self::listen_again`] after the wait.
+    /// A descriptor that is readable after a wake-up, for a thread that also polls other
+    /// descriptors. Call [`Self::rearm`] after the wait.
     pub fn descriptor(&self) -> RawFd {
         self.waker.as_raw_fd()
     }
 
-    /// Forgets the calls so far. Check for work after this, never before it.
-    pub fn listen_again(&self) {
+    /// Clears pending wake-ups. Check for work after this, never before it.
+    pub fn rearm(&self) {
         self.waker.retract();
         self.waker.announce();
+    }
+}
+
+impl SharedInterests {
+    /// Sleeps until a descriptor is ready, `sleeper` is called, or `timeout` has passed.
+    pub fn sleep(&self, sleeper: &Sleeper, timeout: Duration) {
+        let mut interests = self.get();
+        let count = interests.polled.len();
+        interests.push(sleeper.descriptor(), false);
+        interests.wait(timeout);
+        interests.polled.truncate(count);
+        sleeper.rearm();
     }
 }
 

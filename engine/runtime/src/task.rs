@@ -1,11 +1,11 @@
 //! Runs an `async` function step by step, without a runtime, for work that must wait in the middle.
 //!
-//! The operator's helper asks the engine and waits for the answer. It must not block, because the same thread may run
-//! the engine. So each wait ends the step, and the next step continues after it. Nothing is woken: the caller polls the
-//! function once in each step.
+//! The control worker queries the engine and waits for the response. It must not block, because the
+//! same thread may run the engine. So each wait ends the step, and the next step continues after
+//! it. There are no wakers: the caller polls the future once in each step.
 
 use crate::agent::Now;
-use crate::helper::Turn;
+use crate::helper::Wake;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
@@ -42,15 +42,16 @@ impl Steps {
         poll_fn(once).await;
     }
 
-    /// Calls `look` after each `pause` until it returns something. `None`: it has not by the time `until_ns`.
+    /// Calls `check` after each `pause` until it returns a value; `None` if it has not by
+    /// `until_ns`.
     pub async fn wait_until<T>(
         &self,
         until_ns: u64,
         pause: Duration,
-        mut look: impl FnMut() -> Option<T>,
+        mut check: impl FnMut() -> Option<T>,
     ) -> Option<T> {
         loop {
-            let found = look();
+            let found = check();
             if found.is_some() || self.now_ns() >= until_ns {
                 return found;
             }
@@ -84,31 +85,32 @@ impl Task {
     }
 
     /// Runs one step: to the next wait, or to the end.
-    pub fn do_work(&mut self, now: Now) -> Turn {
+    pub fn do_work(&mut self, now: Now) -> Wake {
         let Some(work) = &mut self.work else {
-            return Turn::Over;
+            return Wake::Over;
         };
         let shared = &self.steps.0;
         shared.now_ns.store(now.monotonic_ns, Ordering::Relaxed);
         let mut context = Context::from_waker(Waker::noop());
         match work.as_mut().poll(&mut context) {
-            Poll::Pending => Turn::After(Duration::from_nanos(
+            Poll::Pending => Wake::After(Duration::from_nanos(
                 shared.pause_ns.load(Ordering::Relaxed),
             )),
             Poll::Ready(()) => {
                 self.work = None;
-                Turn::Over
+                Wake::Over
             }
         }
     }
 }
 
-/// The result of a function that never has to wait, for example because it asks a state machine directly.
+/// The result of a future that never has to wait, for example because it queries a state machine
+/// directly.
 pub fn at_once<T>(work: impl Future<Output = T>) -> T {
     let mut context = Context::from_waker(Waker::noop());
     match pin!(work).poll(&mut context) {
         Poll::Ready(result) => result,
-        Poll::Pending => unreachable!("it waits for somebody"),
+        Poll::Pending => unreachable!("the future is pending"),
     }
 }
 
@@ -118,7 +120,7 @@ mod tests {
     use std::sync::Mutex;
 
     #[test]
-    fn each_wait_ends_a_step_and_says_when_the_next_is_wanted() {
+    fn each_wait_ends_a_step_and_schedules_the_next() {
         let (steps, done) = (Steps::default(), Arc::new(Mutex::new(Vec::new())));
         let (inner, noted) = (steps.clone(), Arc::clone(&done));
         let work = async move {
@@ -129,13 +131,13 @@ mod tests {
             noted.lock().unwrap().push(inner.now_ns());
         };
         let mut task = Task::new(steps, work);
-        let mut turn = |monotonic_ns| task.do_work(Now { monotonic_ns });
-        let after = |ms| Turn::After(Duration::from_millis(ms));
+        let mut step = |monotonic_ns| task.do_work(Now { monotonic_ns });
+        let after = |ms| Wake::After(Duration::from_millis(ms));
         assert_eq!(
-            [turn(1), turn(2), turn(3)],
-            [after(5), after(7), Turn::Over]
+            [step(1), step(2), step(3)],
+            [after(5), after(7), Wake::Over]
         );
-        assert_eq!(turn(4), Turn::Over);
+        assert_eq!(step(4), Wake::Over);
         assert_eq!(*done.lock().unwrap(), [1, 2, 3]);
     }
 }

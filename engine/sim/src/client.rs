@@ -138,8 +138,8 @@ struct Receiver<'a> {
 impl Listener for Receiver<'_> {
     fn day(&mut self, _: usize, name: &[u8; 10]) {
         if !std::mem::take(self.may_move) && *self.day != NO_DAY && self.day != name {
-            let (asked, given) = (text(self.day), text(name));
-            self.wrong_day = Some(format!("requested day {asked} and was given {given}"));
+            let (requested, given) = (text(self.day), text(name));
+            self.wrong_day = Some(format!("requested day {requested} and was given {given}"));
         }
         *self.day = *name;
         self.trader.handle_session(name);
@@ -156,7 +156,7 @@ impl Listener for Receiver<'_> {
         self.has_joined = true;
     }
 
-    fn answer(&mut self, _: usize, number: StreamNumber, payload: &[u8], _: u64) {
+    fn response(&mut self, _: usize, number: StreamNumber, payload: &[u8], _: u64) {
         let (session, number) = (self.session, number.0);
         let message = StreamMessage::of(*self.day, session, number, payload);
         let fingerprint = message.fingerprint;
@@ -279,7 +279,7 @@ impl SimClient {
         }
         if let Some(error) = error {
             let invariant = match error {
-                TraderError::Account { .. } => Invariant::Durability,
+                TraderError::OrderState { .. } => Invariant::Durability,
                 _ => Invariant::Streams,
             };
             return Err(Violation::new(
@@ -301,9 +301,9 @@ impl SimClient {
             );
             return Err(Violation::new(Invariant::Streams, what));
         }
-        if let Some(SessionEnd::Gap { asked, given }) = end {
+        if let Some(SessionEnd::Gap { requested, given }) = end {
             let what = format!(
-                "session {} requested message {asked} but got {given}",
+                "session {} requested message {requested} but got {given}",
                 self.session
             );
             return Err(Violation::new(Invariant::Streams, what));
@@ -319,7 +319,7 @@ impl SimClient {
             }
             Some(SessionEnd::LoginRejected(b'S')) if !self.may_move && self.day != NO_DAY => {
                 // Keep requesting this session, so that a lost stream is detected.
-                self.client.follow_day(0, self.day);
+                self.client.follow_session(0, self.day);
                 if self.is_before(&venue.today) && venue.leader == Some(self.node) {
                     self.handle_lost_day(venue, trace)?;
                 }
@@ -391,7 +391,7 @@ impl SimClient {
             self.trader.take_user_ref();
         }
         self.client.rewind(0, 1);
-        self.client.follow_day(0, NO_DAY);
+        self.client.follow_session(0, NO_DAY);
         (self.day, self.is_day_over) = (NO_DAY, false);
     }
 
@@ -427,7 +427,7 @@ impl SimClient {
                 return Err(Violation::new(Invariant::Durability, what));
             }
             self.client.rewind(0, 1);
-            self.client.follow_day(0, NO_DAY);
+            self.client.follow_session(0, NO_DAY);
         } else if self.random.happens(30) {
             trace.note(format_args!(
                 "session {} requests a full replay",
@@ -537,7 +537,8 @@ impl SimClient {
     }
 
     fn send(&mut self, message: &[u8], now_ns: u64) {
-        if self.client.send_room(0) < message.len() || self.trader.handle_request(message).is_err()
+        if self.client.send_capacity(0) < message.len()
+            || self.trader.handle_request(message).is_err()
         {
             return;
         }

@@ -8,7 +8,7 @@ use crate::venue;
 use lockstep_api::config::{AgentName, Config, JOURNAL_DIRECTORY};
 use lockstep_cluster::membership::bootstrap::REJOINED_NAME;
 use lockstep_journal::folder::{
-    self, FormatOptions, GroupMembers, HardState, HardStateLoad, read_meta,
+    self, FormatOptions, HardState, HardStateLoad, StoredMembership, read_meta,
 };
 use lockstep_journal::storage::{
     Fault, FaultHit, FaultPlan, FaultyStorage, MemoryStorage, Storage,
@@ -22,7 +22,7 @@ use lockstep_pipeline::poison::{Poison, mark, write_poison};
 use lockstep_record::Term;
 use lockstep_runtime::counters::Counters;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::platform::{MachineByHand, Platform};
+use lockstep_runtime::platform::{Platform, SimulatedMachine};
 use std::any::Any;
 use std::net::IpAddr;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
@@ -88,7 +88,7 @@ pub struct Machine {
     /// Order entry is suspended, and leadership has not yet been moved back to this node.
     pub awaits_leadership: bool,
     network: MemoryNetwork,
-    platform: Arc<MachineByHand>,
+    platform: Arc<SimulatedMachine>,
     /// Log buffers and counters are real files in shared memory. A power cut removes them.
     memory: TempDir,
     plan: FaultPlan,
@@ -156,7 +156,7 @@ impl Machine {
     ) -> std::io::Result<Self> {
         let storage = formatted(number, seed.next());
         let memory = memory_folder()?;
-        let platform = MachineByHand::new(seed.next(), venue::BEGIN_NS, memory.path());
+        let platform = SimulatedMachine::new(seed.next(), venue::BEGIN_NS, memory.path());
         let directory = tempfile::tempdir()?;
         config.data.directory = directory.path().to_owned();
         config.file = Some(directory.path().join("venue.toml"));
@@ -221,7 +221,7 @@ impl Machine {
     }
 
     /// The membership in the node's hard state.
-    fn group(&self) -> GroupMembers {
+    fn group(&self) -> StoredMembership {
         self.hard_state().group
     }
 
@@ -350,7 +350,7 @@ impl Machine {
         self.ended_hangs = self.hangs();
         self.memory = memory_folder()?;
         let wall_ns = self.platform.wall_ns();
-        let platform = MachineByHand::new(self.seed.next(), wall_ns, self.memory.path());
+        let platform = SimulatedMachine::new(self.seed.next(), wall_ns, self.memory.path());
         platform.install(self.program.release);
         self.platform = Arc::new(platform);
         Ok(())

@@ -273,7 +273,7 @@ impl World {
         // An overdue event is waiting for something else.
         let next_ns = moments.filter(|at| *at > self.now_ns).min();
         let idle = self.machines.iter().filter_map(Machine::idle_ns).min();
-        let idle_ns_max = match self.is_group() {
+        let idle_ns_max = match self.is_cluster() {
             true => CLUSTER_IDLE_NS_MAX,
             false => IDLE_NS_MAX,
         };
@@ -327,7 +327,7 @@ impl World {
                 }
                 self.machines[at].note_repaired();
                 let disk = self.machines[at].disk.inner().clone();
-                if self.is_group() {
+                if self.is_cluster() {
                     // Its hard state is now known to have survived.
                     self.check_promotion(at)?;
                     return match self.auditor_of(at) {
@@ -361,7 +361,7 @@ impl World {
                 .iter()
                 .find(|(session, _)| *session == client.session);
             let next = next.map_or(1, |(_, next)| *next);
-            let received = client.trader.memory().next_number() - 1;
+            let received = client.trader.history().next_number() - 1;
             if received >= next {
                 let what = format!(
                     "session {} has received {received} messages; after its restart the node has sent {}",
@@ -464,7 +464,7 @@ impl World {
                 "a clean stop without a final state",
             ));
         };
-        if self.is_group() {
+        if self.is_cluster() {
             // Its peers may be ahead. The next start compares its state.
             self.trace.note(format_args!("node {at} has stopped"));
             return Ok(());

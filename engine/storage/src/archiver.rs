@@ -17,7 +17,7 @@ use lockstep_journal::{BootId, LogBuffer, LogPosition};
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_runtime::platform::SharedPlatform;
 use std::path::Path;
 use std::sync::Arc;
@@ -234,16 +234,16 @@ impl<S: Storage> Helper for ArchiverWorker<S> {
         "archiver"
     }
 
-    fn do_work(&mut self, now: Now) -> Turn {
+    fn do_work(&mut self, now: Now) -> Wake {
         let now_ns = now.monotonic_ns;
         if self.seal(now_ns) {
-            return Turn::After(PAUSE);
+            return Wake::After(PAUSE);
         }
         if now_ns >= self.next_trim_ns {
             self.next_trim_ns = now_ns + self.trim(now_ns).as_nanos() as u64;
         }
         let pause = Duration::from_nanos(self.next_trim_ns - now_ns);
         let seals = self.sealer.is_some();
-        Turn::After(if seals { pause.min(SEAL_PERIOD) } else { pause })
+        Wake::After(if seals { pause.min(SEAL_PERIOD) } else { pause })
     }
 }

@@ -10,7 +10,7 @@ use lockstep_journal::folder::JournalMeta;
 use lockstep_journal::storage::Storage;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -58,7 +58,7 @@ impl<S: Storage> BackupWorker<S> {
             copy: None,
             has_failed: false,
             was_ahead: 0,
-            copied: counters.counter(CounterId::CopiedSequence),
+            copied: counters.counter(CounterId::BackupSequence),
         }
     }
 
@@ -96,20 +96,20 @@ impl<S: Storage> Helper for BackupWorker<S> {
         "backup"
     }
 
-    fn do_work(&mut self, _: Now) -> Turn {
+    fn do_work(&mut self, _: Now) -> Wake {
         match self.step() {
-            Ok(true) => Turn::After(PAUSE),
-            Ok(false) => Turn::After(PERIOD),
+            Ok(true) => Wake::After(PAUSE),
+            Ok(false) => Wake::After(PERIOD),
             // After a start, the node takes a moment to learn the commit index.
             Err(ArchiveError::Ahead { .. }) if self.was_ahead < AHEAD_MAX => {
                 self.was_ahead += 1;
-                Turn::After(PERIOD)
+                Wake::After(PERIOD)
             }
             Err(error) => {
                 self.fail(&error);
                 match error {
-                    ArchiveError::OtherLog { .. } => Turn::After(OTHER_LOG_RETRY),
-                    _ => Turn::After(RETRY),
+                    ArchiveError::OtherLog { .. } => Wake::After(OTHER_LOG_RETRY),
+                    _ => Wake::After(RETRY),
                 }
             }
         }

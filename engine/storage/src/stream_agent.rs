@@ -7,7 +7,7 @@ use lockstep_record::event::{Control, Delivery, Event, EventSink};
 use lockstep_record::{Record, Sequence, SessionId};
 use lockstep_runtime::agent::{Agent, Now};
 use lockstep_runtime::counters::{Counter, CounterId, Counters};
-use lockstep_runtime::event_log::{self, Happening};
+use lockstep_runtime::event_log::{self, LogEvent};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use lockstep_runtime::ring::Consumer;
 use lockstep_wire::ouch::{SEQUENCED_LENGTH_MAX, encode_sequenced};
@@ -124,7 +124,7 @@ fn log_market_event(control: &Control) {
     | Control::FeatureChanged { .. }
     | Control::Uncrossed { .. } = control
     {
-        event_log::tell(Happening::Market(*control));
+        event_log::emit(LogEvent::Market(*control));
     }
 }
 

@@ -8,7 +8,7 @@ mod retention;
 
 pub use history::{Response, StreamCursor, StreamHistory};
 pub use owner::{StreamExtent, StreamOwner};
-pub use retention::{awaits_seal, date_count, day_bytes, day_folder, days as day_folders};
+pub use retention::{awaits_seal, date_count, day_bytes, day_directory, days as day_directories};
 
 use crate::stream_agent::StreamStore;
 use lockstep_api::config::StreamsConfig;
@@ -160,7 +160,7 @@ impl<S: Storage> DayStreams<S> {
     pub fn incomplete(&self, marks: &StreamMarks) -> Result<Option<u32>, Fatal> {
         // Do not create the directory: an empty one is indistinguishable from a day lost in a power
         // failure.
-        let folder = match self.root.open_folder(&day_folder(marks.session_name())) {
+        let folder = match self.root.open_folder(&day_directory(marks.session_name())) {
             Err(StorageError::NotFound { .. }) => {
                 return Ok(marks.iter().next().map(|(session, _)| session));
             }
@@ -176,7 +176,7 @@ impl<S: Storage> DayStreams<S> {
     }
 
     fn day(&self, session_name: &[u8; 10]) -> Result<S, Fatal> {
-        let folder = self.root.create_folder(&day_folder(session_name));
+        let folder = self.root.create_folder(&day_directory(session_name));
         folder.map_err(|e| storage_fatal(&e))
     }
 
@@ -455,7 +455,7 @@ impl<S: Storage> DayReaders<S> {
 
 impl<S: Storage> StreamSource for DayReaders<S> {
     fn begin_day(&mut self, session_name: &[u8; 10]) {
-        self.day = Some(day_folder(session_name));
+        self.day = Some(day_directory(session_name));
         self.folder = None;
         self.expected_day += DAY_STEP;
         self.readers.iter_mut().for_each(|reader| *reader = None);

@@ -238,7 +238,7 @@ impl<S: Storage> Journal<S> {
         let policy = match options.decides {
             Decides::Alone => options.open.policy,
             // The policy of a group changes while it runs, and then counts what is on stable storage. So each write is synced.
-            Decides::InGroup => AcknowledgementPolicy::Durable,
+            Decides::InCluster => AcknowledgementPolicy::Durable,
         };
         Ok(Self {
             folder,
@@ -372,7 +372,7 @@ fn recover_and_apply<S: Storage>(
     // original has gone on since.
     let has_lost_memory = policy != AcknowledgementPolicy::Durable && recovery.has_lost_log_buffer;
     let is_copy = load.as_ref().is_some_and(|load| load.is_copy);
-    if options.decides == Decides::InGroup && (has_lost_memory || is_copy) {
+    if options.decides == Decides::InCluster && (has_lost_memory || is_copy) {
         recovery.owed_index = OWED_UNKNOWN;
     }
     // A node of a cluster decides on a new timeline later, when it knows its membership: its peers may have what it has lost.

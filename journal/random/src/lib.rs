@@ -25,7 +25,7 @@ impl Random {
     /// Returns a value in `0..bound`, for `bound >= 1`. The bias is below `bound / 2^64`.
     #[inline]
     pub const fn below(&mut self, bound: u64) -> u64 {
-        share(self.next(), bound)
+        scale(self.next(), bound)
     }
 
     /// Returns a random element. Panics if the slice is empty.
@@ -44,7 +44,7 @@ pub const fn mix(mut word: u64) -> u64 {
 
 /// Scales `word` from `0..2^64` to `0..bound`.
 #[inline]
-pub const fn share(word: u64, bound: u64) -> u64 {
+pub const fn scale(word: u64, bound: u64) -> u64 {
     ((word as u128 * bound as u128) >> 64) as u64
 }
 

@@ -633,7 +633,7 @@ bodies! {
 impl SetMembers {
     /// The membership of a new cluster with these voters (0 = unused slot) and the policy
     /// `durable`.
-    pub fn of_voters(voters: [u64; 7]) -> Self {
+    pub fn with_voters(voters: [u64; 7]) -> Self {
         Self {
             voters,
             leaving_voters: [0; 7],

@@ -541,7 +541,7 @@ pub enum Refusal {
     /// The order is not live.
     NotLive = 13,
     /// No trade has this match number.
-    NotKnown = 14,
+    UnknownTrade = 14,
     /// The table of per-instrument feature values is full.
     Full = 15,
     /// The transition from the instrument's current trading state is not allowed.
@@ -587,9 +587,9 @@ pub enum Refusal {
     /// A node has not reported support for the feature.
     FeatureMember = 40,
     /// Another operator's change is awaiting confirmation.
-    FeatureAsked = 41,
+    FeaturePending = 41,
     /// No such change is awaiting confirmation.
-    FeatureNotAsked = 42,
+    FeatureNotPending = 42,
     /// The operator who requested a change cannot confirm it.
     FeatureSameOperator = 43,
     /// The feature's last change is already reverted.
@@ -616,7 +616,7 @@ impl Refusal {
         Self::Date,
         Self::BoundLowered,
         Self::NotLive,
-        Self::NotKnown,
+        Self::UnknownTrade,
         Self::Full,
         Self::State,
         Self::FeatureUnchanged,
@@ -639,8 +639,8 @@ impl Refusal {
         Self::TradeBroken,
         Self::TradeOfEarlierDay,
         Self::FeatureMember,
-        Self::FeatureAsked,
-        Self::FeatureNotAsked,
+        Self::FeaturePending,
+        Self::FeatureNotPending,
         Self::FeatureSameOperator,
         Self::FeatureRestored,
         Self::FeatureTick,
@@ -668,7 +668,7 @@ impl Refusal {
             Self::Date => "the date is not after the last day's",
             Self::BoundLowered => "capacity limits may only be raised",
             Self::NotLive => "no such order is live",
-            Self::NotKnown => "no trade has this match number",
+            Self::UnknownTrade => "no trade has this match number",
             Self::Full => {
                 "instruments already have 1024 feature values of their own, which is the fixed maximum: revert one with --symbol"
             }
@@ -703,8 +703,8 @@ impl Refusal {
                 "this command needs a feature that is not active, or a newer release"
             }
             Self::FeatureMember => "a node has not reported support for the feature",
-            Self::FeatureAsked => "another operator's change is awaiting confirmation",
-            Self::FeatureNotAsked => "no such change waits for a confirmation",
+            Self::FeaturePending => "another operator's change is awaiting confirmation",
+            Self::FeatureNotPending => "no such change waits for a confirmation",
             Self::FeatureSameOperator => "another user must confirm it, not the requester",
             Self::FeatureRestored => "the last change is already reverted",
             Self::FeatureTick => {
@@ -866,7 +866,7 @@ pub enum Control {
         refusal: Option<Refusal>,
     },
     /// An operator's record with an `OPERATOR_REQUEST` part has been applied, or refused as a whole.
-    OperatorAnswered {
+    OperatorResult {
         /// The value of the `OPERATOR_REQUEST` part.
         request: u64,
         /// The record's sequence number in the log.

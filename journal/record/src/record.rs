@@ -66,7 +66,7 @@ impl Kind {
     /// Returns the offset of the UserRefNum in the body of a client's request. It is the same in
     /// later versions of a body, and 0 in new kinds, so an older release can still reject an
     /// unknown request by its UserRefNum.
-    pub const fn user_ref_at(self) -> Option<usize> {
+    pub const fn user_ref_offset(self) -> Option<usize> {
         match self {
             Self::ENTER_ORDER => Some(16),
             Self::REPLACE_ORDER => Some(12),
@@ -185,7 +185,7 @@ impl PartTag {
     pub const FEATURE_NO_GUARDS: Self = Self(310);
     /// u64 id of a node that is exempt from supporting the feature; repeatable. That node stops
     /// when the feature is activated.
-    pub const FEATURE_WITHOUT: Self = Self(295);
+    pub const FEATURE_EXEMPT_NODE: Self = Self(295);
     /// u8 1 in a `RevertFeature`: drops only a scheduled or unconfirmed change and keeps the
     /// current value.
     pub const FEATURE_PLAN: Self = Self(299);
@@ -199,7 +199,7 @@ impl PartTag {
 
     /// Text in `SetMembers` of a forced promotion: the operator's statement of how the old site was
     /// fenced.
-    pub const CUT_OFF: Self = Self(296);
+    pub const FENCING: Self = Self(296);
 
     /// The admin request that a `ClusterCommand` records, as text: `set_policy policy=replicated`.
     pub const COMMAND: Self = Self(311);
@@ -418,7 +418,7 @@ impl<'a> Record<'a> {
 
     /// The UserRefNum of a client's request, also if its kind or version is not known.
     pub fn user_ref_num(&self) -> Option<u32> {
-        let at = self.header.kind.user_ref_at()?;
+        let at = self.header.kind.user_ref_offset()?;
         let fits = at + 4 <= usize::from(self.header.body_length);
         fits.then(|| u32_at(self.bytes, RECORD_HEADER_LENGTH + at))
     }

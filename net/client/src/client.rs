@@ -35,7 +35,7 @@ pub trait Listener {
     /// The login was accepted; `number` is that of the next sequenced message.
     fn logged_in(&mut self, session: usize, number: StreamNumber);
     /// One sequenced message. `now_ns` is the time when its bytes were read from the driver.
-    fn answer(&mut self, session: usize, number: StreamNumber, payload: &[u8], now_ns: u64);
+    fn response(&mut self, session: usize, number: StreamNumber, payload: &[u8], now_ns: u64);
     /// The session's connection has ended.
     fn ended(&mut self, session: usize, why: SessionEnd);
 }
@@ -180,8 +180,8 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
 
     /// Makes the next login request this trading session; spaces = the current one. The venue also
     /// serves earlier sessions while it retains them.
-    pub fn follow_day(&mut self, session: usize, day: [u8; 10]) {
-        self.sessions.entries[session].session.follow_day(day);
+    pub fn follow_session(&mut self, session: usize, day: [u8; 10]) {
+        self.sessions.entries[session].session.follow_session(day);
     }
 
     /// Returns whether the current connection has received Login Accepted and has not ended.
@@ -200,12 +200,12 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
     }
 
     /// Maximum message length that `send` would currently accept; 0 unless logged in.
-    pub fn send_room(&mut self, session: usize) -> usize {
+    pub fn send_capacity(&mut self, session: usize) -> usize {
         let entry = &self.sessions.entries[session];
         match entry.connection.filter(|_| entry.session.is_logged_in()) {
             Some(connection) => self
                 .driver
-                .send_room(connection)
+                .send_capacity(connection)
                 .saturating_sub(FRAME_HEADER_LENGTH),
             None => 0,
         }
@@ -224,7 +224,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
         }
         let mut frame = [0; REQUEST_FRAME_LENGTH_MAX];
         let length = Session::encode(message, &mut frame);
-        if self.driver.send_room(connection) < length {
+        if self.driver.send_capacity(connection) < length {
             return Err(SendError::Full { session });
         }
         let sent = self.driver.send(connection, &frame[..length]);
@@ -306,7 +306,7 @@ impl<D: Driver, C: TimeSource> Client<D, C> {
             match entry.session.poll_timer(now_ns) {
                 Some(ClientTimerAction::SendHeartbeat) => {
                     // A full buffer means that data is in flight, which serves as a heartbeat.
-                    if self.driver.send_room(connection) >= CLIENT_HEARTBEAT.len() {
+                    if self.driver.send_capacity(connection) >= CLIENT_HEARTBEAT.len() {
                         self.driver.send(connection, &CLIENT_HEARTBEAT);
                     }
                     entry.session.handle_sent(now_ns);
@@ -357,7 +357,7 @@ impl<L: Listener, C: TimeSource> Adapter<'_, L, C> {
             at += consumed;
             match event {
                 Some(SessionEvent::Message { number, payload }) => {
-                    self.listener.answer(index, number, payload, now_ns);
+                    self.listener.response(index, number, payload, now_ns);
                 }
                 Some(SessionEvent::LoggedIn { day, number }) => {
                     self.listener.day(index, &day);

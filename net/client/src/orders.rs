@@ -253,7 +253,7 @@ impl Orders {
     }
 
     /// Applies one response. Responses must be passed once each, in stream order.
-    pub fn handle_answer(&mut self, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
+    pub fn handle_response(&mut self, message: &Outbound<'_>) -> Result<Change, OrderStateError> {
         let index = message.appendage().user_ref_idx();
         let id = |user_ref| OrderId { index, user_ref };
         match message {

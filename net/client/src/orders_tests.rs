@@ -70,7 +70,7 @@ macro_rules! apply {
         let mut bytes = [0; 128];
         let length = $message.encode(Appendage::ABSENT, &mut bytes);
         let response = Outbound::parse(&bytes[..length]).expect("own encoding");
-        $orders.handle_answer(&response)
+        $orders.handle_response(&response)
     }};
 }
 
@@ -255,7 +255,7 @@ fn restatement_sets_open_quantity() {
         let length =
             lockstep_wire::ouch::encode_event(&to, &Event::Restated(&restated), &mut bytes);
         let response = Outbound::parse(&bytes[..length]).expect("own encoding");
-        orders.handle_answer(&response).expect("consistent");
+        orders.handle_response(&response).expect("consistent");
         let order = orders.get(ID).map(|order| (order.open, order.executed));
         assert_eq!(order, Some((100, 0)), "{restated:?}");
     }

@@ -130,7 +130,7 @@ impl Outbox {
     }
 
     /// Removes the request that the response belongs to, and all earlier ones.
-    pub fn handle_answer(&mut self, response: &Outbound<'_>) {
+    pub fn handle_response(&mut self, response: &Outbound<'_>) {
         let Some(settles) = Settles::of(response) else {
             return;
         };

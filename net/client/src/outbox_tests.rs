@@ -31,7 +31,7 @@ fn enter(user_ref: u32) -> impl FnOnce(&mut [u8]) -> usize {
 fn respond(outbox: &mut Outbox, encode: impl FnOnce(&mut [u8]) -> usize) {
     let mut message = [0; 128];
     let length = encode(&mut message);
-    outbox.handle_answer(&Outbound::parse(&message[..length]).expect("own encoding"));
+    outbox.handle_response(&Outbound::parse(&message[..length]).expect("own encoding"));
 }
 
 fn rejected(user_ref_num: u32) -> impl FnOnce(&mut [u8]) -> usize {

@@ -47,7 +47,7 @@ pub enum SessionEnd {
     /// The stream does not resume at the requested sequence number.
     Gap {
         /// The number in Login Request.
-        asked: u64,
+        requested: u64,
         /// The number in Login Accepted.
         given: u64,
     },
@@ -150,16 +150,16 @@ impl Session {
                 session: day,
                 number,
             }) => {
-                let (asked, given) = (self.requested_number(), number.0);
-                if given < asked && self.requested_name() != CURRENT_SESSION {
+                let (requested, given) = (self.requested_number(), number.0);
+                if given < requested && self.requested_name() != CURRENT_SESSION {
                     self.has_ended = true;
                     return Err(SessionEnd::Truncated { first_lost: given });
                 }
-                if asked > 0 && asked != given {
-                    return Err(SessionEnd::Gap { asked, given });
+                if requested > 0 && requested != given {
+                    return Err(SessionEnd::Gap { requested, given });
                 }
                 if day != self.login.session {
-                    self.follow_day(day);
+                    self.follow_session(day);
                 }
                 (self.next_number, self.has_ended) = (given.max(self.delivered_below), false);
                 let number = StreamNumber(self.next_number);
@@ -214,7 +214,7 @@ impl Session {
     }
 
     /// Makes the next login request this trading session; spaces = the current one.
-    pub fn follow_day(&mut self, day: [u8; 10]) {
+    pub fn follow_session(&mut self, day: [u8; 10]) {
         (self.login.session, self.has_ended, self.delivered_below) = (day, false, 0);
     }
 
@@ -370,7 +370,10 @@ mod tests {
         let bytes = stream(&mut session, 1, &[b"a"]);
         receive(&mut session, &bytes, 1000).expect("valid");
         let bytes = stream(&mut session, 3, &[b"c"]);
-        let gap = SessionEnd::Gap { asked: 2, given: 3 };
+        let gap = SessionEnd::Gap {
+            requested: 2,
+            given: 3,
+        };
         assert_eq!(receive(&mut session, &bytes, 1000), Err(gap));
         assert_eq!(
             session.next_number(),

@@ -64,7 +64,7 @@ pub enum TraderError {
     },
     /// The message could not be applied to the order table.
     #[error("message {number}: {error}")]
-    Account {
+    OrderState {
         /// The message's sequence number.
         number: u64,
         /// The check that failed.
@@ -164,7 +164,7 @@ impl Trader {
     }
 
     /// The fingerprints of the current trading session's messages.
-    pub fn memory(&self) -> &StreamHistory {
+    pub fn history(&self) -> &StreamHistory {
         &self.history
     }
 
@@ -233,7 +233,7 @@ impl Trader {
         // an older one, so it does not settle other requests.
         let is_query = matches!(message, Outbound::AccountQueryResponse(_));
         if !(is_query && self.phase == Phase::CatchingUp) || self.outbox.begins_with_query() {
-            self.outbox.handle_answer(&message);
+            self.outbox.handle_response(&message);
         }
         if let Outbound::AccountQueryResponse(response) = message
             && self.phase == Phase::CatchingUp
@@ -247,8 +247,8 @@ impl Trader {
         }
         self.settle_resends();
         self.orders
-            .handle_answer(&message)
-            .map_err(|error| TraderError::Account { number, error })
+            .handle_response(&message)
+            .map_err(|error| TraderError::OrderState { number, error })
     }
 
     /// Requests that the venue may not have received, oldest first.
@@ -430,7 +430,7 @@ mod tests {
             .handle_message(2, &bytes[..length])
             .expect_err("no such order");
         assert!(
-            matches!(unknown, TraderError::Account { number: 2, .. }),
+            matches!(unknown, TraderError::OrderState { number: 2, .. }),
             "{unknown}"
         );
     }
@@ -444,7 +444,7 @@ mod tests {
             .expect("consistent");
         assert_eq!(trader.begin_day(), 0);
         assert_eq!(
-            (trader.memory().next_number(), trader.next_user_ref()),
+            (trader.history().next_number(), trader.next_user_ref()),
             (1, 1)
         );
         trader.handle_logged_in(1);

@@ -105,7 +105,8 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
     /// orders of the old day were still open.
     pub fn begin_day(&mut self) -> usize {
         self.rewind();
-        (0..self.traders.len()).for_each(|trader| self.client.follow_day(trader, CURRENT_SESSION));
+        (0..self.traders.len())
+            .for_each(|trader| self.client.follow_session(trader, CURRENT_SESSION));
         self.traders.iter_mut().map(Trader::begin_day).sum()
     }
 
@@ -254,7 +255,7 @@ impl<D: Driver, C: TimeSource> Traders<D, C> {
         let now_ns = self.client.now_ns();
         // Check the send buffer first: a request is stored in the outbox before it is sent, and
         // must not be stored unless it will be.
-        if self.client.send_room(trader) < message.len() {
+        if self.client.send_capacity(trader) < message.len() {
             return Err(SendError::Full { session: trader }.into());
         }
         self.traders[trader].handle_request(message)?;
@@ -299,7 +300,7 @@ impl Listener for Adapter<'_> {
         self.joined.push(session);
     }
 
-    fn answer(&mut self, session: usize, number: StreamNumber, payload: &[u8], _: u64) {
+    fn response(&mut self, session: usize, number: StreamNumber, payload: &[u8], _: u64) {
         match self.traders[session].handle_message(number.0, payload) {
             Ok(Change::None) => {}
             Ok(change) => (self.observe)(session, &change),

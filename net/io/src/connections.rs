@@ -130,7 +130,7 @@ impl Connections {
 
     /// Number of bytes that `send` would accept now.
     #[must_use]
-    pub fn send_room(&self, connection: ConnectionId) -> usize {
+    pub fn send_capacity(&self, connection: ConnectionId) -> usize {
         let open = self.find_open(connection);
         open.map_or(0, |index| {
             self.out.piece_bytes() - self.slot(index).out.length()

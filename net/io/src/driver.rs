@@ -188,9 +188,9 @@ pub trait Driver {
         self.connections().send_pending(connection)
     }
 
-    /// See [`Connections::send_room`].
-    fn send_room(&mut self, connection: ConnectionId) -> usize {
-        self.connections().send_room(connection)
+    /// See [`Connections::send_capacity`].
+    fn send_capacity(&mut self, connection: ConnectionId) -> usize {
+        self.connections().send_capacity(connection)
     }
 
     /// See [`Connections::pause`].

@@ -232,7 +232,7 @@ fn a_peer_that_never_reads_costs_the_others_nothing(kind: Kind) {
     let (mut deaf, deaf_id) = world.peer();
     let (mut other, other_id) = world.peer();
     let sent = world.fill(deaf_id);
-    assert_eq!(world.driver.send_room(deaf_id), 0);
+    assert_eq!(world.driver.send_capacity(deaf_id), 0);
     assert_eq!(world.driver.send_pending(deaf_id), capacity);
     assert!(world.driver.stats().sends_short > 0);
     world.settle();

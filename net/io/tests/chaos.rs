@@ -59,7 +59,7 @@ impl Model {
 
     fn send(&mut self, connections: &mut Connections, id: ConnectionId) {
         let length = 1 + self.random.below(3_000);
-        let room = connections.send_room(id);
+        let room = connections.send_capacity(id);
         let side = self.side(id);
         let taken = connections.send(id, &pattern(side.sent, length));
         assert_eq!(taken, length.min(room));

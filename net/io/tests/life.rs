@@ -160,7 +160,7 @@ fn a_stale_id_is_a_no_op(kind: Kind) {
     assert_eq!(stale.slot(), fresh.slot());
     assert_ne!(stale, fresh);
     assert_eq!(world.driver.send(stale, b"for another"), 0);
-    assert_eq!(world.driver.send_room(stale), 0);
+    assert_eq!(world.driver.send_capacity(stale), 0);
     world.driver.pause(stale);
     world.driver.close(stale, Close::Now);
     world.driver.close(stale, Close::AfterFlush);

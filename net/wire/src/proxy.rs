@@ -17,7 +17,7 @@ const FIXED_LENGTH: usize = 16;
 /// Longest header that is accepted, including its additional fields.
 pub const PROXY_HEADER_LENGTH_MAX: usize = 2_048;
 /// Number of leading header bytes that always suffice for parsing. The rest is skipped.
-pub const PROXY_HEADER_DECIDED: usize = FIXED_LENGTH + 36;
+pub const PROXY_HEADER_PREFIX_LENGTH: usize = FIXED_LENGTH + 36;
 
 /// Why the start of a connection is not an acceptable PROXY header.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -48,7 +48,7 @@ pub struct ProxyHeader {
 }
 
 impl ProxyHeader {
-    /// Reads the header at the beginning of `bytes`. `None` if more bytes are needed, at most [`PROXY_HEADER_DECIDED`].
+    /// Reads the header at the beginning of `bytes`. `None` if more bytes are needed, at most [`PROXY_HEADER_PREFIX_LENGTH`].
     ///
     /// An invalid header is rejected as soon as its first invalid byte has arrived.
     pub fn parse(bytes: &[u8]) -> Result<Option<Self>, ProxyError> {
@@ -132,7 +132,7 @@ mod tests {
         for length in 0..whole.len() {
             let parsed = ProxyHeader::parse(&whole[..length]).unwrap();
             assert_eq!(parsed.is_some(), length >= 28, "{length} bytes");
-            assert!(length < PROXY_HEADER_DECIDED || parsed.is_some());
+            assert!(length < PROXY_HEADER_PREFIX_LENGTH || parsed.is_some());
         }
     }
 

@@ -1,7 +1,7 @@
 //! Fuzz targets for the admin protocol: frames, requests, and the records of commands.
 
-/// Any bytes as a request are refused with a message, or decoded to a request which encodes to the same bytes. The
-/// state machine applies or refuses its records.
+/// Arbitrary bytes are rejected with a message, or decode to a request that survives a round trip.
+/// The state machine applies or rejects its records.
 pub mod admin_request {
     use crate::bytes::Aligned;
     use lockstep_api::admin::frame::{FrameReader, REQUEST_LENGTH_MAX, write_frame};
@@ -30,7 +30,7 @@ pub mod admin_request {
         machine.check_invariants().expect("the invariants");
     }
 
-    fn carry_out(machine: &mut StateMachine, command: &Command) {
+    fn execute(machine: &mut StateMachine, command: &Command) {
         let records = match at_once(translate::records(command, machine)) {
             Ok(Some(records)) => records,
             Ok(None) => return,
@@ -48,7 +48,7 @@ pub mod admin_request {
         apply(machine, &signed);
     }
 
-    /// The decoder finds all frames, however the bytes are cut into pieces.
+    /// Checks that the decoder finds all frames, however the input is fragmented.
     fn check_frames(contents: &[&[u8]], cut: usize) {
         let mut bytes = Vec::new();
         contents
@@ -77,9 +77,9 @@ pub mod admin_request {
         for content in contents {
             match Request::parse(content) {
                 Ok(request) => {
-                    let again = Request::parse(&request.content()).expect("what was written");
+                    let again = Request::parse(&request.content()).expect("a round trip");
                     assert_eq!(again, request);
-                    carry_out(&mut machine, &request.command);
+                    execute(&mut machine, &request.command);
                 }
                 Err((_, problem)) => assert!(!problem.message.is_empty()),
             }
@@ -122,10 +122,10 @@ pub mod admin_request {
         let request = |command: &&str| format!(r#"{{"version":0,"id":1,"command":{command}}}"#);
         let lines: Vec<String> = commands.iter().map(request).collect();
         for line in &lines {
-            // Any other error would be found only by chance.
+            // The fuzzer would rarely turn an invalid seed into a valid request.
             assert!(
                 Request::parse(line.as_bytes()).is_ok(),
-                "no request: {line}"
+                "invalid seed: {line}"
             );
         }
         let mut seeds: Vec<Vec<u8>> = lines.iter().map(|line| line.clone().into()).collect();

@@ -1,6 +1,6 @@
-//! Fuzz targets for kernel bypass: what strangers on the network can send to the venue without the kernel in between.
+//! Fuzz targets for kernel bypass, which parses untrusted packets without the kernel's validation.
 
-/// Any frame is refused with a reason, or means the same after it was written again.
+/// Any frame is rejected with a reason, or survives a round trip.
 pub mod bypass_frame {
     use lockstep_xdp::fuzz;
 
@@ -13,14 +13,14 @@ pub mod bypass_frame {
     }
 }
 
-/// Whatever segments arrive, the connection receives and sends each byte once and in order, or the kernel can continue
-/// it.
+/// For any sequence of segments, the connection receives and sends each byte once and in order, or
+/// can fall back to the kernel.
 pub mod bypass_flow {
     pub fn run(data: &[u8]) {
         lockstep_xdp::fuzz::check_flow(data);
     }
 
-    /// Bytes that wait, a send, time that passes, an acknowledgement, a request.
+    /// Pending bytes, a send, a clock advance, an acknowledgement and a request.
     pub fn seeds() -> Vec<Vec<u8>> {
         let events = [0, 9, 2, 1, 60, 2, 4, 0, 144, 0, 0, 9, 4, 50, 0, 0, 0, 9];
         let with_options = |options| [&[options, 3], &events[..]].concat();

@@ -1,4 +1,5 @@
-//! Turns the bytes of an input into choices. Also has aligned bytes and a random number generator.
+//! Interprets fuzz input as a sequence of choices. Also provides aligned buffers and a random
+//! number generator.
 
 /// Reads choices from the start of the input, and zeros after its end.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +42,7 @@ impl<'a> Script<'a> {
     }
 }
 
-/// A copy of bytes at an address which is a multiple of 8, as for all records.
+/// A copy of bytes with the 8-byte alignment that records require.
 #[derive(Debug)]
 pub struct Aligned {
     buffer: Vec<u8>,

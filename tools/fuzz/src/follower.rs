@@ -1,7 +1,7 @@
-//! What a member of a group takes from its leader.
+//! Fuzz target for the batches that a follower receives from its leader.
 
-/// Batches that are right, changed or made up, whole or in pieces, and ends that are dropped in between. Whatever arrives,
-/// the member's log is a chain of whole batches, byte for byte as they were received.
+/// Delivers valid, corrupted and forged batches, whole or fragmented, with truncations in between.
+/// The follower's log must remain a chain of complete batches, byte for byte as received.
 pub mod received {
     use crate::bytes::Script;
     use crate::journal::leaders_batches;
@@ -25,7 +25,7 @@ pub mod received {
     const DATA_LENGTH: u64 = 8192;
     const OPERATIONS_MAX: usize = 64;
 
-    struct Member {
+    struct Replica {
         journal: Journal<MemoryStorage>,
         follower: Follower,
         reader: LogBufferReader,
@@ -52,9 +52,9 @@ pub mod received {
         made.copy()
     }
 
-    impl Member {
+    impl Replica {
         fn new() -> Self {
-            // On a disk, making the log buffer would take longer than all the rest.
+            // On a disk, creating the log buffer would dominate the run time.
             let memory = Path::new(DEFAULT_FOLDER);
             let folder = match memory.is_dir() {
                 true => memory.to_owned(),
@@ -77,13 +77,13 @@ pub mod received {
                 from: LogTail::EMPTY,
                 witness_index: 0,
                 held_sequence: u64::MAX,
-                decides: Decides::InGroup,
+                decides: Decides::InCluster,
             };
             let journal = Journal::open(&formatted(), &options).expect("a new journal");
             journal.remove_log_buffer();
             let reader = journal.buffer.reader().expect("the first reader");
             let mut follower = journal.buffer.follower().expect("the only follower");
-            follower.resume().expect("nobody else writes");
+            follower.resume().expect("no other writer");
             Self {
                 reader,
                 follower,
@@ -98,7 +98,7 @@ pub mod received {
             self.log.last().map_or(LogTail::EMPTY, |(_, tail)| *tail)
         }
 
-        /// Hands over a batch, in one piece or in many.
+        /// Delivers a batch, whole or in fragments.
         fn deliver(&mut self, bytes: &[u8], piece_length: usize) -> Result<Published, FollowError> {
             if piece_length == 0 || bytes.len() < BATCH_HEADER_LENGTH {
                 return self.follower.append(bytes);
@@ -124,11 +124,11 @@ pub mod received {
             taken.map(drop)
         }
 
-        fn drop_behind(&mut self, count: usize) {
+        fn truncate_to(&mut self, count: usize) {
             self.log.truncate(count);
             let end = self.tail();
             let dropped = self.follower.truncate(&end);
-            dropped.expect("nothing is committed, and the log has this end");
+            dropped.expect("an uncommitted suffix can be truncated");
             while !self.follower.poll_truncated() {
                 self.write();
                 self.reader.release();
@@ -141,7 +141,7 @@ pub mod received {
             self.writer.do_work().expect("a write to memory");
         }
 
-        /// The segments have the same log, for a reader that checks everything.
+        /// Checks that a verifying reader finds the same log in the segments.
         fn check_on_disk(mut self) {
             while !self.writer.is_drained() {
                 self.write();
@@ -160,7 +160,7 @@ pub mod received {
         }
     }
 
-    /// The rules of the format, written down a second time.
+    /// An independent implementation of the format's rules.
     fn check_taken(bytes: &[u8], published: &Published, before: &LogTail) -> LogTail {
         let position = published.position;
         let batch = BatchView::verified(bytes, position).expect("a whole batch at its position");
@@ -182,7 +182,7 @@ pub mod received {
         LogTail::after(&header, position)
     }
 
-    /// A batch with one field or one byte changed, and checksums that hold again.
+    /// Returns the batch with one field or its body changed, and with valid checksums.
     fn forged(batch: &[u8], script: &mut Script<'_>) -> Vec<u8> {
         let mut header = BatchHeader::decode(batch).expect("a batch of a leader");
         let mut body = batch[BATCH_HEADER_LENGTH..][..header.body_length as usize].to_vec();
@@ -235,20 +235,20 @@ pub mod received {
 
     pub fn run(data: &[u8]) {
         let (leaders, mut script) = (leaders_batches(), Script(data));
-        let mut member = Member::new();
+        let mut replica = Replica::new();
         for _ in 0..OPERATIONS_MAX {
             if script.is_empty() {
                 break;
             }
             let (what, piece_length) = (script.u8() % 8, script.u16() as usize % 512);
-            let next = member.log.len() % leaders.len();
+            let next = replica.log.len() % leaders.len();
             match what {
                 0..=2 => {
-                    let both = member.log.iter().zip(leaders);
+                    let both = replica.log.iter().zip(leaders);
                     let same = both.filter(|((ours, _), theirs)| ours == *theirs);
                     let continues = same.count() == next;
-                    let taken = member.receive(leaders[next], piece_length);
-                    if continues && member.log.len() == next + 1 {
+                    let taken = replica.receive(leaders[next], piece_length);
+                    if continues && replica.log.len() == next + 1 {
                         assert_eq!(taken, Ok(()), "the leader's next batch");
                     }
                 }
@@ -262,19 +262,19 @@ pub mod received {
                             script.take(length).to_vec()
                         }
                     };
-                    // Most are refused; `receive` checks both outcomes.
-                    let _ = member.receive(&bytes, piece_length);
+                    // Most are rejected; `receive` checks both outcomes.
+                    let _ = replica.receive(&bytes, piece_length);
                 }
                 _ => {
-                    let count = usize::from(script.u8()) % (member.log.len() + 1);
-                    member.drop_behind(count);
+                    let count = usize::from(script.u8()) % (replica.log.len() + 1);
+                    replica.truncate_to(count);
                 }
             }
             if script.u8() % 2 == 0 {
-                member.write();
+                replica.write();
             }
         }
-        member.check_on_disk();
+        replica.check_on_disk();
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {

@@ -1,8 +1,9 @@
 //! Fuzz targets for the connections between the nodes of a group.
 
-/// A node that is broken, or somebody who pretends to be one, sends any bytes. What is taken for a greeting, a message or a
-/// notice encodes to the same bytes, and frames are found however the input is cut into pieces.
-pub mod member_link {
+/// A faulty or malicious peer sends arbitrary bytes. Whatever decodes as a handshake, a Raft
+/// message or a control message survives a round trip, and frames are found however the input is
+/// fragmented.
+pub mod peer_link {
     use lockstep_cluster::handshake::{HELLO_LENGTH, Hello};
     use lockstep_cluster::protocol::control::ControlMessage;
     use lockstep_cluster::protocol::frame::{self, Content, HEAD_LENGTH, HEADER_LENGTH};
@@ -20,7 +21,7 @@ pub mod member_link {
         }
     }
 
-    /// The content in a frame whose header is right, so that the checksum does not hide what comes after it.
+    /// Wraps the content in a valid frame header, so that the input gets past the checksum.
     fn framed(content: &[u8]) -> Vec<u8> {
         let mut frame = vec![0; HEADER_LENGTH];
         frame[..4].copy_from_slice(&(content.len() as u32).to_le_bytes());
@@ -45,7 +46,7 @@ pub mod member_link {
                 assert_eq!(Message::decode(&content[..MESSAGE_LENGTH]), Ok(message));
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
             }
-            // Only a piece of a snapshot has bytes after it.
+            // Only a snapshot chunk has a trailing payload.
             Content::Control(control) => {
                 assert_eq!(control.encode(), content[..MESSAGE_LENGTH]);
                 assert_eq!(found.batches, &content[MESSAGE_LENGTH..]);
@@ -62,7 +63,7 @@ pub mod member_link {
 
     pub fn run(data: &[u8]) {
         check_hello(data);
-        // Anything may come of the raw bytes, but no panic.
+        // Any result is acceptable for the raw bytes, but a panic is not.
         let _ = frame::decode(data, 1, FRAME_LENGTH_MAX);
         check_frame(&framed(data));
         if let Some(bytes) = data.first_chunk::<MESSAGE_LENGTH>()

@@ -21,9 +21,9 @@ use std::sync::{Arc, OnceLock};
 
 const DATA_LENGTH: u64 = 8192;
 const BATCHES: u64 = 16;
-/// Number of last batches which are only in the log buffer.
+/// Number of trailing batches that are only in the log buffer.
 const UNDRAINED: u64 = 3;
-/// Batch *i* says that batch *i − lag* is committed.
+/// Batch *i* carries the commit index *i − lag*.
 const LAG: u64 = 2;
 /// The last committed batch according to the log buffer and the hard state.
 const COMMITTED: u64 = BATCHES - 1;
@@ -90,9 +90,9 @@ fn make(path: &std::path::Path) -> Crashed {
     let mut checksums = Vec::new();
     for index in 1..=BATCHES {
         let length = [0, 48, 1000, 72, 2200][index as usize % 5];
-        appender.begin(length).expect("room");
+        appender.begin(length).expect("capacity");
         if length > 0 {
-            appender.push(&vec![index as u8; length]).expect("room");
+            appender.push(&vec![index as u8; length]).expect("capacity");
         }
         let tail = *appender.tail();
         let published = appender.seal(&SealFields {
@@ -130,7 +130,7 @@ fn make(path: &std::path::Path) -> Crashed {
     // Never freed, because the image is used until the process ends.
     let previous = PreviousLogBuffer::open(path).expect("the log buffer's file");
     let previous = Box::leak(Box::new(previous.expect("the log buffer's file")));
-    let image = previous.image().expect("a whole log buffer");
+    let image = previous.image().expect("an intact log buffer");
     Crashed {
         storage: copy,
         meta,
@@ -155,7 +155,7 @@ pub fn leaders_batches() -> &'static [&'static [u8]] {
     })
 }
 
-/// Overwrites, cuts and deletes files as the input says. Returns the names of the changed files.
+/// Overwrites and truncates files as the input directs. Returns the names of the changed files.
 fn damage(storage: &MemoryStorage, ring: &mut [u8], script: &mut Script<'_>) -> Vec<String> {
     let names = [
         segment_name(0),
@@ -188,7 +188,7 @@ fn damage(storage: &MemoryStorage, ring: &mut [u8], script: &mut Script<'_>) -> 
                 bytes[offset.min(end)..end].fill(0);
             }
             _ => {
-                // Copies a block from another place in the same file, so that valid batches are at wrong places.
+                // Copies a block within the file, so that valid batches appear at wrong offsets.
                 let block: Vec<u8> = bytes
                     .iter()
                     .copied()
@@ -210,7 +210,7 @@ fn overwrite(bytes: &mut [u8], offset: usize, with: &[u8]) {
     }
 }
 
-/// Checks that the batches which a reader finds are the first ones that were written, byte for byte.
+/// Checks that a reader finds a prefix of the batches that were written, byte for byte.
 fn check_prefix(storage: &MemoryStorage, meta: &JournalMeta, options: ReadOptions) -> u64 {
     let mut reader = JournalReader::new(storage.clone(), meta, options);
     let mut count = 0;
@@ -225,7 +225,7 @@ fn check_prefix(storage: &MemoryStorage, meta: &JournalMeta, options: ReadOption
     count
 }
 
-/// Any bytes as a batch, and any values as the fields of a header.
+/// Arbitrary bytes as a batch, and arbitrary values in the fields of a header.
 pub mod batch {
     use super::*;
 
@@ -293,7 +293,7 @@ pub mod batch {
     }
 }
 
-/// Any bytes as `journal.meta`, as the hard state or as the header of a segment.
+/// Arbitrary bytes as `journal.meta`, as the hard state and as a segment header.
 pub mod headers {
     use super::*;
 
@@ -358,8 +358,8 @@ pub mod recovery {
             return;
         };
         if with_ring {
-            // If the log buffer is damaged, batches may be lost which are only there and whose commit was not recorded
-            // anywhere.
+            // A damaged log buffer may lose batches that are stored nowhere else and whose commit
+            // was never recorded.
             let proven = if ring == base.image.ring {
                 BATCHES
             } else {
@@ -407,14 +407,15 @@ pub mod recovery {
     }
 }
 
-/// Stream files that were damaged in any way give the packets that were written, or an error, and never anything else.
+/// Reading damaged stream files returns the packets that were written or an error, never other
+/// data.
 pub mod stream {
     use super::*;
     use lockstep_journal::stream::{
         Begin, STREAM_PACKET_LENGTH_MAX, StreamOptions, StreamReader, StreamWriter,
     };
 
-    /// Packets whose lengths and content follow from the input, in a folder.
+    /// Writes stream files with packets that are derived from the input.
     fn written(script: &mut Script<'_>) -> (MemoryStorage, Vec<Vec<u8>>) {
         let storage = MemoryStorage::new();
         let mut writer = StreamWriter::new(StreamOptions::default());

@@ -1,9 +1,8 @@
 //! The fuzz targets: one function for each decoder, and one for recovery. Each must return for any input.
 //!
-//! A target panics if a rule is broken: a decoder panics, decodes something that encodes to other bytes, or gives
-//! another result when the input arrives in other pieces; the state breaks an invariant; or a recovery loses batches
-//! which were proven to be committed. The result of a target depends only on its input, so that a failure can be
-//! repeated.
+//! A target panics if a decoder panics, fails a round trip or depends on how its input is
+//! fragmented; if the state violates an invariant; or if recovery loses batches that are known to
+//! be committed. Targets are deterministic, so every failure is reproducible.
 #![forbid(unsafe_code)]
 
 pub mod admin;
@@ -29,9 +28,9 @@ pub struct Target {
 }
 
 macro_rules! targets {
-    ($($room:ident::$name:ident)*) => {
+    ($($module:ident::$name:ident)*) => {
         pub const TARGETS: &[Target] = &[$(
-            Target { name: stringify!($name), run: $room::$name::run, seeds: $room::$name::seeds },
+            Target { name: stringify!($name), run: $module::$name::run, seeds: $module::$name::seeds },
         )*];
     };
 }
@@ -58,7 +57,7 @@ targets! {
     admin::admin_request
     bypass::bypass_frame
     bypass::bypass_flow
-    group::member_link
+    group::peer_link
 }
 
 pub fn print_names() {
@@ -67,9 +66,9 @@ pub fn print_names() {
     }
 }
 
-/// Writes a target's seed inputs to files, for a driver which reads a folder.
+/// Writes a target's seed inputs to a corpus directory.
 pub fn write_seeds(target: &Target, folder: &Path) {
-    std::fs::create_dir_all(folder).expect("a folder that can be made");
+    std::fs::create_dir_all(folder).expect("a corpus directory");
     for (at, seed) in (target.seeds)().iter().enumerate() {
         std::fs::write(folder.join(format!("seed-{at:02}")), seed).expect("a writable folder");
     }

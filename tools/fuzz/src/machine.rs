@@ -1,5 +1,5 @@
-//! Fuzz targets for the state machine: records with any content, which it may refuse, and valid requests of clients,
-//! which it must always apply.
+//! Fuzz targets for the state machine: arbitrary records, which it may reject, and well-formed
+//! client requests, which it must always apply.
 
 use crate::bytes::{Aligned, Script};
 use lockstep_core::{ApplyError, Capacity, StateMachine};
@@ -69,7 +69,7 @@ fn day_open(date: u32) -> Vec<u8> {
     record(&body, Source::default())
 }
 
-/// The first records of every run: bounds, firms, sessions, instruments, an open day, logins.
+/// The first records of every run: limits, firms, sessions, instruments, an open day and logins.
 pub fn prelude_records() -> Vec<Vec<u8>> {
     let operator = Source::default();
     let mut all = vec![record(
@@ -132,11 +132,11 @@ pub fn prelude_records() -> Vec<Vec<u8>> {
     all
 }
 
-/// Checks all events: message numbers without gaps, messages which can be decoded, and trades with two sides.
+/// Checks all events: message numbers have no gaps, messages decode, and trades have two sides.
 #[derive(Default)]
 struct Checker {
     numbers: BTreeMap<u32, u64>,
-    /// From match number to (number of sides, quantity, price).
+    /// Maps a match number to (number of sides, quantity, price).
     trades: BTreeMap<u64, (u32, u32, u64)>,
     epochs: [u32; SESSIONS as usize + 1],
 }
@@ -161,7 +161,7 @@ impl EventSink for Checker {
         let mut out = [0; SEQUENCED_LENGTH_MAX];
         let length = encode_sequenced(to, &event, &mut out);
         let Ok(Some(frame)) = split_server(&out[..length]) else {
-            panic!("an event that is no packet: {event:?}");
+            panic!("the event does not encode to a packet: {event:?}");
         };
         assert_eq!(frame.length(), length);
         assert!(
@@ -241,7 +241,7 @@ impl Run {
     }
 }
 
-/// Records with any content are applied, or refused with an error after which nothing more is applied.
+/// Arbitrary records are applied, or fail with an error that stops the state machine.
 pub mod apply_raw {
     use super::*;
 
@@ -339,8 +339,8 @@ pub mod apply_raw {
     }
 }
 
-/// Orders, cancels, replacements, logins and operator's commands with a valid form are always applied, whatever their
-/// values are. All invariants hold, and the streams are correct.
+/// Well-formed orders, cancels, replaces, logins and operator commands are always applied, whatever
+/// their values. All invariants hold, and the streams are correct.
 pub mod apply_orders {
     use super::*;
     use lockstep_wire::ouch::inbound;
@@ -385,7 +385,7 @@ pub mod apply_orders {
                 // Pegs: kind, offset.
                 8 => buffer.push(OptionTag(6), script.pick(b"RPMmRPQL")),
                 9 => buffer.push_bytes(OptionTag(7), &offset(script).to_be_bytes()),
-                // Reserves: what is displayed, and how it varies.
+                // Iceberg orders: display quantity and its random variation.
                 10 => buffer.push(OptionTag(5), script.pick(&[1, 2, 10, 20, quantity])),
                 11 => buffer.push(OptionTag(13), script.pick(&[1u32, 10, 5, 0])),
                 _ => {
@@ -414,7 +414,7 @@ pub mod apply_orders {
         amount(script).try_into().unwrap_or(u32::MAX)
     }
 
-    /// A protective command of the operator, with any values.
+    /// An operator's risk control command, with arbitrary values.
     fn protection(session: u32, script: &mut Script<'_>) -> Vec<u8> {
         let operator = Source::default();
         let session = if script.u8() < 8 {

@@ -1,6 +1,7 @@
 //! Fuzz targets for the configuration file and the frames of the egress ring.
 
-/// Any text is refused with a message, or gives a configuration whose printed form gives the same configuration.
+/// Any text is rejected with a message, or parses to a configuration that survives printing and
+/// parsing again.
 pub mod config {
     use lockstep_api::config::Config;
 
@@ -34,7 +35,7 @@ pub mod config {
     }
 }
 
-/// A frame of the egress ring has the same meaning after it was decoded and encoded again.
+/// A frame of the egress ring survives a round trip.
 pub mod egress {
     use lockstep_pipeline::egress::{
         CONTROL_LENGTH, MESSAGE_HEADER, read_control, read_message, write_control,

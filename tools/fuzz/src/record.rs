@@ -81,7 +81,7 @@ pub mod record {
         };
         let mut writer = RecordWriter::new(&mut out, Source::default(), &body);
         writer.part(PartTag::FIRM, Policy::Reject, b"ALFA");
-        writer.part(PartTag::OPERATOR, Policy::Ignore, b"somebody");
+        writer.part(PartTag::OPERATOR, Policy::Ignore, b"operator");
         let length = writer.finish();
         all.push(out[..length].to_vec());
         all.push(all.concat());

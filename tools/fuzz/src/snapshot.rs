@@ -1,5 +1,5 @@
-//! Fuzz targets for snapshots: files with any content, and state images with valid checksums but any values in their
-//! fields.
+//! Fuzz targets for snapshots: arbitrary files, and state images with valid checksums but arbitrary
+//! field values.
 
 use crate::bytes::{Aligned, Script};
 use crate::machine::{CAPACITY, prelude_records};
@@ -111,8 +111,8 @@ fn base() -> StateMachine {
     machine
 }
 
-/// An image with changed fields is refused, or gives a state whose invariants hold, whose image has the same bytes, and
-/// which handles further records without a panic.
+/// A mutated image is rejected, or loads as a state that satisfies the invariants, produces the
+/// same image, and applies further records without a panic.
 pub mod snapshot_image {
     use super::*;
 
@@ -150,13 +150,20 @@ pub mod snapshot_image {
         let Ok(mut machine) = StateMachine::load_image(CAPACITY, &sections) else {
             return;
         };
-        machine.check_invariants().expect("a loaded state is whole");
-        assert!(Image::of(&machine) == image, "written again differently");
+        machine
+            .check_invariants()
+            .expect("the invariants after loading");
+        assert!(
+            Image::of(&machine) == image,
+            "the image fails the round trip"
+        );
         let sweep = order(900, b'S', 8_000, &[]);
         let lift = order(901, b'B', 20_000, &[]);
         for record in [&sweep, &lift] {
             if apply(&mut machine, record) {
-                machine.check_invariants().expect("and stays whole");
+                machine
+                    .check_invariants()
+                    .expect("the invariants after an order");
             }
         }
     }
@@ -177,7 +184,7 @@ pub mod snapshot_image {
     }
 }
 
-/// A snapshot file with any content is refused, or its sections lie within the file.
+/// An arbitrary snapshot file is rejected, or its sections lie within the file.
 pub mod snapshot_file {
     use super::*;
 

@@ -64,7 +64,7 @@ fn outbound_messages() -> Vec<Vec<u8>> {
     all
 }
 
-/// For any input, encoding a frame which a splitter has found gives the same bytes.
+/// Every frame that is split from the input encodes to the same bytes.
 pub mod soup_split {
     use super::*;
 
@@ -131,10 +131,10 @@ pub mod soup_split {
     }
 }
 
-/// The events of one side of a session, to compare different cuts of the same input.
-type Story = Vec<String>;
+/// The events of one side of a session, for comparing different fragmentations of one input.
+type Trace = Vec<String>;
 
-/// Cuts the input into pieces: all at once, or with lengths from the script (0 = the rest).
+/// Splits the input into fragments with lengths from the script (0 = the rest).
 fn pieces<'a>(mut cuts: Script<'_>, bytes: &'a [u8]) -> Vec<&'a [u8]> {
     let (mut rest, mut all) = (bytes, Vec::new());
     while !rest.is_empty() {
@@ -151,7 +151,7 @@ fn pieces<'a>(mut cuts: Script<'_>, bytes: &'a [u8]) -> Vec<&'a [u8]> {
     all
 }
 
-/// The first byte is the number of bytes which determine the cuts. The rest is the stream.
+/// The first byte is the number of bytes that hold fragment lengths. The remainder is the stream.
 fn cuts_and_stream(data: &[u8]) -> (Script<'_>, &[u8]) {
     let mut script = Script(data);
     let count = usize::from(script.u8() % 32);
@@ -165,38 +165,39 @@ fn with_cuts(streams: &[Vec<u8>]) -> Vec<Vec<u8>> {
     streams.iter().flat_map(one).collect()
 }
 
-/// The venue's side of a session gives the same result however the input is cut. After invalid input it stays closed.
+/// The server side of a session is independent of fragmentation, and stays closed after invalid
+/// input.
 pub mod soup_server {
     use super::*;
 
-    fn play(pieces: &[&[u8]], accept: bool) -> Story {
+    fn play(pieces: &[&[u8]], accept: bool) -> Trace {
         let mut session = ServerSession::new(0, soup::Timing::default());
-        let (mut story, mut held, mut now) = (Story::new(), Vec::new(), 0);
+        let (mut trace, mut held, mut now) = (Trace::new(), Vec::new(), 0);
         for piece in pieces {
             now += 1;
             held.extend_from_slice(piece);
             loop {
-                let (mut out, mut answer) = ([0; 256], None);
+                let (mut out, mut response) = ([0; 256], None);
                 let consumed = match session.handle_bytes(&held, now) {
                     Ok(taken) => {
                         match &taken.input {
-                            Some(soup::Input::Login(request)) => answer = Some(request.session()),
-                            Some(input) => story.push(format!("{input:?}")),
+                            Some(soup::Input::Login(request)) => response = Some(request.session()),
+                            Some(input) => trace.push(format!("{input:?}")),
                             None => {}
                         }
                         taken.consumed
                     }
                     Err(violation) => {
-                        let length = violation.encode_answer(&mut out);
+                        let length = violation.encode_response(&mut out);
                         assert!(length <= soup::DEBUG_PACKET_LENGTH_MAX);
                         assert_eq!(session.state(), soup::State::Ended);
-                        story.push(format!("{violation}"));
+                        trace.push(format!("{violation}"));
                         break;
                     }
                 };
                 held.drain(..consumed);
-                if let Some(name) = answer {
-                    story.push("login".into());
+                if let Some(name) = response {
+                    trace.push("login".into());
                     let number = StreamNumber(1);
                     let sent = match accept {
                         true => session.login_accepted(&name, number, now, &mut out),
@@ -213,8 +214,8 @@ pub mod soup_server {
             }
             let _ = (session.deadline_ns(), session.poll_timer(now, now));
         }
-        story.push(format!("{:?}", session.state()));
-        story
+        trace.push(format!("{:?}", session.state()));
+        trace
     }
 
     pub fn run(data: &[u8]) {
@@ -224,10 +225,14 @@ pub mod soup_server {
         assert_eq!(
             play(&pieces(cuts, stream), accept),
             whole,
-            "cuts change nothing"
+            "fragmentation changed the result"
         );
         let bytes: Vec<&[u8]> = stream.chunks(1).collect();
-        assert_eq!(play(&bytes, accept), whole, "byte by byte changes nothing");
+        assert_eq!(
+            play(&bytes, accept),
+            whole,
+            "single bytes changed the result"
+        );
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
@@ -248,16 +253,16 @@ pub mod soup_server {
     }
 }
 
-/// The client's side of a session gives the same result however the input is cut. It counts every sequenced packet
+/// The client side of a session is independent of fragmentation, and counts every sequenced packet
 /// once.
 pub mod soup_client {
     use super::*;
 
-    fn play(pieces: &[&[u8]]) -> Story {
+    fn play(pieces: &[&[u8]]) -> Trace {
         let mut session = ClientSession::new(0, Default::default());
         let request = soup::Login::new("ALICE", "SECRET", 1).expect("legal credentials");
         let _ = session.log_in(&request, 0, &mut [0; 64]);
-        let (mut story, mut held, mut now) = (Story::new(), Vec::new(), 0);
+        let (mut trace, mut held, mut now) = (Trace::new(), Vec::new(), 0);
         'pieces: for piece in pieces {
             now += 1;
             held.extend_from_slice(piece);
@@ -268,11 +273,11 @@ pub mod soup_client {
                         if let Some(soup::ServerInput::Sequenced { number, .. }) = taken.input {
                             assert_eq!(number, next);
                         }
-                        story.extend(taken.input.map(|input| format!("{input:?}")));
+                        trace.extend(taken.input.map(|input| format!("{input:?}")));
                         taken.consumed
                     }
                     Err(violation) => {
-                        story.push(format!("{violation}"));
+                        trace.push(format!("{violation}"));
                         break 'pieces;
                     }
                 };
@@ -283,16 +288,20 @@ pub mod soup_client {
             }
             let _ = session.poll_timer(now);
         }
-        story.push(format!("{:?} {:?}", session.state(), session.next_number()));
-        story
+        trace.push(format!("{:?} {:?}", session.state(), session.next_number()));
+        trace
     }
 
     pub fn run(data: &[u8]) {
         let (cuts, stream) = cuts_and_stream(data);
         let whole = play(&[stream]);
-        assert_eq!(play(&pieces(cuts, stream)), whole, "cuts change nothing");
+        assert_eq!(
+            play(&pieces(cuts, stream)),
+            whole,
+            "fragmentation changed the result"
+        );
         let bytes: Vec<&[u8]> = stream.chunks(1).collect();
-        assert_eq!(play(&bytes), whole, "byte by byte changes nothing");
+        assert_eq!(play(&bytes), whole, "single bytes changed the result");
     }
 
     pub fn seeds() -> Vec<Vec<u8>> {
@@ -377,17 +386,17 @@ pub mod ouch_outbound {
     }
 }
 
-/// A header of the PROXY protocol which arrives in pieces is never judged differently than the complete one.
+/// A prefix of a PROXY protocol header is either incomplete or parses like the whole header.
 pub mod proxy_header {
-    use lockstep_wire::proxy::{PROXY_HEADER_DECIDED, PROXY_HEADER_LENGTH_MAX, ProxyHeader};
+    use lockstep_wire::proxy::{PROXY_HEADER_PREFIX_LENGTH, PROXY_HEADER_LENGTH_MAX, ProxyHeader};
 
     pub fn run(data: &[u8]) {
         let whole = ProxyHeader::parse(data);
         if let Ok(Some(header)) = whole {
             assert!((16..=PROXY_HEADER_LENGTH_MAX).contains(&header.length));
         }
-        assert!(whole != Ok(None) || data.len() < PROXY_HEADER_DECIDED);
-        for cut in 0..data.len().min(PROXY_HEADER_DECIDED) {
+        assert!(whole != Ok(None) || data.len() < PROXY_HEADER_PREFIX_LENGTH);
+        for cut in 0..data.len().min(PROXY_HEADER_PREFIX_LENGTH) {
             let part = ProxyHeader::parse(&data[..cut]);
             assert!(part == Ok(None) || part == whole, "{part:?} and {whole:?}");
         }

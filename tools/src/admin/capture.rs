@@ -1,7 +1,7 @@
 //! `admin capture`: writes the packets of connections with kernel bypass to a file, because tcpdump cannot see them.
 
 use super::connection::NodeConnection;
-use crate::output::{complain, printed, write_code};
+use crate::output::{print_error, printed, write_code};
 use clap::Args;
 use lockstep_api::admin::protocol::{Command, PacketsView};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -62,7 +62,7 @@ impl CaptureArguments {
             // Whole records, so an interrupted command leaves a file that can be read.
             check(out.write_all(&packets).and_then(|()| out.flush()))?;
             if view.missed > 0 {
-                complain(format_args!(
+                print_error(format_args!(
                     "{} packets are missing: too many at once",
                     view.missed
                 ));

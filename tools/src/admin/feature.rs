@@ -5,7 +5,7 @@ mod change;
 use super::connection::NodeConnection;
 use super::{Reach, print, table};
 use crate::journal::{self, ArchiveArguments};
-use crate::output::complain;
+use crate::output::print_error;
 use change::{change, confirm, revert, show_orders};
 use clap::{Args, Subcommand};
 use lockstep_api::admin::protocol::{
@@ -276,7 +276,7 @@ fn tell_if_behind(node: &mut NodeConnection<'_>) {
             )
         },
     );
-    complain(format_args!(
+    print_error(format_args!(
         "node {} {why}, so the rules may be others by now.{as_of} Ask the leader",
         group.node
     ));

@@ -1,44 +1,45 @@
-//! The memory allocator of the binary. It counts heap allocations and puts large tables into huge pages.
+//! The global allocator. It counts heap allocations and places large tables in huge pages.
 //!
-//! The count covers all threads, and shows that a running node allocates nothing for an order. Random access to a large
-//! table is slow with normal pages, because the processor must look up most addresses in the page tables. So large
-//! blocks that will be written at once are placed together in huge pages, or in normal ones if the kernel has no
-//! others. All other blocks, and those that must be zeroed, come from the system allocator.
+//! The count covers all threads, and shows that a running node does not allocate per order. Random
+//! access to a large table in 4 KiB pages mostly misses the TLB. Large blocks that are written at
+//! once are therefore packed into transparent huge pages, or into normal pages if the kernel has
+//! none. All other blocks, including zeroed ones, come from the system allocator.
 #![allow(unsafe_code)]
 
-mod spaces;
+mod arena;
 
-use spaces::{HUGE_PAGE, PAGE, Spaces, Span, block_length, mapping_length};
+use arena::{Arena, HUGE_PAGE, PAGE, Span, block_length, mapping_length};
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::ptr;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-struct Counting;
+struct CountingAllocator;
 
 static ALLOCATIONS: AtomicU64 = AtomicU64::new(0);
-static SPACES: Mutex<Spaces> = Mutex::new(Spaces::new());
+static ARENA: Mutex<Arena> = Mutex::new(Arena::new());
 
-/// Blocks of at least this size are in huge pages. Smaller ones are numerous and live only for a short time.
+/// Blocks of at least this size go into huge pages. Smaller ones are numerous and short-lived.
 const LARGE_MIN: usize = 128 << 10;
-/// Zeroed blocks of at least this size are in huge pages, because a start causes one page fault for each page that it
-/// uses.
+/// Zeroed blocks of at least this size are advised as huge pages, because start-up takes one page
+/// fault per page that it touches.
 const ZEROED_MIN: usize = 8 << 20;
 
-/// Each block begins at another cache line within its first page. If all tables began at the same line, entries with
-/// the same index would compete for the same set of the first-level cache.
+/// Cache colouring: each block starts at a different cache line of its first page. Otherwise,
+/// entries with the same index in different tables would compete for one L1 set.
 const LINE: usize = 64;
-const BEGINS: usize = PAGE / LINE;
+const COLOURS: usize = PAGE / LINE;
 
-fn spaces() -> MutexGuard<'static, Spaces> {
-    SPACES.lock().unwrap_or_else(PoisonError::into_inner)
+fn arena() -> MutexGuard<'static, Arena> {
+    ARENA.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn is_large(layout: Layout) -> bool {
     layout.size() >= LARGE_MIN && layout.align() <= LINE
 }
 
-/// Asks for huge pages where `span` has room for whole ones. If the kernel has none, nothing changes.
+/// Applies `MADV_HUGEPAGE` to the aligned huge pages within `span`. Has no effect if the kernel has
+/// none.
 fn prefer_huge_pages(span: Span) {
     let begin = span.begin.next_multiple_of(HUGE_PAGE);
     if span.end < begin + HUGE_PAGE {
@@ -46,18 +47,20 @@ fn prefer_huge_pages(span: Span) {
     }
     let length = (span.end - begin) / HUGE_PAGE * HUGE_PAGE;
     let begin = ptr::with_exposed_provenance_mut(begin);
-    // SAFETY: whole pages of memory that is ours; the advice changes no byte.
+    // SAFETY: the range is whole pages that this allocator owns, and the advice does not modify
+    // them.
     unsafe { libc::madvise(begin, length, libc::MADV_HUGEPAGE) };
 }
 
-/// Maps new memory in whole huge pages, `length` bytes of them. `None` if the kernel has no memory.
+/// Maps `length` bytes, aligned to a huge page. Returns `None` if `mmap` fails.
 fn map(length: usize) -> Option<Span> {
     let mapped = length.checked_add(HUGE_PAGE)?;
     let (access, kind) = (
         libc::PROT_READ | libc::PROT_WRITE,
         libc::MAP_PRIVATE | libc::MAP_ANONYMOUS,
     );
-    // SAFETY: new memory wherever the kernel likes; none that is there changes.
+    // SAFETY: an anonymous mapping at an address that the kernel chooses cannot alias existing
+    // memory.
     let pointer = unsafe { libc::mmap(ptr::null_mut(), mapped, access, kind, -1, 0) };
     if pointer == libc::MAP_FAILED {
         return None;
@@ -80,70 +83,72 @@ fn map(length: usize) -> Option<Span> {
     Some(span)
 }
 
-/// Returns whole pages that are not in use any more to the kernel.
+/// Returns unused whole pages to the kernel.
 fn unmap(span: Span) {
     if span.length() != 0 {
-        // SAFETY: pages of a mapping of `map` that hold no block.
+        // SAFETY: the pages were mapped by `map` and contain no block.
         unsafe { libc::munmap(ptr::with_exposed_provenance_mut(span.begin), span.length()) };
     }
 }
 
-/// Allocates a large block. Null if this fails; then the system allocator decides.
-fn take(size: usize) -> *mut u8 {
-    let mut spaces = spaces();
+/// Allocates a large block. Returns null on failure, and the caller falls back to the system
+/// allocator.
+fn allocate_large(size: usize) -> *mut u8 {
+    let mut arena = arena();
     let begin = size
         .checked_add(PAGE)
         .and_then(block_length)
         .and_then(|length| {
-            if !spaces.has_room() {
+            if !arena.has_capacity() {
                 return None;
             }
-            if let Some(begin) = spaces.take(length) {
+            if let Some(begin) = arena.allocate(length) {
                 return Some(begin);
             }
-            spaces.add(map(mapping_length(length)?)?);
-            spaces.take(length)
+            arena.add(map(mapping_length(length)?)?);
+            arena.allocate(length)
         });
     // The factor is odd, so all lines are used before one is used again.
-    let line = spaces.blocks().wrapping_mul(23) % BEGINS;
+    let line = arena.blocks().wrapping_mul(23) % COLOURS;
     begin.map_or(ptr::null_mut(), |begin| {
         ptr::with_exposed_provenance_mut(begin + line * LINE)
     })
 }
 
-/// Returns whether a block is from here, and not from the system allocator.
+/// Returns whether a block came from `allocate_large` rather than from the system allocator.
 fn is_ours(pointer: *mut u8, layout: Layout) -> bool {
-    is_large(layout) && spaces().holds(pointer.addr())
+    is_large(layout) && arena().contains(pointer.addr())
 }
 
-/// Frees a block from here.
-fn put(pointer: *mut u8, size: usize) {
+/// Frees a block from `allocate_large`.
+fn free_large(pointer: *mut u8, size: usize) {
     let begin = pointer.addr() / PAGE * PAGE;
     let length = block_length(size + PAGE).unwrap_or(0);
-    let emptied = spaces().put(begin, length);
+    let emptied = arena().free(begin, length);
     if let Some(mapping) = emptied {
         unmap(mapping);
     }
 }
 
-// SAFETY: small blocks, zeroed ones and those of odd alignment go to the system allocator unchanged. A large
-// block is aligned to a cache line, at least as long as asked for, and overlaps no other until it is given back.
-unsafe impl GlobalAlloc for Counting {
+// SAFETY: small, zeroed and over-aligned blocks go to the system allocator unchanged. A large block
+// is aligned to a cache line, has at least the requested size, and overlaps no other block until it
+// is freed.
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.fetch_add(1, Ordering::Relaxed);
         if is_large(layout) {
-            let pointer = take(layout.size());
+            let pointer = allocate_large(layout.size());
             if !pointer.is_null() {
                 return pointer;
             }
         }
-        // SAFETY: the caller keeps GlobalAlloc's contract, which is System's.
+        // SAFETY: the caller upholds GlobalAlloc's contract, which is System's.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
         if is_ours(pointer, layout) {
-            return put(pointer, layout.size());
+            return free_large(pointer, layout.size());
         }
         // SAFETY: `pointer` came from System with this layout.
         unsafe { System.dealloc(pointer, layout) }
@@ -178,14 +183,15 @@ unsafe impl GlobalAlloc for Counting {
             // SAFETY: as for `alloc` and `dealloc`.
             return unsafe { System.realloc(pointer, layout, size) };
         }
-        // SAFETY: `layout` is valid and the caller says that `size` is, not 0 and not too large for its alignment.
+        // SAFETY: `layout` is valid, and the caller guarantees that `size` is non-zero and does not
+        // overflow when aligned.
         let new = unsafe { Layout::from_size_align_unchecked(size, layout.align()) };
-        // SAFETY: as for the caller's own calls of these.
+        // SAFETY: `new` has a non-zero size.
         let moved = unsafe { self.alloc(new) };
         if !moved.is_null() {
-            // SAFETY: two blocks, each at least so long.
+            // SAFETY: the blocks are distinct, and both have at least this length.
             unsafe { ptr::copy_nonoverlapping(pointer, moved, layout.size().min(size)) };
-            // SAFETY: the caller gives the old block up.
+            // SAFETY: the caller relinquishes the old block.
             unsafe { self.dealloc(pointer, layout) };
         }
         moved
@@ -193,9 +199,9 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static ALLOCATOR: Counting = Counting;
+static ALLOCATOR: CountingAllocator = CountingAllocator;
 
-/// Number of allocations, including reallocations, since the process began.
+/// Number of allocations, including reallocations, since the process started.
 pub fn count() -> u64 {
     ALLOCATIONS.load(Ordering::Relaxed)
 }
@@ -204,11 +210,11 @@ pub fn count() -> u64 {
 mod tests {
     use super::*;
 
-    fn is_in_spaces<T>(table: &[T]) -> bool {
-        spaces().holds(table.as_ptr().addr())
+    fn is_in_arena<T>(table: &[T]) -> bool {
+        arena().contains(table.as_ptr().addr())
     }
 
-    /// The kernel's value of a field for the mapping that contains an address.
+    /// Reads a field of `/proc/self/smaps` for the mapping that contains `address`.
     fn smaps(address: usize, field: &str) -> u64 {
         let text = std::fs::read_to_string("/proc/self/smaps").expect("smaps");
         let mut inside = false;
@@ -228,26 +234,27 @@ mod tests {
         0
     }
 
-    /// Story: tables below 8 MiB, and the ends of larger ones, were in pages of 4 KiB. A venue with 10,000 orders had
-    /// no huge page at all, and with a million orders each access had to search the page tables.
+    /// Regression: tables below 8 MiB, and the ends of larger ones, were in 4 KiB pages. A venue
+    /// with 10,000 orders had no huge page at all, and with a million orders every access missed
+    /// the TLB.
     #[test]
-    fn large_tables_lie_in_huge_pages() {
+    fn large_tables_use_huge_pages() {
         let enabled = "/sys/kernel/mm/transparent_hugepage/enabled";
         let mode = std::fs::read_to_string(enabled).unwrap_or_default();
         let table: Vec<u64> = (0..1 << 20).collect();
-        assert!(is_in_spaces(&table));
+        assert!(is_in_arena(&table));
         if mode.is_empty() || mode.contains("[never]") {
             println!("SKIP: the kernel has no transparent huge pages: {mode:?}");
             return;
         }
-        // The kernel may have no free huge pages, but it was asked for some.
+        // The kernel may have no free huge pages, so check only eligibility.
         assert_eq!(smaps(table.as_ptr().addr(), "THPeligible:"), 1);
     }
 
-    /// Story: all tables began at the start of a page, so their entries with the same index competed for one set of the
-    /// first-level cache.
+    /// Regression: all tables were page-aligned, so entries with the same index competed for one L1
+    /// set.
     #[test]
-    fn blocks_begin_at_lines_of_their_own() {
+    fn blocks_start_at_different_cache_lines() {
         let tables: Vec<Vec<u8>> = (0..8).map(|_| Vec::with_capacity(1 << 20)).collect();
         let begins: std::collections::BTreeSet<usize> = tables
             .iter()
@@ -257,38 +264,38 @@ mod tests {
         assert!(begins.iter().all(|begin| begin.is_multiple_of(LINE)));
     }
 
-    /// A buffer that grows step by step moves from the system's memory to ours, and further on.
+    /// A growing buffer moves from the system allocator to the arena, and then within the arena.
     #[test]
-    fn a_block_keeps_its_bytes_when_it_grows_and_shrinks() {
+    fn realloc_preserves_contents() {
         let mut bytes: Vec<u8> = Vec::new();
         for at in 0..5_000_000_usize {
             bytes.push((at % 251) as u8);
         }
-        assert!(is_in_spaces(&bytes));
+        assert!(is_in_arena(&bytes));
         for length in [3_000_000, 131_072, 131_071, 4_096, 10] {
             bytes.truncate(length);
             bytes.shrink_to_fit();
             let right = |(at, &byte): (usize, &u8)| byte == (at % 251) as u8;
             assert!(bytes.iter().enumerate().all(right), "at {length}");
         }
-        assert!(!is_in_spaces(&bytes));
+        assert!(!is_in_arena(&bytes));
     }
 
-    /// Zeroed memory that is not used takes no physical memory, whatever was in the blocks before.
+    /// Untouched zeroed memory must not become resident, regardless of earlier allocations.
     #[test]
-    fn zeroed_blocks_are_the_systems() {
+    fn zeroed_blocks_use_system_allocator() {
         for _ in 0..3 {
             let dirty: Vec<u8> = (0..1 << 20).map(|at: usize| at as u8 | 1).collect();
             drop(dirty);
             let zeroed = vec![0u8; 1 << 20];
-            assert!(!is_in_spaces(&zeroed));
+            assert!(!is_in_arena(&zeroed));
             assert!(zeroed.iter().all(|&byte| byte == 0));
         }
     }
 
-    /// Exports and recovery use large buffers again and again. The memory must not add up.
+    /// Exports and recovery allocate large buffers repeatedly. The resident set must not grow.
     #[test]
-    fn buffers_that_come_and_go_take_no_more_memory() {
+    fn freed_buffers_are_reused() {
         let length = |mib: usize| mib << 20;
         for round in 0..200 {
             let buffer = vec![1u8; length(1 + round % 7)];
@@ -305,13 +312,13 @@ mod tests {
     }
 
     #[test]
-    fn alignment_beyond_a_line_is_the_systems() {
+    fn over_aligned_blocks_use_system_allocator() {
         let layout = Layout::from_size_align(1 << 20, 1 << 16).expect("a layout");
-        // SAFETY: the layout has a size; the block is given back as it was taken.
+        // SAFETY: the layout has a non-zero size, and the block is freed with the same layout.
         unsafe {
             let pointer = std::alloc::alloc(layout);
             assert!(!pointer.is_null() && pointer.addr().is_multiple_of(1 << 16));
-            assert!(!spaces().holds(pointer.addr()));
+            assert!(!arena().contains(pointer.addr()));
             std::alloc::dealloc(pointer, layout);
         }
     }

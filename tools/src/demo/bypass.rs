@@ -1,11 +1,11 @@
-//! `lockstep demo --bypass`: the same orders with the kernel's network stack and with kernel bypass, and trading goes on
-//! while packets are lost.
+//! `lockstep demo --bypass`: compares the latency of the kernel's network stack with kernel bypass,
+//! then trades under packet loss.
 //!
-//! Everything runs on two virtual network cards in namespaces of their own, so nothing of the host changes. The kernel
-//! removes them when the demo ends, also when it is interrupted or killed.
+//! Everything runs on two virtual NICs in private network namespaces, so the host is not modified.
+//! The kernel removes them when the demo exits, even if it is killed.
 
 use super::latency::{self, Cores, LatencyError};
-use super::{DemoError, LogBufferPlace, PATIENCE, SEED, SESSIONS, say, say_table};
+use super::{DemoError, PATIENCE, SEED, SESSIONS, TempLogBuffer, print_line, print_table};
 use crate::table::Table;
 use lockstep_api::admin::client::AdminClient;
 use lockstep_api::admin::protocol::{BypassStatus, Command, SetBypass};
@@ -18,11 +18,11 @@ use lockstep_xdp::{PacketLoss, VirtualWire};
 use std::path::Path;
 use std::time::Duration;
 
-/// Kernel and bypass are measured by turns, so that a change of the machine's load meets both.
+/// Kernel and bypass rounds are interleaved, so that a change in host load affects both.
 const ROUNDS: u32 = 4;
-/// One packet of a hundred.
-const LOST_OF_A_MILLION: u32 = 10_000;
-/// Requests a second of all sessions together, while packets are lost.
+/// 1 % packet loss.
+const LOSS_PPM: u32 = 10_000;
+/// Requests per second across all sessions, during packet loss.
 const RATE_PER_S: u64 = 600;
 
 struct Demo {
@@ -35,11 +35,11 @@ struct Demo {
 
 pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> {
     let wire = VirtualWire::new(1).map_err(DemoError::Wire)?;
-    let log_buffer = LogBufferPlace::new(path, "bypass");
+    let log_buffer = TempLogBuffer::new(path, "bypass");
     let cores = Cores::of_this_machine();
     let plan = VenueOptions {
         policy: "local",
-        // One more for the latency. It trades in a symbol of its own.
+        // An extra session for the latency measurement, which trades a separate symbol.
         sessions: SESSIONS + 1,
         symbols: ["AAPL", "MSFT", latency::SYMBOL].map(str::to_owned).into(),
         more: cores.layout().to_owned(),
@@ -61,8 +61,8 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
         cores,
     };
     let status = demo.status()?;
-    say(&format!(
-        "venue on {} with kernel bypass on {} (native XDP: {}, zero copy: {}), process {}",
+    print_line(&format!(
+        "venue on {} with kernel bypass on {} (native XDP: {}, zero copy: {}), pid {}",
         demo.venue.address,
         status.interface,
         status.native,
@@ -72,7 +72,7 @@ pub fn run(binary: &Path, path: &Path, load: Duration) -> Result<(), DemoError> 
     demo.compare(load / (2 * ROUNDS))?;
     demo.trade_with_losses(load)?;
     demo.venue.stop()?;
-    say("the venue has stopped cleanly; the virtual network is gone when this command ends");
+    print_line("the venue stopped cleanly; the virtual network is removed on exit");
     Ok(())
 }
 
@@ -81,9 +81,9 @@ impl Demo {
         Ok(self.admin.ask(Command::ShowBypass, None)?)
     }
 
-    /// Measures the same load with and without bypass, by turns.
+    /// Measures the same load with and without bypass, in interleaved rounds.
     fn compare(&mut self, each: Duration) -> Result<(), DemoError> {
-        say(&format!(
+        print_line(&format!(
             "latency, closed loop, one order in flight, {}, median of {ROUNDS} rounds, µs",
             self.cores.describe()
         ));
@@ -102,14 +102,14 @@ impl Demo {
                 let before: BypassStatus = self.admin.ask(Command::SetBypass(set), None)?;
                 match self.measure(each) {
                     Ok(summary) => summaries.push(summary),
-                    Err(error) => say(&format!("  a round without figures: {error}")),
+                    Err(error) => print_line(&format!("  round not measured: {error}")),
                 }
                 sent += self.status()?.packets_sent - before.packets_sent;
             }
         }
         let [kernel, bypass] = rounds;
         if kernel.is_empty() || bypass.is_empty() {
-            say("  no figures: this machine is too busy to measure");
+            print_line("  not measured: the host is too busy");
             return Ok(());
         }
         let mut table = Table::new(["", "kernel", "bypass", "ratio"]).align_numbers();
@@ -123,16 +123,15 @@ impl Demo {
             let (kernel, bypass) = (of(&kernel), of(&bypass));
             table.row(row(name, kernel, bypass));
         }
-        say_table(&table);
-        let answered: u64 = bypass.iter().map(|summary| summary.count).sum();
-        if sent < answered / 2 {
-            say(
-                "  the host is so busy that the kernel carried most answers of both columns: they mean little",
+        print_table(&table);
+        let responses: u64 = bypass.iter().map(|summary| summary.count).sum();
+        if sent < responses / 2 {
+            print_line(
+                "  warning: the host is so busy that most responses fell back to the kernel, so the comparison is unreliable",
             );
         }
-        say(&format!(
-            "  {sent} packets left without the kernel. On virtual cards the kernel copies each packet; a real card \
-             with zero copy gains more"
+        print_line(&format!(
+            "  {sent} packets bypassed the kernel. Virtual NICs copy every packet; a physical NIC in zero-copy mode gains more"
         ));
         Ok(())
     }
@@ -145,7 +144,7 @@ impl Demo {
         Ok(loaded.map_err(failed)??.all)
     }
 
-    /// Loses packets in both directions while all sessions trade, and then checks every answer.
+    /// Drops packets in both directions while all sessions trade, then verifies every response.
     fn trade_with_losses(&mut self, load: Duration) -> Result<(), DemoError> {
         let before = self.status()?;
         let mut folder = self.folder.clone();
@@ -160,34 +159,34 @@ impl Demo {
             flow.stop_when(signals::stop_requested);
             flow.connect(address, PATIENCE)
                 .map_err(DemoError::of_clients)?;
-            let loss = PacketLoss::new(VirtualWire::CLIENT_NIC, LOST_OF_A_MILLION)
-                .map_err(DemoError::Wire)?;
+            let loss =
+                PacketLoss::new(VirtualWire::CLIENT_NIC, LOSS_PPM).map_err(DemoError::Wire)?;
             flow.trade(load, RATE_PER_S, &mut |_| !signals::stop_requested())
                 .map_err(DemoError::of_clients)?;
             flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
             drop(loss);
-            let remembered = flow.totals();
+            let recorded = flow.totals();
             flow.reread_streams(address, PATIENCE)
                 .map_err(DemoError::of_clients)?;
             flow.check_trades().map_err(DemoError::of_clients)?;
             flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;
-            Ok(remembered)
+            Ok(recorded)
         };
-        let sums = self.wire.as_client(trade).map_err(DemoError::Wire)??;
+        let totals = self.wire.as_client(trade).map_err(DemoError::Wire)??;
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
         let after = self.status()?;
-        say(&format!(
-            "one packet of 100 lost, both ways, for {} s: {SESSIONS} sessions sent {} requests\n  \
-             the kernel took connections back {} times ({} attempts failed), and they left it {} times\n  \
-             every one of {} answers came, once and in order; the day, read again, is the same",
+        print_line(&format!(
+            "1 % packet loss in both directions for {} s: {SESSIONS} sessions sent {} requests\n  \
+             {} kernel fallbacks ({} attempts failed), {} takeovers\n  \
+             all {} responses arrived exactly once and in order, and match a replay of the day's streams",
             load.as_secs(),
-            sums.requests,
+            totals.requests,
             after.fallbacks - before.fallbacks,
             after.fallbacks_failed - before.fallbacks_failed,
             after.takeovers - before.takeovers,
-            sums.acknowledgements
+            totals.acknowledgements
         ));
         Ok(())
     }

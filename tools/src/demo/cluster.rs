@@ -1,9 +1,9 @@
-//! `lockstep demo --cluster`: three nodes on one machine. The leader is killed in the middle of the load, and another one
-//! takes over.
+//! `lockstep demo --cluster`: three nodes on one host. The leader is killed under load, and the
+//! cluster fails over.
 
 use super::{
     DemoArguments, DemoError, MESSAGES_MIN, PATIENCE, Progress, SEED, SESSIONS, TRADES_MIN,
-    at_least, say,
+    at_least, print_line,
 };
 use lockstep_journal::storage::Volatility;
 use lockstep_runtime::counters::CounterId;
@@ -16,17 +16,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 const NODES: usize = 3;
-/// Requests a second: three nodes and their clients share this machine.
+/// Requests per second. The rate is low because three nodes and their clients share the host.
 pub(super) const RATE_PER_S: u64 = 5_000;
 
-/// A busy machine may keep a healthy leader silent for some time. A leader that dies is noticed at once all the same.
+/// Generous timeouts, because a busy host can stall a healthy leader. A leader's death is still
+/// detected immediately.
 const CLUSTER: &str = "heartbeat = \"20ms\"\nelection_timeout = \"300ms\"";
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
     let mut demo = ClusterDemo::start(binary, path, arguments)?;
-    demo.lose_the_leader()?;
-    demo.lose_the_site(binary)?;
-    demo.prove()
+    demo.fail_leader()?;
+    demo.fail_site(binary)?;
+    demo.verify()
 }
 
 /// Three nodes, and the clients that trade with them.
@@ -34,15 +35,15 @@ pub(super) struct ClusterDemo {
     pub group: Cluster,
     pub flow: Flow,
     pub load: Duration,
-    /// Where the clients trade.
+    /// Index of the node that the clients are connected to.
     pub leader: usize,
 }
 
 impl ClusterDemo {
-    /// Starts the nodes, and connects the clients to the one that leads.
+    /// Starts the nodes, and connects the clients to the leader.
     pub fn start(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<Self, DemoError> {
         let volatility = Volatility::of(path).map_err(|error| DemoError::Folder {
-            what: "cannot look at",
+            what: "cannot determine the file system of",
             path: path.to_owned(),
             error,
         })?;
@@ -74,10 +75,10 @@ impl ClusterDemo {
         Ok(demo)
     }
 
-    fn lose_the_leader(&mut self) -> Result<(), DemoError> {
+    fn fail_leader(&mut self) -> Result<(), DemoError> {
         let leader = self.leader;
-        say(&format!(
-            "three nodes, an order is acknowledged when the disks of two have it; node {} leads",
+        print_line(&format!(
+            "three nodes; an order is acknowledged when it is durable on a quorum of two; node {} is the leader",
             leader + 1
         ));
         let before = self.flow.totals();
@@ -86,21 +87,21 @@ impl ClusterDemo {
         self.find_leader()?;
         let (next, gap) = (self.leader, killed.elapsed());
         let resent = self.flow.totals().resent - before.resent;
-        say(&format!(
-            "  SIGKILL to node {} under load, with {unanswered} requests in doubt\n  \
-             node {} leads: after {} ms all {SESSIONS} sessions trade again, and have sent {resent} requests again",
+        print_line(&format!(
+            "  SIGKILL to node {} under load, with {unanswered} requests in flight\n  \
+             node {} is the new leader: all {SESSIONS} sessions resumed after {} ms and resent {resent} requests",
             leader + 1,
             next + 1,
             gap.as_millis()
         ));
         self.trade(self.load / 5)?;
-        // It catches up under load.
+        // The old leader catches up under load.
         self.group.start(leader)?;
-        say(&format!("  node {} is back", leader + 1));
+        print_line(&format!("  node {} restarted", leader + 1));
         self.trade(self.load * 2 / 5)
     }
 
-    /// Call it when no session has a connection.
+    /// Connects the clients to the leader. All sessions must be disconnected.
     pub fn find_leader(&mut self) -> Result<(), DemoError> {
         let found = self.flow.find_leader(&self.group.addresses(), PATIENCE);
         let address = found.map_err(DemoError::of_clients)?;
@@ -108,14 +109,14 @@ impl ClusterDemo {
         Ok(())
     }
 
-    /// Kills the leader in the middle of the load. Returns when that was.
+    /// Kills the leader under load. Returns the time of the kill.
     fn trade_until_killed(&mut self, leader: usize) -> Result<Instant, DemoError> {
-        let (begun, kill_after) = (Instant::now(), self.load * 2 / 5);
+        let (started, kill_after) = (Instant::now(), self.load * 2 / 5);
         let (group, mut killed) = (&mut self.group, None);
         let mut progress = Progress::new(self.flow.totals());
-        let traded = self.flow.trade(self.load, RATE_PER_S, &mut |sums| {
-            progress.show(sums);
-            if killed.is_none() && begun.elapsed() >= kill_after {
+        let traded = self.flow.trade(self.load, RATE_PER_S, &mut |totals| {
+            progress.show(totals);
+            if killed.is_none() && started.elapsed() >= kill_after {
                 killed = Some((Instant::now(), group.kill(leader)));
             }
             !signals::stop_requested()
@@ -125,7 +126,8 @@ impl ClusterDemo {
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
-        // A busy host may not have run this process between the time for the kill and the end of the load.
+        // On a busy host, this process may not have been scheduled between the kill time and the
+        // end of the load.
         let (at, ended) = killed.unwrap_or_else(|| (Instant::now(), self.group.kill(leader)));
         ended?;
         self.flow
@@ -136,8 +138,8 @@ impl ClusterDemo {
 
     pub(super) fn trade(&mut self, duration: Duration) -> Result<(), DemoError> {
         let mut progress = Progress::new(self.flow.totals());
-        let traded = self.flow.trade(duration, RATE_PER_S, &mut |sums| {
-            progress.show(sums);
+        let traded = self.flow.trade(duration, RATE_PER_S, &mut |totals| {
+            progress.show(totals);
             !signals::stop_requested()
         });
         progress.end();
@@ -148,25 +150,25 @@ impl ClusterDemo {
         }
     }
 
-    /// What the clients remember, what the nodes have come to, and what an independent replay says.
-    pub fn prove(&mut self) -> Result<(), DemoError> {
+    /// Compares the clients' records, the nodes' states and an independent replay.
+    pub fn verify(&mut self) -> Result<(), DemoError> {
         super::trade_enough(&mut self.flow)?;
         let leader = self.leader;
         let address = self.group.nodes[leader].clients;
-        let remembered = self.flow.totals().acknowledgements;
-        let heard = self.flow.reread_streams(address, PATIENCE);
-        let same = heard.map_err(DemoError::of_clients)?;
-        say("proof");
-        at_least("acknowledgements", remembered, MESSAGES_MIN)?;
-        at_least("acknowledgements heard again", same, remembered)?;
-        say(&format!(
-            "  all {remembered} acknowledgements are in the streams of node {}: unchanged, once, with unbroken numbers",
+        let recorded = self.flow.totals().acknowledgements;
+        let reread = self.flow.reread_streams(address, PATIENCE);
+        let same = reread.map_err(DemoError::of_clients)?;
+        print_line("verification");
+        at_least("acknowledgements", recorded, MESSAGES_MIN)?;
+        at_least("acknowledgements replayed", same, recorded)?;
+        print_line(&format!(
+            "  all {recorded} acknowledgements are in the streams of node {}: unchanged, exactly once and without gaps",
             leader + 1
         ));
         let trades = self.flow.check_trades().map_err(DemoError::of_clients)?;
         at_least("trades", trades, TRADES_MIN)?;
-        say(&format!(
-            "  each of {trades} trades was told to one buyer and one seller, alike"
+        print_line(&format!(
+            "  each of {trades} trades was reported to one buyer and one seller with identical terms"
         ));
         self.flow.log_out(PATIENCE).map_err(DemoError::of_clients)?;
         self.group.await_converged(PATIENCE)?;
@@ -174,7 +176,8 @@ impl ClusterDemo {
     }
 
     fn compare_states(&mut self, leader: usize) -> Result<(), DemoError> {
-        // The leader last: otherwise it would hand over, and the others would begin another term.
+        // Stop the leader last. Otherwise it would transfer leadership, and its peers would start a
+        // new term.
         let mut states = Vec::new();
         let nodes = self.group.nodes.len();
         for after in 1..=nodes {
@@ -197,13 +200,14 @@ impl ClusterDemo {
         };
         for (at, state) in states {
             let hash = state.as_ref().map(|(hash, _)| hash.clone());
-            say(&format!(
+            print_line(&format!(
                 "  state hash of node {}: {}",
                 at + 1,
                 hash.unwrap_or_default()
             ));
-            // An idle leader writes empty batches during a migration, also while the other nodes stop. The hash covers the
-            // batch index, so a node that has every record may still have another hash than the whole log.
+            // An idle leader writes empty batches during a migration, even while its peers stop.
+            // The hash covers the batch index, so a node that has every record may still have a
+            // different hash than the whole log.
             let index = self.group.nodes[at].counter(CounterId::AppliedIndex);
             let has_all_records = state
                 .as_ref()
@@ -215,14 +219,14 @@ impl ClusterDemo {
                 audit::compare_hashes(state, &replayed)?;
             }
         }
-        say(&format!(
+        print_line(&format!(
             "  {all} to that of an independent replay of {} records",
             replayed.records
         ));
         let compared = audit::compare_sessions(&self.flow, &replayed.machine)?;
         at_least("messages in the state", compared.messages, MESSAGES_MIN)?;
-        say(&format!(
-            "  it holds what {} sessions were told: {} open orders, next numbers after {} messages",
+        print_line(&format!(
+            "  the state matches everything that {} sessions received: {} open orders, and the next sequence numbers after {} messages",
             compared.sessions, compared.open_orders, compared.messages
         ));
         Ok(())

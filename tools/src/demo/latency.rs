@@ -1,7 +1,7 @@
-//! The short table of the demo: the latency of one session in a closed loop, for each policy.
+//! The demo's latency table: one closed-loop session for each acknowledgement policy.
 //!
-//! It shows only the order of magnitude on this machine. For real measurements use `lockstep bench`, which has an open
-//! loop and a floor to compare with.
+//! It shows only the order of magnitude. For real measurements use `lockstep bench`, which has an
+//! open-loop load and a baseline.
 
 use lockstep_bench::load::report::LoadReport;
 use lockstep_bench::load::run::{LoadError, LoadOptions, Pace, run};
@@ -28,7 +28,7 @@ pub enum LatencyError {
     Load(#[from] LoadError),
     #[error("login: {0}")]
     Login(#[from] lockstep_wire::soup::CredentialError),
-    #[error("the measurement is not valid: {}", .0.join("; "))]
+    #[error("invalid measurement: {}", .0.join("; "))]
     Invalid(Vec<String>),
 }
 
@@ -37,7 +37,7 @@ pub enum LatencyError {
 pub enum Cores {
     /// One for the venue, one for the load, both spinning.
     Two,
-    /// Both share one core and sleep when they have no work.
+    /// Both share one core and sleep when they are idle.
     Shared,
 }
 
@@ -147,7 +147,7 @@ pub fn load(
         counters: None,
         venue_pid: None,
     };
-    // This uses its own thread, so that the pinning ends with the measurement.
+    // Use a separate thread, so that the CPU affinity ends with the measurement.
     let outcome = std::thread::scope(|scope| scope.spawn(|| run(&options)).join());
     let report = match outcome {
         Ok(outcome) => outcome?.report,

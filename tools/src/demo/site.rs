@@ -1,23 +1,23 @@
-//! The second part of `lockstep demo --cluster`: all nodes of a site are killed, the standby of another site goes on alone, and the
-//! first site comes back.
+//! The second part of `lockstep demo --cluster`: all nodes of the primary site are killed, the
+//! standby at another site is force-promoted, and the cluster then fails back.
 
 use super::cluster::ClusterDemo;
-use super::{DemoError, PATIENCE, SESSIONS, say};
+use super::{DemoError, PATIENCE, SESSIONS, print_line};
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::standby::{self, StandbyError};
 use std::path::Path;
 use std::process;
 use std::time::{Duration, Instant};
 
-/// Between two demands, while the standby has not noticed the loss.
+/// Retry interval for the promotion, until the standby has detected the failure.
 const PAUSE: Duration = Duration::from_millis(5);
 
 impl ClusterDemo {
-    pub(super) fn lose_the_site(&mut self, binary: &Path) -> Result<(), DemoError> {
+    pub(super) fn fail_site(&mut self, binary: &Path) -> Result<(), DemoError> {
         let site_of_leader = self.group.nodes.len();
         let standby = standby::add(&mut self.group, self.leader, site_of_leader + 1, true)?;
-        say(&format!(
-            "node {} joins as the standby of another site: it has every order, and no vote",
+        print_line(&format!(
+            "node {} joins as a standby at a second site: it replicates every order but does not vote",
             standby + 1
         ));
         self.trade(self.load / 5)?;
@@ -30,12 +30,12 @@ impl ClusterDemo {
             .wait_down(PATIENCE)
             .map_err(DemoError::of_clients)?;
         let until = Instant::now() + PATIENCE;
-        let (begun, view) = loop {
-            let begun = Instant::now();
+        let (started, view) = loop {
+            let started = Instant::now();
             if let Some(view) = standby::promote(&mut operator)? {
-                break (begun, view);
+                break (started, view);
             }
-            if begun >= until {
+            if started >= until {
                 return Err(StandbyError::Timeout {
                     what: "the promotion",
                 }
@@ -44,19 +44,19 @@ impl ClusterDemo {
             std::thread::sleep(PAUSE);
         };
         self.find_leader()?;
-        say(&format!(
-            "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force` on node {}: it goes on alone from record {}, and \
-             after {} ms all {SESSIONS} sessions trade again",
+        print_line(&format!(
+            "  SIGKILL to all nodes of the first site. `lockstep cluster promote --force` on node {}: promoted at record {}; \
+             all {SESSIONS} sessions resumed after {} ms",
             standby + 1,
             view.sequence + 1,
-            begun.elapsed().as_millis()
+            started.elapsed().as_millis()
         ));
         self.trade(self.load / 5)?;
         self.show_loss(binary, old, standby)?;
-        self.come_back(standby)
+        self.fail_back(standby)
     }
 
-    /// What the old site had told its clients and the new one does not know.
+    /// Prints what the old site acknowledged and the new site never received.
     fn show_loss(&self, binary: &Path, old: usize, new: usize) -> Result<(), DemoError> {
         let data = |at: usize| self.group.nodes[at].folder.data();
         let mut loss = process::Command::new(binary);
@@ -72,15 +72,15 @@ impl ClusterDemo {
             let why = String::from_utf8_lossy(&output.stderr).into_owned();
             return Err(DemoError::Feature(why));
         }
-        say(&format!(
+        print_line(&format!(
             "  `lockstep cluster loss`: {}",
             text.lines().last().unwrap_or_default()
         ));
         Ok(())
     }
 
-    /// A new machine at the first site gets the log, and the group moves there.
-    fn come_back(&mut self, standby: usize) -> Result<(), DemoError> {
+    /// Failback: a new node at the first site syncs the log, and the cluster switches over to it.
+    fn fail_back(&mut self, standby: usize) -> Result<(), DemoError> {
         let back = standby::add(&mut self.group, standby, standby + 2, true)?;
         self.trade(self.load / 5)?;
         self.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
@@ -90,8 +90,8 @@ impl ClusterDemo {
             .wait_down(PATIENCE)
             .map_err(DemoError::of_clients)?;
         self.find_leader()?;
-        say(&format!(
-            "  the first site is back with node {}. `lockstep cluster switch-site {0}`: it leads after {} ms, and nothing is lost",
+        print_line(&format!(
+            "  failback to node {} at the first site. `lockstep cluster switch-site {0}`: it is the leader after {} ms, without data loss",
             back + 1,
             moved.after_ms
         ));

@@ -1,8 +1,9 @@
-//! `lockstep demo --upgrade`: three nodes trade, and an operator changes the rules of matching between two orders. One change
-//! gives every live order a new field. Another one goes too far, and its guard takes it back.
+//! `lockstep demo --upgrade`: an operator changes the matching rules of a three-node cluster under
+//! load. One change migrates every open order. Another rejects too many orders, and its guard
+//! reverts it.
 
 use super::cluster::{ClusterDemo, RATE_PER_S};
-use super::{DemoArguments, DemoError, PATIENCE, Progress, say, say_table};
+use super::{DemoArguments, DemoError, PATIENCE, Progress, print_line, print_table};
 use crate::journal::{self, ArchiveArguments};
 use crate::table::Table;
 use lockstep_api::admin::client::{AdminClient, ClientError};
@@ -16,25 +17,26 @@ use std::path::{Path, PathBuf};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-/// The clients' latency is compared in this time before and after a change.
+/// Latency is compared in windows of this length before and after a change.
 const WINDOW: Duration = Duration::from_millis(250);
-/// The guard of the change that goes too far.
-const REJECTS_MOST: u32 = 50;
+/// Reject threshold of the guard on the last change.
+const REJECTS_MAX: u32 = 50;
 
-/// What the operator does.
+/// One operator command.
 struct Step {
-    /// After this part of the load, in percent.
+    /// When to run it, in percent of the load duration.
     percent: u32,
     what: &'static str,
     command: Command,
-    /// The feature gives all live orders a new field, so it begins later than it is asked for.
+    /// The feature's name if it migrates all open orders. It then activates some time after the
+    /// request.
     migrates: Option<&'static str>,
 }
 
-/// When a step was carried out: between these two moments the feature has changed.
+/// The interval in which a step took effect.
 #[derive(Clone, Copy)]
-struct Moment {
-    asked: Instant,
+struct Interval {
+    requested: Instant,
     done: Instant,
 }
 
@@ -54,7 +56,7 @@ fn steps() -> [Step; 4] {
     let guard = FeatureGuard {
         counts: FeatureEvent::Rejects,
         reason: None,
-        threshold: REJECTS_MOST,
+        threshold: REJECTS_MAX,
         window_ns: 10_000_000_000,
         // All sessions of the demo belong to one firm.
         firms: Some(1),
@@ -97,19 +99,19 @@ fn steps() -> [Step; 4] {
 
 pub fn run(binary: &Path, path: &Path, arguments: &DemoArguments) -> Result<(), DemoError> {
     let mut demo = ClusterDemo::start(binary, path, arguments)?;
-    say(&format!(
-        "three nodes trade, and node {} leads; an operator changes how they match",
+    print_line(&format!(
+        "three nodes under load, node {} is the leader; an operator changes the matching rules",
         demo.leader + 1
     ));
     let nodes = demo.group.nodes.iter();
     let operator = Operator(nodes.map(|node| node.folder.admin_socket()).collect());
-    let (moments, answers) = trade(&mut demo, operator)?;
-    table(&steps(), &moments, &answers);
-    let last = moments[moments.len() - 1];
+    let (intervals, responses) = trade(&mut demo, operator)?;
+    table(&steps(), &intervals, &responses);
+    let last = intervals[intervals.len() - 1];
     let socket = demo.group.nodes[demo.leader].folder.admin_socket();
-    guarded(&mut AdminClient::connect(&socket)?, &answers, last)?;
-    demo.prove()?;
-    say("  every change, from the log of one node (`lockstep feature history`):");
+    check_guard_reverted(&mut AdminClient::connect(&socket)?, &responses, last)?;
+    demo.verify()?;
+    print_line("  every change, from the log of one node (`lockstep feature history`):");
     let data = demo.group.nodes[demo.leader].folder.data();
     journal::feature_history(&data, &ArchiveArguments::default(), false)
         .map_err(|fatal| DemoError::Feature(fatal.message))
@@ -121,8 +123,8 @@ fn is_active(node: &mut AdminClient, name: &str) -> Result<bool, ClientError> {
     Ok(features.any(|feature| feature.name == name && feature.since.is_some()))
 }
 
-/// Gives commands to the node that leads. On a busy machine another one may begin to lead at any time. With the admin sockets of
-/// all nodes.
+/// Sends commands to the leader. It holds the admin sockets of all nodes, because on a busy host
+/// leadership can change at any time.
 struct Operator(Vec<PathBuf>);
 
 impl Operator {
@@ -136,18 +138,18 @@ impl Operator {
                 {
                     std::thread::sleep(Duration::from_millis(1));
                 }
-                answer => return answer,
+                response => return response,
             }
         }
         unreachable!("a group has nodes")
     }
 
-    fn carry_out(&self, steps: &Receiver<Step>) -> Result<Vec<Moment>, DemoError> {
-        let mut moments = Vec::new();
+    fn run_steps(&self, steps: &Receiver<Step>) -> Result<Vec<Interval>, DemoError> {
+        let mut intervals = Vec::new();
         for step in steps {
-            let asked = Instant::now();
+            let requested = Instant::now();
             let mut records = self.command(&step.command)?.records.into_iter();
-            // The guard of the last step may act before the node answers.
+            // The last step's guard may trip before the node responds.
             let was_applied = [RecordOutcome::Applied, RecordOutcome::Reverted];
             if let Some(record) = records.find(|record| !was_applied.contains(&record.outcome)) {
                 return Err(DemoError::Feature(record.reason.unwrap_or_default()));
@@ -156,12 +158,12 @@ impl Operator {
                 self.await_activation(name)?;
             }
             let done = Instant::now();
-            moments.push(Moment { asked, done });
+            intervals.push(Interval { requested, done });
         }
-        Ok(moments)
+        Ok(intervals)
     }
 
-    /// Waits until a planned feature is active. Any node knows this.
+    /// Waits until a scheduled feature is active. Any node can report that.
     fn await_activation(&self, name: &'static str) -> Result<(), DemoError> {
         let until = Instant::now() + PATIENCE;
         while !is_active(&mut AdminClient::connect(&self.0[0])?, name)? {
@@ -174,57 +176,59 @@ impl Operator {
     }
 }
 
-/// Trades, and lets an operator carry out each step at its time. Returns when that was, and the answers to all new orders.
+/// Trades while an operator runs each step on schedule. Returns the steps' intervals and the
+/// responses to all new orders.
 fn trade(
     demo: &mut ClusterDemo,
     operator: Operator,
-) -> Result<(Vec<Moment>, Vec<Response>), DemoError> {
-    let (load, begun) = (demo.load, Instant::now());
-    // The operator waits for each result in a thread of its own, while the clients trade on.
-    let (give, given) = channel();
-    let operator = std::thread::spawn(move || operator.carry_out(&given));
+) -> Result<(Vec<Interval>, Vec<Response>), DemoError> {
+    let (load, started) = (demo.load, Instant::now());
+    // The operator blocks on each result, so it runs on a separate thread.
+    let (sender, receiver) = channel();
+    let operator = std::thread::spawn(move || operator.run_steps(&receiver));
     demo.flow.take_responses();
     let mut waiting = steps().into_iter().peekable();
     let mut progress = Progress::new(demo.flow.totals());
-    let mut give = Some(give);
-    // On a busy host the operator and the guard need longer than the load, and the guard acts only on orders.
+    let mut sender = Some(sender);
+    // On a busy host, the operator and the guard can outlast the load, and the guard trips only on
+    // orders.
     let awaits_guard = |demo: &ClusterDemo| -> Result<bool, DemoError> {
         let socket = demo.group.nodes[demo.leader].folder.admin_socket();
-        Ok(begun.elapsed() < load + PATIENCE
+        Ok(started.elapsed() < load + PATIENCE
             && is_active(&mut AdminClient::connect(&socket)?, LIMIT)?)
     };
-    while begun.elapsed() < load || !operator.is_finished() || awaits_guard(demo)? {
-        let left = load.saturating_sub(begun.elapsed()).max(WINDOW);
-        let traded = demo.flow.trade(left, RATE_PER_S, &mut |sums| {
-            progress.show(sums);
-            let is_due = |step: &Step| begun.elapsed() >= load * step.percent / 100;
-            if let (Some(give), Some(step)) = (&give, waiting.next_if(is_due)) {
-                // If the operator has given up, its result says why.
-                let _ = give.send(step);
+    while started.elapsed() < load || !operator.is_finished() || awaits_guard(demo)? {
+        let left = load.saturating_sub(started.elapsed()).max(WINDOW);
+        let traded = demo.flow.trade(left, RATE_PER_S, &mut |totals| {
+            progress.show(totals);
+            let is_due = |step: &Step| started.elapsed() >= load * step.percent / 100;
+            if let (Some(sender), Some(step)) = (&sender, waiting.next_if(is_due)) {
+                // If the operator thread has failed, `join` returns the error.
+                let _ = sender.send(step);
             }
             !signals::stop_requested()
         });
         traded.map_err(DemoError::of_clients)?;
-        // The operator ends when its channel closes.
-        give = give.filter(|_| waiting.peek().is_some());
+        // The operator thread exits when its channel closes.
+        sender = sender.filter(|_| waiting.peek().is_some());
         if signals::stop_requested() {
             return Err(DemoError::Interrupted);
         }
         if demo.flow.traders().are_down() {
-            // Another node leads.
+            // Leadership has changed.
             demo.find_leader()?;
         }
     }
     progress.end();
-    let moments = operator.join();
-    let moments = moments.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+    let intervals = operator.join();
+    let intervals = intervals.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
     demo.flow.settle(PATIENCE).map_err(DemoError::of_clients)?;
-    Ok((moments?, demo.flow.take_responses()))
+    Ok((intervals?, demo.flow.take_responses()))
 }
 
 /// The clients' latency before and after each change.
-fn table(steps: &[Step], moments: &[Moment], answers: &[Response]) {
-    say(&format!(
+fn table(steps: &[Step], intervals: &[Interval], responses: &[Response]) {
+    print_line(&format!(
         "latency of a new order in the {} ms before and after each change, in µs",
         WINDOW.as_millis()
     ));
@@ -239,25 +243,25 @@ fn table(steps: &[Step], moments: &[Moment], answers: &[Response]) {
         "rejected",
     ];
     let mut table = Table::new(header).align_numbers();
-    for (step, moment) in steps.iter().zip(moments) {
-        let before = between(answers, moment.asked - WINDOW, moment.asked);
-        let after = between(answers, moment.asked, moment.done + WINDOW);
-        let rejected = after.iter().filter(|answer| answer.is_rejected).count();
+    for (step, interval) in steps.iter().zip(intervals) {
+        let before = between(responses, interval.requested - WINDOW, interval.requested);
+        let after = between(responses, interval.requested, interval.done + WINDOW);
+        let rejected = after.iter().filter(|response| response.is_rejected).count();
         let (what, rejected) = ([step.what.to_string()], [rejected.to_string()]);
         table.row([&what[..], &figures(&before), &figures(&after), &rejected].concat());
     }
-    say_table(&table);
+    print_table(&table);
 }
 
-fn between(answers: &[Response], from: Instant, until: Instant) -> Vec<Response> {
-    let sent = |answer: &&Response| (from..until).contains(&answer.sent);
-    answers.iter().filter(sent).copied().collect()
+fn between(responses: &[Response], from: Instant, until: Instant) -> Vec<Response> {
+    let sent = |response: &&Response| (from..until).contains(&response.sent);
+    responses.iter().filter(sent).copied().collect()
 }
 
-fn figures(answers: &[Response]) -> [String; 3] {
-    let mut took: Vec<_> = answers
+fn figures(responses: &[Response]) -> [String; 3] {
+    let mut took: Vec<_> = responses
         .iter()
-        .map(|answer| answer.took.as_micros())
+        .map(|response| response.took.as_micros())
         .collect();
     took.sort_unstable();
     let Some(last) = took.len().checked_sub(1) else {
@@ -266,20 +270,24 @@ fn figures(answers: &[Response]) -> [String; 3] {
     [50, 99, 100].map(|percent| took[last * percent / 100].to_string())
 }
 
-/// The last change is over although nobody took it back.
-fn guarded(admin: &mut AdminClient, answers: &[Response], moment: Moment) -> Result<(), DemoError> {
+/// Checks that the guard, not an operator, reverted the last change.
+fn check_guard_reverted(
+    admin: &mut AdminClient,
+    responses: &[Response],
+    interval: Interval,
+) -> Result<(), DemoError> {
     if is_active(admin, LIMIT)? {
         let what = format!("the guard has not reverted {LIMIT} within {PATIENCE:?}");
         return Err(DemoError::Feature(what));
     }
-    let rejected = answers
+    let rejected = responses
         .iter()
-        .filter(|a| a.is_rejected && a.sent >= moment.asked);
-    let ends = rejected.map(|answer| answer.sent + answer.took);
-    let last = ends.max().unwrap_or(moment.done);
-    say(&format!(
-        "  the guard permits {REJECTS_MOST} rejects, and took the feature back {} ms after the activation was asked for",
-        (last - moment.asked).as_millis()
+        .filter(|a| a.is_rejected && a.sent >= interval.requested);
+    let ends = rejected.map(|response| response.sent + response.took);
+    let last = ends.max().unwrap_or(interval.done);
+    print_line(&format!(
+        "  the guard allows {REJECTS_MAX} rejects, and reverted the feature {} ms after the activation request",
+        (last - interval.requested).as_millis()
     ));
     Ok(())
 }

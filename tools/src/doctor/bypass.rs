@@ -1,5 +1,5 @@
-//! Checks whether kernel bypass can work on the clients' network card. It loads the XDP program and does one
-//! fallback, but attaches nothing to the card.
+//! Kernel bypass preflight checks for the client-facing NIC. They load the XDP program and perform
+//! one fallback, but attach nothing to the NIC.
 
 use super::finding::Finding;
 use lockstep_api::config::{BypassChoice, Config};
@@ -10,10 +10,10 @@ use std::os::unix::net::UnixStream;
 /// What to check.
 #[derive(Debug, Default)]
 pub struct BypassPlan {
-    cards: Vec<Result<String, String>>,
-    /// Where clients connect.
+    nics: Vec<Result<String, String>>,
+    /// The order-entry listen address.
     address: Option<SocketAddr>,
-    /// True if the venue does not start without the bypass.
+    /// True if the venue refuses to start without bypass.
     is_required: bool,
     /// True if the venue is running, so that an attached XDP program may be its own.
     is_running: bool,
@@ -22,7 +22,7 @@ pub struct BypassPlan {
 impl BypassPlan {
     pub fn of_interfaces(interfaces: &[String]) -> Self {
         Self {
-            cards: interfaces.iter().cloned().map(Ok).collect(),
+            nics: interfaces.iter().cloned().map(Ok).collect(),
             ..Self::default()
         }
     }
@@ -35,7 +35,7 @@ impl BypassPlan {
             None => nic_of(Some(config.listen.ip())).map_err(|error| error.to_string()),
         };
         Self {
-            cards: vec![nic],
+            nics: vec![nic],
             address: Some(config.listen),
             is_required: config.bypass == BypassChoice::Required,
             is_running: UnixStream::connect(admin_socket).is_ok(),
@@ -43,8 +43,8 @@ impl BypassPlan {
     }
 }
 
-pub fn examine(plan: &BypassPlan, findings: &mut Vec<Finding>) {
-    for nic in &plan.cards {
+pub fn check(plan: &BypassPlan, findings: &mut Vec<Finding>) {
+    for nic in &plan.nics {
         match nic {
             Ok(name) => {
                 let all = run_preflight(name, plan.address).into_iter();
@@ -75,14 +75,14 @@ fn translate(nic: &str, finding: PreflightFinding, plan: &BypassPlan) -> Finding
         {
             Finding::unknown(
                 name,
-                "one is attached, and this venue is running; `lockstep admin show bypass` shows whether it is the venue's",
+                "an XDP program is attached and the venue is running; `lockstep admin show bypass` shows whether it is the venue's",
             )
         }
         PreflightStatus::Impossible => {
-            let what = format!("impossible: {}", finding.what);
+            let message = format!("impossible: {}", finding.what);
             match plan.is_required {
-                true => Finding::fail(name, what, finding.remedy),
-                false => Finding::warn(name, what, finding.remedy),
+                true => Finding::fail(name, message, finding.remedy),
+                false => Finding::warn(name, message, finding.remedy),
             }
         }
     }
@@ -94,29 +94,29 @@ mod tests {
     use super::*;
     use lockstep_api::config::Config;
 
-    /// Story: a venue listened on an IPv6 address. The doctor asked for the name of a card, and with it no session had kernel
-    /// bypass either.
+    /// Regression: for a venue listening on IPv6, `doctor` advised setting the interface name,
+    /// which did not enable bypass either.
     #[test]
-    fn a_venue_that_listens_on_ipv6_is_told_why_it_has_no_bypass() {
+    fn reports_ipv6_listen_address() {
         let text = "[data]\ndirectory = \"d\"\n[network]\nlisten = \"[2001:db8::1]:9001\"\nbypass = \"auto\"";
         let config = Config::parse(text).unwrap();
         let mut findings = Vec::new();
-        examine(&BypassPlan::of_venue(&config), &mut findings);
-        assert!(findings[0].what.contains("IPv6"), "{findings:?}");
+        check(&BypassPlan::of_venue(&config), &mut findings);
+        assert!(findings[0].message.contains("IPv6"), "{findings:?}");
         assert!(findings[0].remedy.as_ref().unwrap().contains("IPV4"));
     }
 
     #[test]
-    fn what_makes_the_bypass_impossible_fails_only_if_the_venue_requires_it() {
+    fn fails_only_if_bypass_is_required() {
         for (is_required, status) in [(true, Status::Fail), (false, Status::Warn)] {
             let plan = BypassPlan {
-                cards: vec![Ok("lockstep-none".into())],
+                nics: vec![Ok("lockstep-none".into())],
                 address: None,
                 is_required,
                 is_running: false,
             };
             let mut findings = Vec::new();
-            examine(&plan, &mut findings);
+            check(&plan, &mut findings);
             assert_eq!(findings.len(), 1);
             assert_eq!(findings[0].status, status, "{findings:?}");
             assert!(findings[0].remedy.is_some());

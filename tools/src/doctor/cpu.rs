@@ -1,4 +1,4 @@
-//! Checks the cores: isolation, frequency, sleep states, siblings, interrupts.
+//! CPU checks: isolation, frequency governor, C-states, SMT, IRQ affinity.
 
 use super::Plan;
 use super::finding::Finding;
@@ -6,17 +6,16 @@ use super::host::{Host, parse_cores};
 
 const CPU: &str = "/sys/devices/system/cpu";
 
-/// Sleep states with a longer wake-up time than this are visible in the highest latencies, in µs.
+/// Highest C-state exit latency that does not show in the tail latency, in µs.
 const WAKE_UP_US_MAX: u64 = 10;
 
-pub fn examine(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
+pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     findings.push(pinned(host, plan));
     findings.push(isolated(host, plan));
     findings.push(governor(host, plan));
     findings.push(sleep_states(host, plan));
     findings.push(siblings(host, plan));
     findings.push(interrupts(host, plan));
-    findings.push(real_time_throttle(host));
     findings.push(autogroup(host));
 }
 
@@ -37,7 +36,7 @@ fn list(cores: &[u32]) -> String {
 fn pinned(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "layout";
     let Some(online) = host.cores(&format!("{CPU}/online")) else {
-        return Finding::unknown(NAME, "the online cores cannot be read");
+        return Finding::unknown(NAME, "cannot read the list of online cores");
     };
     let absent: Vec<u32> = plan
         .cores
@@ -53,23 +52,20 @@ fn pinned(host: &Host, plan: &Plan) -> Finding {
                 list(&absent),
                 list(&online)
             ),
-            "name online cores in the [[thread]] entries of the configuration",
+            "use online cores in the [[thread]] entries of the configuration",
         );
     }
     if plan.cores.is_empty() {
         return Finding::warn(
             NAME,
-            format!(
-                "no pinned core is known; looking at all {} cores",
-                online.len()
-            ),
-            "write `core = N` into the [[thread]] entries of the configuration, and name it with --config FILE",
+            format!("no thread is pinned; checking all {} cores", online.len()),
+            "set `core = N` in the [[thread]] entries of the configuration, and pass it with --config FILE",
         );
     }
     if plan.spins && plan.cores.len() >= online.len() {
         return Finding::fail(
             NAME,
-            "every core of the host spins: the kernel's own work must interrupt one",
+            "every core has a pinned thread, so kernel housekeeping must preempt a spinning one",
             "leave one core without a pinned thread",
         );
     }
@@ -82,7 +78,7 @@ fn pinned(host: &Host, plan: &Plan) -> Finding {
 fn isolated(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "isolated cores";
     let Some(isolated) = host.cores(&format!("{CPU}/isolated")) else {
-        return Finding::unknown(NAME, "the kernel does not say which cores are isolated");
+        return Finding::unknown(NAME, "the kernel does not report isolated cores");
     };
     let wanted = if plan.cores.is_empty() {
         vec![1]
@@ -116,16 +112,13 @@ fn governor(host: &Host, plan: &Plan) -> Finding {
         .filter_map(|c| Some((*c, host.text(&file(c))?)))
         .collect();
     if known.is_empty() {
-        return Finding::unknown(
-            NAME,
-            "the host does not let its frequencies be seen (usual for virtual machines)",
-        );
+        return Finding::unknown(NAME, "cpufreq is not available (usual in virtual machines)");
     }
     match known.iter().find(|(_, g)| g != "performance") {
         None => Finding::pass(NAME, "performance"),
         Some((core, governor)) => Finding::warn(
             NAME,
-            format!("core {core} is governed by {governor}: its clock rate changes under load"),
+            format!("core {core} uses the {governor} governor: its frequency varies with load"),
             "cpupower frequency-set --governor performance",
         ),
     }
@@ -147,7 +140,7 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
                 return Finding::warn(
                     NAME,
                     format!(
-                        "core {core} may sleep so deep that waking takes {latency_us} µs; a spinning core does not sleep, one that parks does"
+                        "core {core} has a C-state with an exit latency of {latency_us} µs; this affects threads that park, not those that spin"
                     ),
                     format!("cpupower idle-set --disable-by-latency {WAKE_UP_US_MAX}"),
                 );
@@ -157,10 +150,10 @@ fn sleep_states(host: &Host, plan: &Plan) -> Finding {
     if seen {
         Finding::pass(
             NAME,
-            format!("no enabled state takes more than {WAKE_UP_US_MAX} µs to leave"),
+            format!("no enabled state has an exit latency above {WAKE_UP_US_MAX} µs"),
         )
     } else {
-        Finding::unknown(NAME, "the host shows no sleep states")
+        Finding::unknown(NAME, "cpuidle is not available")
     }
 }
 
@@ -168,7 +161,7 @@ fn siblings(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "SMT";
     match host.number(&format!("{CPU}/smt/active")) {
         Some(0) => Finding::pass(NAME, "off"),
-        None => Finding::unknown(NAME, "the host does not say"),
+        None => Finding::unknown(NAME, "not reported by the kernel"),
         Some(_) => {
             let shared = plan.cores.iter().find_map(|core| {
                 let path = format!("{CPU}/cpu{core}/topology/thread_siblings_list");
@@ -203,13 +196,10 @@ fn interrupts(host: &Host, plan: &Plan) -> Finding {
         .filter(|n| n.bytes().all(|b| b.is_ascii_digit()))
         .collect();
     if numbers.is_empty() {
-        return Finding::unknown(NAME, "no interrupts can be seen");
+        return Finding::unknown(NAME, "cannot list /proc/irq");
     }
     if plan.cores.is_empty() {
-        return Finding::unknown(
-            NAME,
-            "no pinned core is known: no --config FILE, or it pins no thread",
-        );
+        return Finding::unknown(NAME, "no configuration was found, or it pins no thread");
     }
     let on_pinned: Vec<&String> = numbers
         .iter()
@@ -223,38 +213,25 @@ fn interrupts(host: &Host, plan: &Plan) -> Finding {
     let Some(first) = on_pinned.first() else {
         return Finding::pass(
             NAME,
-            format!("none of {} goes to a pinned core", numbers.len()),
+            format!("none of {} IRQs targets a pinned core", numbers.len()),
         );
     };
     Finding::warn(
         NAME,
         format!(
-            "{} of {} interrupts go to pinned cores (first: {first})",
+            "{} of {} IRQs target pinned cores (first: {first})",
             on_pinned.len(),
             numbers.len()
         ),
         format!(
-            "systemctl stop irqbalance; echo 0 > /proc/irq/{first}/smp_affinity_list, and so for each; one that \
-             refuses is managed: pin the agents to other cores, or boot with isolcpus=managed_irq,domain,CORES"
+            "systemctl stop irqbalance; echo 0 > /proc/irq/{first}/smp_affinity_list, likewise for the rest; if the write \
+             fails, the IRQ is kernel-managed: pin the agents to other cores, or boot with isolcpus=managed_irq,domain,CORES"
         ),
     )
 }
 
-/// Unless this value is -1, the kernel stops a spinning SCHED_FIFO thread for 50 ms in each second.
-fn real_time_throttle(host: &Host) -> Finding {
-    const NAME: &str = "real-time throttling";
-    match host.text("/proc/sys/kernel/sched_rt_runtime_us").as_deref() {
-        Some("-1") => Finding::pass(NAME, "off"),
-        Some(us) => Finding::warn(
-            NAME,
-            format!("a real-time thread may run {us} µs of each period, then is stopped"),
-            "sysctl -w kernel.sched_rt_runtime_us=-1 (only matters under chrt)",
-        ),
-        None => Finding::unknown(NAME, "the host does not say"),
-    }
-}
-
-/// Story: stops took 25 s, because agents that yielded kept the kernel's workers for direct writes off both cores.
+/// Regression: shutdown took 25 s, because yielding agents starved the kworkers that complete
+/// direct I/O on both cores.
 fn autogroup(host: &Host) -> Finding {
     const NAME: &str = "scheduler autogroup";
     match host
@@ -264,14 +241,14 @@ fn autogroup(host: &Host) -> Finding {
         Some("0") => Finding::pass(NAME, "off"),
         Some(_) => Finding::warn(
             NAME,
-            "on: a thread's nice value counts only within its own login session, and agents that yield can keep the \
-             kernel's disk workers off a core for seconds (seen on Linux 6.18)",
+            "on: nice values apply only within a login session, and yielding agents can starve the kernel's I/O \
+             workers for seconds (seen on Linux 6.18)",
             "sysctl -w kernel.sched_autogroup_enabled=0, or boot with noautogroup",
         ),
         None if host.exists("/proc/sys/kernel/ostype") => {
-            Finding::pass(NAME, "this kernel has none")
+            Finding::pass(NAME, "not supported by this kernel")
         }
-        None => Finding::unknown(NAME, "the host does not say"),
+        None => Finding::unknown(NAME, "not reported by the kernel"),
     }
 }
 
@@ -299,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_layout_that_names_an_absent_core_or_takes_them_all_fails() {
+    fn rejects_offline_cores_and_pinning_all_cores() {
         let (_folder, host) = fake(&[("/sys/devices/system/cpu/online", "0-1\n")]);
         assert_eq!(pinned(&host, &plan(&[1])).status, Status::Pass);
         assert_eq!(pinned(&host, &plan(&[2])).status, Status::Fail);
@@ -308,12 +285,12 @@ mod tests {
     }
 
     #[test]
-    fn isolation_names_the_cores_that_lack_it() {
+    fn lists_cores_that_are_not_isolated() {
         let (_folder, host) = fake(&[("/sys/devices/system/cpu/isolated", "2-3")]);
         assert_eq!(isolated(&host, &plan(&[2, 3])).status, Status::Pass);
-        let lacking = isolated(&host, &plan(&[1, 2]));
-        assert_eq!(lacking.status, Status::Warn);
-        assert!(lacking.remedy.unwrap().contains("nohz_full=1 "));
+        let finding = isolated(&host, &plan(&[1, 2]));
+        assert_eq!(finding.status, Status::Warn);
+        assert!(finding.remedy.unwrap().contains("nohz_full=1 "));
     }
 
     #[test]
@@ -339,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn an_interrupt_on_a_pinned_core_is_found() {
+    fn detects_irq_on_pinned_core() {
         let (_folder, host) = fake(&[
             ("/proc/irq/24/effective_affinity_list", "0"),
             ("/proc/irq/25/effective_affinity_list", "1"),
@@ -347,11 +324,11 @@ mod tests {
         assert_eq!(interrupts(&host, &plan(&[2])).status, Status::Pass);
         let found = interrupts(&host, &plan(&[1]));
         assert_eq!(found.status, Status::Warn);
-        assert!(found.what.contains("1 of 2"), "{found:?}");
+        assert!(found.message.contains("1 of 2"), "{found:?}");
     }
 
     #[test]
-    fn autogroup_is_a_warning_where_it_is_on() {
+    fn warns_if_autogroup_is_on() {
         const FILE: &str = "/proc/sys/kernel/sched_autogroup_enabled";
         for (text, expected) in [("1\n", Status::Warn), ("0\n", Status::Pass)] {
             let (_folder, host) = fake(&[(FILE, text)]);

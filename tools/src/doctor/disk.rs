@@ -8,15 +8,16 @@ use lockstep_journal::storage::{RoomGauge, Volatility};
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// File systems on which direct, data-synchronous writes into a zero-filled file do not move its blocks.
+/// File systems that overwrite the blocks of a zero-filled file in place under `O_DIRECT |
+/// O_DSYNC`.
 const IN_PLACE: &[&str] = &["ext4", "xfs"];
 
-pub fn examine(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
+pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     let folder = existing(&plan.data);
     findings.push(volatility(&folder));
     findings.push(
         match RoomGauge::open(&folder).and_then(|gauge| gauge.read()) {
-            Ok(room) => space(room.free, &plan.levels),
+            Ok(usage) => space(usage.free, &plan.levels),
             Err(error) => Finding::unknown(SPACE, error.to_string()),
         },
     );
@@ -28,7 +29,7 @@ pub fn examine(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     findings.push(scheduler(host, block.as_deref()));
 }
 
-/// The folder, or the nearest existing one above it.
+/// The directory, or its nearest existing ancestor.
 fn existing(folder: &Path) -> PathBuf {
     let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_path_buf());
     let mut above = folder.ancestors();
@@ -43,7 +44,7 @@ fn volatility(folder: &Path) -> Finding {
         Ok(Volatility::Volatile(kind)) => Finding::fail(
             NAME,
             format!(
-                "{} is on {kind}: nothing there survives the machine",
+                "{} is on {kind}, which does not survive a reboot",
                 folder.display()
             ),
             "put `data.directory` on a disk",
@@ -55,19 +56,20 @@ fn volatility(folder: &Path) -> Finding {
 const SPACE: &str = "disk space";
 
 fn space(free: u64, levels: &Levels) -> Finding {
-    let what = format!("{} MiB free", free >> 20);
-    let remedy = "make room, or a larger disk; `[archive]` takes old segments away (operations.md, \"Alarm: disk space\")";
+    let message = format!("{} MiB free", free >> 20);
+    let remedy = "free space or use a larger disk; `[archive]` moves old segments off it (operations.md, \"Alarm: disk space\")";
     if free < levels.cancel_only {
-        let what = format!("{what}: a venue refuses new orders and takes cancels only");
-        Finding::fail(SPACE, what, remedy)
+        let message =
+            format!("{message}: below the cancel-only threshold, so new orders are rejected");
+        Finding::fail(SPACE, message, remedy)
     } else if free < levels.warn {
         Finding::warn(
             SPACE,
-            format!("{what}: little for a log that only grows"),
+            format!("{message}: below the warning threshold"),
             remedy,
         )
     } else {
-        Finding::pass(SPACE, what)
+        Finding::pass(SPACE, message)
     }
 }
 
@@ -79,14 +81,15 @@ struct Mount {
     options: String,
 }
 
-/// The mount with a folder: the one with the longest mount point above it. Of several at the same point, the last.
+/// The mount that contains a directory: the longest matching mount point, and the last one if
+/// several are stacked.
 fn mount_of(host: &Host, folder: &Path) -> Option<Mount> {
     let text = host.text("/proc/self/mountinfo")?;
     let mounts = text.lines().filter_map(|line| {
-        let (place, rest) = line.split_once(" - ")?;
-        let mut place = place.split(' ');
-        let point = place.nth(4)?;
-        let options = place.next()?;
+        let (fields, rest) = line.split_once(" - ")?;
+        let mut fields = fields.split(' ');
+        let point = fields.nth(4)?;
+        let options = fields.next()?;
         let mut rest = rest.split(' ');
         let kind = rest.next()?;
         let own = rest.nth(1).unwrap_or("");
@@ -102,17 +105,17 @@ fn mount_of(host: &Host, folder: &Path) -> Option<Mount> {
 fn file_system(mount: Option<&Mount>) -> Finding {
     const NAME: &str = "file system";
     match mount {
-        None => Finding::unknown(NAME, "the mounts cannot be read"),
+        None => Finding::unknown(NAME, "cannot read /proc/self/mountinfo"),
         Some(m) if IN_PLACE.contains(&m.kind.as_str()) => {
             Finding::pass(NAME, format!("{} on {}", m.kind, m.point))
         }
         Some(m) => Finding::warn(
             NAME,
             format!(
-                "{} on {}: direct writes may be copied, or written elsewhere each time",
+                "{} on {}: direct I/O may be buffered or copy-on-write",
                 m.kind, m.point
             ),
-            "put `data.directory` on xfs or ext4 of its own",
+            "put `data.directory` on a dedicated xfs or ext4 file system",
         ),
     }
 }
@@ -120,13 +123,13 @@ fn file_system(mount: Option<&Mount>) -> Finding {
 fn mount_options(mount: Option<&Mount>) -> Finding {
     const NAME: &str = "mount options";
     let Some(mount) = mount else {
-        return Finding::unknown(NAME, "the mounts cannot be read");
+        return Finding::unknown(NAME, "cannot read /proc/self/mountinfo");
     };
     let has = |option: &str| mount.options.split(',').any(|o| o == option);
     if has("nobarrier") || has("barrier=0") {
         return Finding::fail(
             NAME,
-            "nobarrier: a synchronous write may be in the disk's volatile cache when it is reported as done",
+            "nobarrier: a synchronous write may complete while it is only in the disk's volatile cache",
             format!("mount -o remount,barrier {}", mount.point),
         );
     }
@@ -137,9 +140,9 @@ fn mount_options(mount: Option<&Mount>) -> Finding {
     if has("discard") {
         return Finding::warn(
             NAME,
-            "discard: deleting old segments sends trims between our writes",
+            "discard: deleting old segments interleaves TRIM commands with journal writes",
             format!(
-                "mount -o remount,nodiscard {} and run fstrim outside trading",
+                "mount -o remount,nodiscard {} and run fstrim outside trading hours",
                 mount.point
             ),
         );
@@ -147,7 +150,7 @@ fn mount_options(mount: Option<&Mount>) -> Finding {
     Finding::pass(NAME, mount.options.clone())
 }
 
-/// The disk of the folder's file system, as a name in `/sys/block`.
+/// The block device of the directory's file system, as a name in `/sys/block`.
 fn block_device(host: &Host, folder: &Path) -> Option<String> {
     let device = std::fs::metadata(folder).ok()?.dev();
     let (major, minor) = (libc::major(device), libc::minor(device));
@@ -169,18 +172,18 @@ fn write_cache(host: &Host, block: Option<&str>) -> Finding {
     match read("write_cache").as_deref() {
         Some("write through") => Finding::pass(
             NAME,
-            "write through: the disk keeps what it acknowledges (or protects its cache)",
+            "write through: completed writes are durable (no cache, or a protected one)",
         ),
         Some("write back") if read("fua").as_deref() == Some("1") => Finding::pass(
             NAME,
-            "write back with forced unit access: a synchronous write bypasses the cache",
+            "write back with FUA: a synchronous write bypasses the cache",
         ),
         Some("write back") => Finding::warn(
             NAME,
-            "write back without forced unit access: each synchronous write flushes the whole cache",
+            "write back without FUA: each synchronous write flushes the whole cache",
             "use a disk with power-loss protection; never `echo write through` on one without it",
         ),
-        _ => Finding::unknown(NAME, "the disk does not say"),
+        _ => Finding::unknown(NAME, "not reported by the device"),
     }
 }
 
@@ -192,10 +195,10 @@ fn scheduler(host: &Host, block: Option<&str>) -> Finding {
         (Some("none"), _) => Finding::pass(NAME, "none"),
         (Some(name), Some(file)) => Finding::warn(
             NAME,
-            format!("{name}: a write may wait to be sorted among others"),
+            format!("{name}: a write may be delayed for reordering"),
             format!("echo none > {file}"),
         ),
-        _ => Finding::unknown(NAME, "the disk does not say"),
+        _ => Finding::unknown(NAME, "not reported by the device"),
     }
 }
 
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn the_mount_is_the_longest_path_above_not_the_longest_text() {
+    fn mount_matches_by_path_component() {
         assert_eq!(mount("/data/venue").point, "/data");
         assert_eq!(mount("/database/x").point, "/database");
         assert_eq!(mount("/elsewhere").point, "/");
@@ -237,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn room_is_judged_as_a_venue_judges_it() {
+    fn free_space_uses_venue_thresholds() {
         let levels = Levels {
             warn: 1_000,
             warn_days: 7,
@@ -276,7 +279,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_not_there_yet_is_judged_by_the_one_above() {
+    fn missing_directory_resolves_to_ancestor() {
         let folder = tempfile::tempdir().unwrap();
         let deep = folder.path().join("not/there/yet");
         assert_eq!(existing(&deep), folder.path().canonicalize().unwrap());

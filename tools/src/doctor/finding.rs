@@ -1,4 +1,4 @@
-//! One result of the doctor, and how it is printed.
+//! The result of one check, and its text and JSON forms.
 
 use serde::Serialize;
 
@@ -16,48 +16,48 @@ pub enum Status {
 pub struct Finding {
     pub name: String,
     pub status: Status,
-    /// What was found. If it is not good, also why it matters.
-    pub what: String,
+    /// What was found and, for a warning or failure, why it matters.
+    pub message: String,
     /// The command or setting that corrects it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub remedy: Option<String>,
 }
 
 impl Finding {
-    pub fn pass(name: impl Into<String>, what: impl Into<String>) -> Self {
-        Self::new(name, Status::Pass, what, None)
+    pub fn pass(name: impl Into<String>, message: impl Into<String>) -> Self {
+        Self::new(name, Status::Pass, message, None)
     }
 
-    pub fn unknown(name: impl Into<String>, what: impl Into<String>) -> Self {
-        Self::new(name, Status::Unknown, what, None)
+    pub fn unknown(name: impl Into<String>, message: impl Into<String>) -> Self {
+        Self::new(name, Status::Unknown, message, None)
     }
 
     pub fn warn(
         name: impl Into<String>,
-        what: impl Into<String>,
+        message: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        Self::new(name, Status::Warn, what, Some(remedy.into()))
+        Self::new(name, Status::Warn, message, Some(remedy.into()))
     }
 
     pub fn fail(
         name: impl Into<String>,
-        what: impl Into<String>,
+        message: impl Into<String>,
         remedy: impl Into<String>,
     ) -> Self {
-        Self::new(name, Status::Fail, what, Some(remedy.into()))
+        Self::new(name, Status::Fail, message, Some(remedy.into()))
     }
 
     fn new(
         name: impl Into<String>,
         status: Status,
-        what: impl Into<String>,
+        message: impl Into<String>,
         remedy: Option<String>,
     ) -> Self {
         Self {
             name: name.into(),
             status,
-            what: what.into(),
+            message: message.into(),
             remedy,
         }
     }
@@ -98,9 +98,9 @@ pub fn text(findings: &[Finding]) -> String {
             Status::Fail => "FAIL   ",
             Status::Unknown => "unknown",
         };
-        text += &format!("{mark}  {:width$}  {}\n", finding.name, finding.what);
+        text += &format!("{mark}  {:width$}  {}\n", finding.name, finding.message);
         if let Some(remedy) = &finding.remedy {
-            text += &format!("{:9}{:width$}  mend: {remedy}\n", "", "");
+            text += &format!("{:9}{:width$}  fix: {remedy}\n", "", "");
         }
     }
     text += &format!(

@@ -1,4 +1,4 @@
-//! Reads `/proc` and `/sys` below a root folder, so that tests can use an artificial machine.
+//! Reads `/proc` and `/sys` below a root directory, so that tests can use a fake host.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ impl Host {
         self.root.join(path.trim_start_matches('/'))
     }
 
-    /// The text of a file, without white space at its ends.
+    /// The contents of a file, trimmed.
     pub fn text(&self, path: &str) -> Option<String> {
         let text = std::fs::read_to_string(self.path(path)).ok()?;
         Some(text.trim().to_owned())
@@ -85,7 +85,7 @@ impl Host {
     }
 }
 
-/// Reads the kernel's list format. Empty text is an empty list.
+/// Parses the kernel's CPU list format. Empty text is an empty list.
 pub fn parse_cores(text: &str) -> Option<Vec<u32>> {
     /// More cores than any host has. This limit is needed because the text comes from a file.
     const CORES_MAX: u32 = 1 << 16;
@@ -106,7 +106,7 @@ pub fn chosen(text: &str) -> Option<&str> {
     text.split_once('[')?.1.split_once(']').map(|(c, _)| c)
 }
 
-/// An artificial host for tests.
+/// A fake host for tests.
 #[cfg(test)]
 pub fn fake(files: &[(&str, &str)]) -> (tempfile::TempDir, Host) {
     let folder = tempfile::tempdir().unwrap();
@@ -124,7 +124,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn core_lists_as_the_kernel_writes_them() {
+    fn parses_cpu_lists() {
         assert_eq!(parse_cores(""), Some(vec![]));
         assert_eq!(parse_cores("3"), Some(vec![3]));
         assert_eq!(parse_cores("0-2,5,7-8"), Some(vec![0, 1, 2, 5, 7, 8]));

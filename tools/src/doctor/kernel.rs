@@ -1,4 +1,4 @@
-//! Checks the kernel version, io_uring, the clock, control groups, and other users of the cores.
+//! Kernel checks: version, io_uring, clock, virtualisation, cgroup CPU quota and NMI watchdog.
 
 use super::finding::Finding;
 use super::host::Host;
@@ -7,7 +7,7 @@ use lockstep_net::probe;
 /// The first version with deferred task work and everything else that the io_uring driver needs.
 const KERNEL_MIN: (u32, u32) = (6, 1);
 
-pub fn examine(host: &Host, findings: &mut Vec<Finding>) {
+pub fn check(host: &Host, findings: &mut Vec<Finding>) {
     findings.push(version(host));
     findings.push(io_uring());
     findings.push(clock_source(host));
@@ -25,7 +25,9 @@ fn version(host: &Host) -> Finding {
         Some(numbers) if numbers >= KERNEL_MIN => Finding::pass("kernel", release),
         Some(_) => Finding::warn(
             "kernel",
-            format!("{release}: io_uring lacks deferred task work, so the epoll driver will run"),
+            format!(
+                "{release}: io_uring has no deferred task work, so the epoll driver will be used"
+            ),
             format!("install Linux {}.{} or newer", KERNEL_MIN.0, KERNEL_MIN.1),
         ),
         None => Finding::unknown("kernel", release),
@@ -41,10 +43,10 @@ pub(super) fn numbers(release: &str) -> Option<(u32, u32)> {
 fn io_uring() -> Finding {
     match probe().io_uring {
         Ok(()) => Finding::pass("io_uring", "a ring with the driver's flags can be set up"),
-        Err(lack) => Finding::warn(
+        Err(unsupported) => Finding::warn(
             "io_uring",
-            format!("{}; the epoll driver will run", lack.what()),
-            lack.remedy(),
+            format!("{}; the epoll driver will be used", unsupported.what()),
+            unsupported.remedy(),
         ),
     }
 }
@@ -61,7 +63,7 @@ fn clock_source(host: &Host) -> Finding {
             format!("{other}: reading the clock may cost a system call per batch"),
             format!("echo tsc > {FOLDER}/current_clocksource (boot with tsc=reliable if refused)"),
         ),
-        None => Finding::unknown("clock source", "the host does not say"),
+        None => Finding::unknown("clock source", "not reported by the kernel"),
     }
 }
 
@@ -77,13 +79,13 @@ fn clock_synchronized(host: &Host) -> Finding {
     ];
     let processes = host.processes();
     if processes.is_empty() {
-        return Finding::unknown("clock discipline", "the processes cannot be read");
+        return Finding::unknown("clock discipline", "cannot list processes");
     }
     match DAEMONS.iter().find(|d| processes.iter().any(|p| p == *d)) {
-        Some(daemon) => Finding::pass("clock discipline", format!("{daemon} runs")),
+        Some(daemon) => Finding::pass("clock discipline", format!("{daemon} is running")),
         None => Finding::warn(
             "clock discipline",
-            "neither NTP nor PTP runs: batch timestamps drift from UTC",
+            "no NTP or PTP daemon is running: batch timestamps drift from UTC",
             "systemctl enable --now chronyd (or ptp4l with phc2sys)",
         ),
     }
@@ -99,11 +101,11 @@ fn virtualization(host: &Host) -> Finding {
     match flags {
         Some(flags) if flags.split_whitespace().any(|f| f == "hypervisor") => Finding::warn(
             "virtualization",
-            "a virtual machine: the hypervisor can stop a spinning core at any moment",
-            "run on bare metal, or have the virtual cores pinned to dedicated ones; `lockstep bench jitter` shows the loss",
+            "a virtual machine: the hypervisor can deschedule a spinning vCPU at any time",
+            "run on bare metal, or pin the vCPUs to dedicated cores; `lockstep bench jitter` measures the stalls",
         ),
-        Some(_) => Finding::pass("virtualization", "no hypervisor announces itself"),
-        None => Finding::unknown("virtualization", "the processor's flags are not shown"),
+        Some(_) => Finding::pass("virtualization", "no hypervisor detected"),
+        None => Finding::unknown("virtualization", "no CPU flags in /proc/cpuinfo"),
     }
 }
 
@@ -117,14 +119,12 @@ fn cpu_quota(host: &Host) -> Finding {
         }
         Some(quota) => Finding::fail(
             "cpu quota",
-            format!("{quota}: a spinning thread will be stopped when the quota is used up"),
+            format!("{quota}: a spinning thread is throttled when the quota is exhausted"),
             "run without a CPU limit (systemd: CPUQuota=; containers: no --cpus, use --cpuset-cpus)",
         ),
-        // The root control group has no such file.
-        None if host.exists("/sys/fs/cgroup") => {
-            Finding::pass("cpu quota", "none at the root of the control groups")
-        }
-        None => Finding::unknown("cpu quota", "control groups are not mounted"),
+        // The root cgroup has no such file.
+        None if host.exists("/sys/fs/cgroup") => Finding::pass("cpu quota", "none (root cgroup)"),
+        None => Finding::unknown("cpu quota", "cgroups are not mounted"),
     }
 }
 
@@ -136,7 +136,10 @@ fn watchdog(host: &Host) -> Finding {
             "on: it interrupts every core periodically",
             "sysctl -w kernel.nmi_watchdog=0",
         ),
-        None => Finding::unknown("NMI watchdog", "this kernel has none, or does not say"),
+        None => Finding::unknown(
+            "NMI watchdog",
+            "not supported or not reported by this kernel",
+        ),
     }
 }
 
@@ -160,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn quotas_of_both_control_group_versions() {
+    fn reads_cgroup_v1_and_v2_quotas() {
         for (path, text, status) in [
             ("/sys/fs/cgroup/cpu.max", "max 100000", Status::Pass),
             ("/sys/fs/cgroup/cpu.max", "200000 100000", Status::Fail),
@@ -173,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn the_hypervisor_flag_is_a_word_not_a_part_of_one() {
+    fn matches_hypervisor_flag_as_whole_word() {
         for (flags, status) in [
             ("flags : fpu hypervisor sse", Status::Warn),
             ("flags : fpu nohypervisors", Status::Pass),

@@ -6,14 +6,13 @@ use super::{Plan, kernel};
 use lockstep_node::descriptors;
 use lockstep_runtime::mlock::may_lock_everything;
 
-pub fn examine(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
+pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     findings.push(lock_limit(host, plan));
-    findings.push(priority_limit(host));
     findings.push(open_files(host, plan));
     findings.push(huge_pages(host));
     findings.push(log_buffer_pages(host));
     findings.push(swap(host));
-    findings.push(page_walkers(host));
+    findings.push(page_scanners(host));
     findings.push(shared_memory(host, plan));
 }
 
@@ -41,20 +40,7 @@ fn lock_limit(host: &Host, plan: &Plan) -> Finding {
     }
 }
 
-fn priority_limit(host: &Host) -> Finding {
-    const NAME: &str = "real-time limit";
-    match host.limit("Max realtime priority") {
-        None => Finding::unknown(NAME, "no /proc/self/limits"),
-        Some(0) => Finding::warn(
-            NAME,
-            "no real-time priority may be asked for (only needed where cores are not isolated)",
-            "ulimit -r 99 (systemd: LimitRTPRIO=99)",
-        ),
-        Some(priority) => Finding::pass(NAME, priority.to_string()),
-    }
-}
-
-/// The start itself raises the limit as far as the hard limit allows.
+/// Checks the hard limit, because the node raises its soft limit at start-up.
 fn open_files(host: &Host, plan: &Plan) -> Finding {
     const NAME: &str = "open files limit";
     let wanted = plan.open_files.sum();
@@ -67,14 +53,14 @@ fn open_files(host: &Host, plan: &Plan) -> Finding {
         Ok(share) => Finding::warn(
             NAME,
             format!(
-                "{limit}: at most {} connections will be served, and stream files are opened again and again",
+                "{limit}: at most {} connections will be served, and stream files are reopened repeatedly",
                 share.connections_max
             ),
             remedy,
         ),
         Err(least) => Finding::fail(
             NAME,
-            format!("{limit}, but the start needs {least}, and {wanted} for all connections"),
+            format!("{limit}, but start-up needs {least}, and {wanted} for all connections"),
             remedy,
         ),
     }
@@ -92,15 +78,15 @@ fn huge_pages(host: &Host) -> Finding {
         ),
         Some("never") => Finding::warn(
             NAME,
-            "never: the state machine's tables lie in pages of 4 KiB, and most accesses walk the page tables",
+            "never: the state machine's tables use 4 KiB pages, and most accesses miss the TLB",
             format!("echo madvise > {FILE}"),
         ),
         Some(mode) => Finding::pass(NAME, mode),
-        None => Finding::unknown(NAME, "the host does not say"),
+        None => Finding::unknown(NAME, "not reported by the kernel"),
     }
 }
 
-/// The node itself moves its log buffer into huge pages. This checks whether anything prevents that.
+/// The node collapses its log buffer into huge pages. This checks whether the host prevents that.
 fn log_buffer_pages(host: &Host) -> Finding {
     const NAME: &str = "log buffer pages";
     const FILE: &str = "/sys/kernel/mm/transparent_hugepage/shmem_enabled";
@@ -108,18 +94,21 @@ fn log_buffer_pages(host: &Host) -> Finding {
     let release = host.text("/proc/sys/kernel/osrelease").unwrap_or_default();
     let text = host.text(FILE);
     match (text.as_deref().and_then(chosen), kernel::numbers(&release)) {
-        (None, _) | (_, None) => Finding::unknown(NAME, "the host does not say"),
+        (None, _) | (_, None) => Finding::unknown(NAME, "not reported by the kernel"),
         (Some("deny"), _) => Finding::warn(
             NAME,
-            format!("memory files are denied huge pages: {COST}"),
+            format!("huge pages are denied for shmem: {COST}"),
             format!("echo never > {FILE} (or advise)"),
         ),
         (Some(_), Some(numbers)) if numbers < (6, 1) => Finding::warn(
             NAME,
-            format!("a kernel before 6.1 does not collapse pages of memory files: {COST}"),
-            "a kernel of 6.1 or later",
+            format!("kernels before 6.1 cannot collapse shmem pages: {COST}"),
+            "install Linux 6.1 or newer",
         ),
-        (Some(mode), _) => Finding::pass(NAME, format!("{mode}; collapsed at start all the same")),
+        (Some(mode), _) => Finding::pass(
+            NAME,
+            format!("{mode}; the node collapses them at start-up regardless"),
+        ),
     }
 }
 
@@ -130,32 +119,28 @@ fn swap(host: &Host) -> Finding {
         Some(0) => Finding::pass(NAME, "none"),
         Some(bytes) => Finding::warn(
             NAME,
-            format!(
-                "{} MiB: a page that was swapped out costs milliseconds",
-                bytes >> 20
-            ),
+            format!("{} MiB: a major page fault takes milliseconds", bytes >> 20),
             "swapoff -a",
         ),
     }
 }
 
-/// DAMON and NUMA balancing unmap pages to see whether they are used. This causes page faults in memory that is in
-/// constant use.
-fn page_walkers(host: &Host) -> Finding {
-    const NAME: &str = "page walkers";
+/// DAMON and NUMA balancing unmap pages to sample accesses, which causes page faults in hot memory.
+fn page_scanners(host: &Host) -> Finding {
+    const NAME: &str = "page scanners";
     if host
         .number("/proc/sys/kernel/numa_balancing")
         .is_some_and(|v| v != 0)
     {
         return Finding::warn(
             NAME,
-            "NUMA balancing is on: it makes hot pages fault on purpose",
+            "NUMA balancing is on: it causes hinting faults on hot pages",
             "sysctl -w kernel.numa_balancing=0",
         );
     }
     let processes = host.processes();
     if processes.is_empty() {
-        return Finding::unknown(NAME, "the processes cannot be read");
+        return Finding::unknown(NAME, "cannot list processes");
     }
     for (thread, remedy) in [
         (
@@ -167,11 +152,12 @@ fn page_walkers(host: &Host) -> Finding {
         let found = processes.iter().find(|p| p.starts_with(thread));
         let merging = thread != "ksmd" || host.number("/sys/kernel/mm/ksm/run") == Some(1);
         if let Some(found) = found.filter(|_| merging) {
-            let what = format!("{found} runs: it walks page tables and takes a core while it does");
-            return Finding::warn(NAME, what, remedy);
+            let message =
+                format!("{found} is running: it occupies a core while it scans page tables");
+            return Finding::warn(NAME, message, remedy);
         }
     }
-    Finding::pass(NAME, "no DAMON, no page merging, no NUMA balancing")
+    Finding::pass(NAME, "no DAMON, no KSM, no NUMA balancing")
 }
 
 fn shared_memory(host: &Host, plan: &Plan) -> Finding {
@@ -181,21 +167,21 @@ fn shared_memory(host: &Host, plan: &Plan) -> Finding {
         .lines()
         .any(|l| l.split_whitespace().nth(4) == Some("/dev/shm"));
     if !on_shm {
-        return Finding::unknown(NAME, "/dev/shm is not mounted; name `data.log_buffer`");
+        return Finding::unknown(NAME, "/dev/shm is not mounted; set `data.log_buffer`");
     }
     match host.memory_bytes("MemAvailable") {
         None => Finding::unknown(NAME, "no /proc/meminfo"),
         Some(free) if free / 2 >= plan.log_buffer_bytes => Finding::pass(
             NAME,
             format!(
-                "/dev/shm is there and {} MiB of memory are free",
+                "/dev/shm is mounted and {} MiB of memory are free",
                 free >> 20
             ),
         ),
         Some(free) => Finding::fail(
             NAME,
             format!(
-                "{} MiB of memory are free; the log buffer alone takes {} MiB",
+                "{} MiB of memory are free; the log buffer needs {} MiB",
                 free >> 20,
                 plan.log_buffer_bytes >> 20
             ),
@@ -228,20 +214,19 @@ mod tests {
     }
 
     #[test]
-    fn limits_are_held_against_the_configuration() {
+    fn compares_rlimits_with_configuration() {
         let open_files_of = |hard: u64| {
             let limits = format!("Max open files  256  {hard} files\n");
             let (_folder, host) = fake(&[("/proc/self/limits", &limits)]);
             open_files(&host, &plan()).status
         };
-        assert_eq!(open_files_of(700), Status::Fail, "the start would refuse");
+        assert_eq!(open_files_of(700), Status::Fail, "start-up would fail");
         assert_eq!(open_files_of(1_024), Status::Warn, "fewer connections");
-        assert_eq!(open_files_of(4_096), Status::Pass, "the start raises it");
-        let limits = "Max open files  256  256 files\nMax locked memory  8388608 8388608 bytes\nMax realtime priority  0 0\n";
+        assert_eq!(open_files_of(4_096), Status::Pass, "start-up raises it");
+        let limits = "Max open files  256  256 files\nMax locked memory  8388608 8388608 bytes\n";
         let (_folder, host) = fake(&[("/proc/self/limits", limits)]);
         assert_eq!(open_files(&host, &plan()).status, Status::Fail);
         assert_eq!(lock_limit(&host, &plan()).status, Status::Warn);
-        assert_eq!(priority_limit(&host).status, Status::Warn);
         let root = [
             ("/proc/self/limits", limits),
             ("/proc/self/status", "CapEff:\t000001ffffffffff\n"),
@@ -252,15 +237,15 @@ mod tests {
             Status::Pass,
             "no limit applies to root"
         );
-        let limits = "Max open files  20000  20000 files\nMax locked memory  unlimited unlimited bytes\nMax realtime priority  99 99\n";
+        let limits =
+            "Max open files  20000  20000 files\nMax locked memory  unlimited unlimited bytes\n";
         let (_folder, host) = fake(&[("/proc/self/limits", limits)]);
         assert_eq!(open_files(&host, &plan()).status, Status::Pass);
         assert_eq!(lock_limit(&host, &plan()).status, Status::Pass);
-        assert_eq!(priority_limit(&host).status, Status::Pass);
     }
 
     #[test]
-    fn what_keeps_the_log_buffer_out_of_huge_pages_is_named() {
+    fn reports_log_buffer_without_huge_pages() {
         let of = |mode: &str, release: &str| {
             let (_folder, host) = fake(&[
                 ("/sys/kernel/mm/transparent_hugepage/shmem_enabled", mode),
@@ -279,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn huge_pages_swap_and_walkers() {
+    fn huge_pages_swap_and_scanners() {
         let (_folder, host) = fake(&[
             (
                 "/sys/kernel/mm/transparent_hugepage/enabled",
@@ -302,7 +287,7 @@ mod tests {
             assert_eq!(huge_pages(&host).status, status);
         }
         assert_eq!(swap(&host).status, Status::Warn);
-        assert_eq!(page_walkers(&host).status, Status::Warn);
+        assert_eq!(page_scanners(&host).status, Status::Warn);
         assert_eq!(shared_memory(&host, &plan()).status, Status::Fail);
     }
 }

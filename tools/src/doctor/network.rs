@@ -1,4 +1,5 @@
-//! Checks the network: the clients' interfaces with their rings, offloads and interrupts, and the settings of TCP.
+//! Network checks: TCP settings, and the rings, offloads and interrupt coalescing of client-facing
+//! interfaces.
 
 use super::Plan;
 use super::finding::Finding;
@@ -19,20 +20,20 @@ pub fn interfaces_up(host: &Host) -> Vec<String> {
         .collect()
 }
 
-pub fn examine(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
+pub fn check(host: &Host, plan: &Plan, findings: &mut Vec<Finding>) {
     findings.push(congestion_control(host));
     findings.push(idle_restart(host));
     findings.push(busy_poll(host, plan.spins, plan.busy_poll_us));
     findings.push(listen_queue(host, plan));
     if plan.interfaces.is_empty() {
-        let what = "no interface with a device is up; give --interface NAME";
-        findings.push(Finding::unknown("interface", what));
+        let message = "no physical interface is up; pass --interface NAME";
+        findings.push(Finding::unknown("interface", message));
     }
     for name in &plan.interfaces {
         if !host.exists(&format!("{NET}/{name}")) {
             findings.push(Finding::warn(
                 format!("interface {name}"),
-                "there is no such interface",
+                "no such interface",
                 "ip link",
             ));
             continue;
@@ -49,51 +50,51 @@ fn congestion_control(host: &Host) -> Finding {
     match host.text("/proc/sys/net/ipv4/tcp_congestion_control") {
         Some(name) if name == "bbr" => Finding::warn(
             NAME,
-            "bbr paces what is sent: bursts to clients wait for its timer",
+            "bbr paces packets, which delays bursts to clients",
             "sysctl -w net.ipv4.tcp_congestion_control=cubic",
         ),
         Some(name) => Finding::pass(NAME, name),
-        None => Finding::unknown(NAME, "the host does not say"),
+        None => Finding::unknown(NAME, "not reported by the kernel"),
     }
 }
 
 fn idle_restart(host: &Host) -> Finding {
-    const NAME: &str = "TCP after idle";
+    const NAME: &str = "TCP slow start after idle";
     match host.number("/proc/sys/net/ipv4/tcp_slow_start_after_idle") {
-        Some(0) => Finding::pass(NAME, "the window stays as it was"),
+        Some(0) => Finding::pass(NAME, "off"),
         Some(_) => Finding::warn(
             NAME,
-            "a connection that was silent starts over with a small window: a burst takes round trips",
+            "on: an idle connection resets its congestion window, so a burst takes several round trips",
             "sysctl -w net.ipv4.tcp_slow_start_after_idle=0",
         ),
-        None => Finding::unknown(NAME, "the host does not say"),
+        None => Finding::unknown(NAME, "not reported by the kernel"),
     }
 }
 
-/// Busy polling works only while a thread waits in the kernel for a socket. A venue that spins never does.
+/// Busy polling applies only while a thread blocks on a socket, which a spinning venue never does.
 fn busy_poll(host: &Host, spins: bool, own_us: u32) -> Finding {
     const NAME: &str = "busy polling";
     if own_us > 0 {
         return Finding::pass(NAME, format!("{own_us} µs (network.busy_poll)"));
     }
     match host.number("/proc/sys/net/core/busy_poll") {
-        None => Finding::unknown(NAME, "the host does not say"),
+        None => Finding::unknown(NAME, "not reported by the kernel"),
         Some(_) if spins => Finding::pass(
             NAME,
-            "not needed: a venue that spins never waits for a socket",
+            "not needed: a spinning venue never blocks on a socket",
         ),
         Some(0) => Finding::warn(
             NAME,
             "off: a frame waits for its interrupt before it wakes the venue's thread",
-            "network.busy_poll = \"50us\"; with the driver epoll: sysctl -w net.core.busy_poll=50 net.core.busy_read=50",
+            "network.busy_poll = \"50us\"; with the epoll driver: sysctl -w net.core.busy_poll=50 net.core.busy_read=50",
         ),
         Some(us) => Finding::pass(NAME, format!("{us} µs")),
     }
 }
 
-/// After a start, all members may connect at once.
+/// After a restart, all clients may connect at once.
 fn listen_queue(host: &Host, plan: &Plan) -> Finding {
-    const NAME: &str = "listen queue";
+    const NAME: &str = "listen backlog";
     match host.number("/proc/sys/net/core/somaxconn") {
         Some(length) if length >= plan.connections_max => {
             Finding::pass(NAME, format!("{length} connections"))
@@ -101,12 +102,12 @@ fn listen_queue(host: &Host, plan: &Plan) -> Finding {
         Some(length) => Finding::warn(
             NAME,
             format!(
-                "{length} connections: of {} that come at once, the others try again a second later",
+                "{length} connections: if {} arrive at once, the excess retries a second later",
                 plan.connections_max
             ),
             format!("sysctl -w net.core.somaxconn={}", plan.connections_max),
         ),
-        None => Finding::unknown(NAME, "the host does not say"),
+        None => Finding::unknown(NAME, "not reported by the kernel"),
     }
 }
 
@@ -114,21 +115,21 @@ fn rings(name: &str, settings: &NicSettings) -> Finding {
     let title = format!("rings of {name}");
     match (settings.receive_ring, settings.send_ring) {
         (Some((receive, receive_max)), Some((send, send_max))) => {
-            let what = format!("receive {receive} of {receive_max}, send {send} of {send_max}");
+            let message = format!("receive {receive} of {receive_max}, send {send} of {send_max}");
             if receive < receive_max {
-                let mend = format!("ethtool -G {name} rx {receive_max}");
-                return Finding::warn(title, format!("{what}: a burst may be dropped"), mend);
+                let remedy = format!("ethtool -G {name} rx {receive_max}");
+                return Finding::warn(title, format!("{message}: a burst may be dropped"), remedy);
             }
-            Finding::pass(title, what)
+            Finding::pass(title, message)
         }
-        _ => Finding::unknown(title, "its driver does not say"),
+        _ => Finding::unknown(title, "not reported by the driver"),
     }
 }
 
 fn coalescing(name: &str, settings: &NicSettings) -> Finding {
     let title = format!("interrupt coalescing of {name}");
     match settings.receive_coalescing_us {
-        None => Finding::unknown(title, "its driver does not say"),
+        None => Finding::unknown(title, "not reported by the driver"),
         Some((us, adaptive)) if adaptive || us > COALESCING_US_MAX => Finding::warn(
             title,
             format!("a frame may wait {us} µs (adaptive: {adaptive})"),
@@ -148,11 +149,11 @@ fn offloads(name: &str, settings: &NicSettings) -> Finding {
         ),
         (_, Some(true)) => Finding::warn(
             title,
-            "generic receive offload merges frames: good for throughput, a little late for single orders",
+            "generic receive offload merges frames: good for throughput, but it slightly delays single orders",
             format!("ethtool -K {name} gro off"),
         ),
-        (None, None) => Finding::unknown(title, "its driver does not say"),
-        _ => Finding::pass(title, "frames are passed up as they come"),
+        (None, None) => Finding::unknown(title, "not reported by the driver"),
+        _ => Finding::pass(title, "off"),
     }
 }
 
@@ -171,14 +172,15 @@ mod tests {
         ]);
         assert_eq!(congestion_control(&host).status, Status::Warn);
         assert_eq!(idle_restart(&host).status, Status::Warn);
-        // The advice was given to venues that spin, too, for which the setting does nothing.
+        // Regression: spinning venues got this advice too, although the setting has no effect for
+        // them.
         assert_eq!(busy_poll(&host, true, 0).status, Status::Pass);
         assert_eq!(busy_poll(&host, false, 0).status, Status::Warn);
         assert_eq!(busy_poll(&host, false, 50).status, Status::Pass);
     }
 
     #[test]
-    fn interfaces_without_a_device_are_not_the_clients() {
+    fn lists_only_physical_interfaces_that_are_up() {
         let (_folder, host) = fake(&[
             ("/sys/class/net/lo/operstate", "unknown"),
             ("/sys/class/net/eth0/operstate", "up"),
@@ -190,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn each_setting_of_the_driver_has_its_result() {
+    fn checks_each_nic_setting() {
         let good = NicSettings {
             receive_ring: Some((4096, 4096)),
             send_ring: Some((4096, 4096)),

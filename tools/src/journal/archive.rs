@@ -1,11 +1,11 @@
-//! `lockstep journal archive | restore`: makes compressed copies of finished files in another folder, and restores
+//! `lockstep journal archive | restore`: copies closed files to a compressed archive, and restores
 //! them.
 
 use super::arguments::Directory;
-use super::folder::{self, Opened};
+use super::journal_dir::{self, OpenedJournal};
 use super::output::{Failure, row};
 use super::progress::Progress;
-use super::walk::{Break, Place, Visitor, walk};
+use super::walk::{Break, Location, Visitor, walk};
 use clap::Args;
 use lockstep_journal::archive::retention::Retention;
 use lockstep_journal::archive::{
@@ -15,14 +15,14 @@ use lockstep_journal::archive::{
 use lockstep_journal::batch::BATCH_MAGIC;
 use lockstep_journal::folder::{
     AcknowledgementPolicy, HardStateError, HardStateLoad, JournalFolder, OpenOptions,
-    begin_restore, end_restore, read_meta, remake as remake_folder,
+    begin_restore, end_restore, read_meta, remake as rebuild_metadata,
 };
 use lockstep_journal::seal::{SealError, SealKind, read_seals};
 use lockstep_journal::segment::{SegmentSource, segment_number};
 use lockstep_journal::snapshot::snapshot_index;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_journal::{BatchView, ClusterId, LogPosition, random_id};
-use lockstep_pipeline::journal::{folder_fatal, storage_code};
+use lockstep_pipeline::journal::{directory_fatal, storage_code};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_storage::drill::Drill;
 use serde_json::json;
@@ -90,13 +90,13 @@ fn storage_failure(error: &StorageError) -> Failure {
     Failure::new(storage_code(error), error.to_string())
 }
 
-fn hold(opened: &Opened) -> Result<JournalFolder<LayeredStorage>, Failure> {
+fn lock(opened: &OpenedJournal) -> Result<JournalFolder<LayeredStorage>, Failure> {
     let options = OpenOptions {
         policy: AcknowledgementPolicy::Local,
         allow_volatile: true,
     };
     let held = JournalFolder::open(opened.storage.clone(), options);
-    held.map_err(|error| folder_fatal(&error).into())
+    held.map_err(|error| directory_fatal(&error).into())
 }
 
 pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(), Failure> {
@@ -105,25 +105,28 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
     } else {
         arguments.directory.path()?
     };
-    let opened = folder::open(&directory, None)?;
+    let opened = journal_dir::open(&directory, None)?;
     if is_drill(opened.storage.journal())? {
-        let what = format!(
-            "{} is a drill, and its log must never reach an archive: nothing is archived",
+        let message = format!(
+            "{} is a drill, whose log must never be archived; nothing was copied",
             opened.folder.display()
         );
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    let held = arguments.trim.then(|| hold(&opened)).transpose()?;
+    let held = arguments.trim.then(|| lock(&opened)).transpose()?;
     let closed = closed_segments(&opened)?;
-    refuse_broken(&opened, &closed)?;
+    reject_damaged(&opened, &closed)?;
     let target = DirectStorage::create(&arguments.out).map_err(|e| storage_failure(&e))?;
     if arguments.trim {
         note_archive(opened.storage.journal(), &target).map_err(|e| failure(&e))?;
     }
     let mut archive = Archive::open(target).map_err(|e| failure(&e))?;
     let segments = closed.iter().map(|number| (ArchiveKind::Segment, *number));
-    let whole = opened.snapshots.iter().filter(|seen| seen.facts.is_some());
-    let snapshots = whole.map(|seen| (ArchiveKind::Snapshot, seen.index));
+    let whole = opened
+        .snapshots
+        .iter()
+        .filter(|listed| listed.facts.is_some());
+    let snapshots = whole.map(|listed| (ArchiveKind::Snapshot, listed.index));
     let before = archive.entries().len();
     let files: Vec<_> = segments.chain(snapshots).collect();
     let progress = Progress::of_files("archiving", files.len());
@@ -156,27 +159,23 @@ pub fn archive(arguments: &ArchiveArguments, out: &mut impl Write) -> Result<(),
         writeln!(out, "{object}")?;
     } else {
         row(out, "archive", arguments.out.display())?;
-        row(
-            out,
-            "files in it",
-            format!("{entries}, {} of them new", entries - before),
-        )?;
+        row(out, "files", format!("{entries}, {} new", entries - before))?;
         for name in &trimmed {
             row(out, "trimmed", name)?;
         }
         if let Some((first, last)) = open {
             let folder = opened.folder.display();
-            let what = format!(
+            let message = format!(
                 "the open segment (sequences {first} to {last}) is not copied: copy {folder} for a backup"
             );
-            row(out, "attention", what)?;
+            row(out, "warning", message)?;
         }
     }
     Ok(())
 }
 
-/// Segments which the log has completed: the next one begins with a batch.
-fn closed_segments(opened: &Opened) -> Result<Vec<u64>, Failure> {
+/// Lists the closed segments: those whose successor starts with a batch.
+fn closed_segments(opened: &OpenedJournal) -> Result<Vec<u64>, Failure> {
     let length = opened.meta.segment_data_length;
     let mut source = SegmentSource::new(opened.storage.clone(), length);
     let mut closed = Vec::new();
@@ -194,7 +193,7 @@ fn closed_segments(opened: &Opened) -> Result<Vec<u64>, Failure> {
 struct Sequences(Option<(u64, u64)>);
 
 impl Visitor for Sequences {
-    fn batch(&mut self, batch: &BatchView<'_>, _: &Place) -> Result<(), Failure> {
+    fn batch(&mut self, batch: &BatchView<'_>, _: &Location) -> Result<(), Failure> {
         let header = &batch.header;
         if header.record_count > 0 {
             let first = self.0.map_or(header.first_sequence, |(first, _)| first);
@@ -204,8 +203,8 @@ impl Visitor for Sequences {
     }
 }
 
-/// The sequences which are not in a closed segment, and therefore in no archive.
-fn open_segment(opened: &Opened, closed: &[u64]) -> Result<Option<(u64, u64)>, Failure> {
+/// The range of sequence numbers in the open segment, which is never archived.
+fn open_segment(opened: &OpenedJournal, closed: &[u64]) -> Result<Option<(u64, u64)>, Failure> {
     let first = opened.segments.first().copied().unwrap_or(0);
     let open = closed.last().map_or(first, |last| last + 1);
     let mut sequences = Sequences(None);
@@ -216,7 +215,7 @@ fn open_segment(opened: &Opened, closed: &[u64]) -> Result<Option<(u64, u64)>, F
 struct Broken(Option<(u64, u64)>);
 
 impl Visitor for Broken {
-    fn batch(&mut self, _: &BatchView<'_>, _: &Place) -> Result<(), Failure> {
+    fn batch(&mut self, _: &BatchView<'_>, _: &Location) -> Result<(), Failure> {
         Ok(())
     }
 
@@ -226,8 +225,8 @@ impl Visitor for Broken {
     }
 }
 
-/// Refuses damaged segments, because a copy of one would look like a good one.
-fn refuse_broken(opened: &Opened, closed: &[u64]) -> Result<(), Failure> {
+/// Rejects damaged segments, because an archived copy would appear intact.
+fn reject_damaged(opened: &OpenedJournal, closed: &[u64]) -> Result<(), Failure> {
     let Some(last) = closed.last() else {
         return Ok(());
     };
@@ -237,16 +236,16 @@ fn refuse_broken(opened: &Opened, closed: &[u64]) -> Result<(), Failure> {
     match broken.0 {
         None => Ok(()),
         Some((segment, offset)) => {
-            let what = format!(
-                "segment {segment} is damaged at offset {offset}: nothing is archived; `journal verify` says more"
+            let message = format!(
+                "segment {segment} is damaged at offset {offset}: nothing was archived; run `journal verify` for details"
             );
-            Err(Failure::new(ExitCode::CheckFailed, what))
+            Err(Failure::new(ExitCode::CheckFailed, message))
         }
     }
 }
 
 /// Number of the first file that is not sealed. If there are no seals, all files count as sealed.
-fn sealed(opened: &Opened, kind: SealKind) -> Result<u64, Failure> {
+fn sealed(opened: &OpenedJournal, kind: SealKind) -> Result<u64, Failure> {
     match read_seals(&opened.storage, kind) {
         Ok(seals) => Ok(seals.last().map_or(u64::MAX, |seal| match kind {
             SealKind::Segment => seal.number + 1,
@@ -258,7 +257,7 @@ fn sealed(opened: &Opened, kind: SealKind) -> Result<u64, Failure> {
 }
 
 fn trim(
-    opened: &Opened,
+    opened: &OpenedJournal,
     archive: Archive<DirectStorage>,
     keep: u32,
 ) -> Result<Vec<String>, Failure> {
@@ -290,17 +289,17 @@ pub fn restore(arguments: &RestoreArguments, out: &mut impl Write) -> Result<(),
     if arguments.drill {
         begin_drill(directory, archive.is_some())?;
     }
-    let (made, restored) = match &archive {
+    let (rebuilt, restored) = match &archive {
         Some(archive) => restore_files(arguments, directory, archive)?,
         None => Default::default(),
     };
-    let drill = is_drill(&DirectStorage::at(&folder::locate(directory)?))?;
+    let drill = is_drill(&DirectStorage::at(&journal_dir::locate(directory)?))?;
     if arguments.json {
-        let object = json!({ "restored": restored, "made": made, "drill": drill });
+        let object = json!({ "restored": restored, "rebuilt": rebuilt, "drill": drill });
         writeln!(out, "{object}")?;
     } else {
-        for name in &made {
-            row(out, "made anew", name)?;
+        for name in &rebuilt {
+            row(out, "rebuilt", name)?;
         }
         row(out, "restored", restored.len())?;
         for name in &restored {
@@ -324,7 +323,7 @@ fn is_drill(journal: &DirectStorage) -> Result<bool, Failure> {
 
 /// Marks the journal as a drill. This comes first, so that a crash never leaves a part of the log without the marker.
 fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
-    let (folder, is_new) = match folder::locate(directory) {
+    let (folder, is_new) = match journal_dir::locate(directory) {
         Err(Failure::Fatal(fatal)) if may_create && fatal.code == ExitCode::JournalMissing => {
             (new_folder(directory), true)
         }
@@ -339,19 +338,19 @@ fn begin_drill(directory: &Path, may_create: bool) -> Result<(), Failure> {
         meta.is_ok_and(|meta| HardStateLoad::read(&journal, &meta).is_ok_and(|load| load.is_copy))
     };
     if !is_new && !is_copy() {
-        let what = format!(
-            "{} has a journal that may be production's: restore the drill into an empty directory, or use a copy (`cp -r`) that was \
+        let message = format!(
+            "{} may contain a production journal: restore the drill into an empty directory, or use a copy (`cp -r`) that was \
              never started; nothing was done",
             folder.display()
         );
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     }
     let random =
         random_id().map_err(|e| Failure::new(ExitCode::Setup, format!("random numbers: {e}")))?;
     Drill::mark(&journal, ClusterId(random)).map_err(|e| storage_failure(&e))
 }
 
-/// Where the journal of a directory that has none yet is created.
+/// Where to create the journal in a directory that has none.
 fn new_folder(directory: &Path) -> PathBuf {
     match directory.file_name().is_some_and(|name| name == "journal") {
         true => directory.to_owned(),
@@ -359,27 +358,27 @@ fn new_folder(directory: &Path) -> PathBuf {
     }
 }
 
-/// Returns the names of the files that were made anew, and of those that were restored.
+/// Returns the names of the rebuilt files and of the restored files.
 fn restore_files(
     arguments: &RestoreArguments,
     directory: &Path,
     archive: &Archive<DirectStorage>,
 ) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
-    let remakes = arguments.rebuild || arguments.drill;
-    let (made, mut restored) = match remakes {
-        true => remake(directory, archive)?,
+    let rebuilds = arguments.rebuild || arguments.drill;
+    let (rebuilt, mut restored) = match rebuilds {
+        true => rebuild(directory, archive)?,
         false => (Vec::new(), Vec::new()),
     };
-    let opened = folder::open(directory, None)?;
-    let _held = hold(&opened)?;
+    let opened = journal_dir::open(directory, None)?;
+    let _held = lock(&opened)?;
     let names = opened.storage.list().map_err(|e| storage_failure(&e))?;
     let files = wanted(arguments, archive);
     let progress = Progress::of_files("restoring", files.len());
     for (kind, number) in files {
         let name = kind.name(number);
-        let there = names.contains(&name);
+        let exists = names.contains(&name);
         let named = !arguments.segment.is_empty() || !arguments.snapshot.is_empty();
-        if there && !named {
+        if exists && !named {
             progress.file_done();
             continue;
         }
@@ -387,7 +386,7 @@ fn restore_files(
         if let (Err(ArchiveError::Storage(StorageError::Exists { .. })), true) =
             (&result, arguments.replace)
         {
-            put_aside(&opened.storage, archive, kind, number)?;
+            rename_replaced(&opened.storage, archive, kind, number)?;
             result = archive.restore(&opened.storage, kind, number);
         }
         result.map_err(|error| failure(&error))?;
@@ -398,38 +397,40 @@ fn restore_files(
         let end = restore_end(archive, opened.storage.journal());
         restored.extend(end.map_err(|e| failure(&e))?);
     }
-    if remakes {
+    if rebuilds {
         end_restore(opened.storage.journal()).map_err(|e| storage_failure(&e))?;
     }
-    Ok((made, restored))
+    Ok((rebuilt, restored))
 }
 
-/// Makes the missing files of the folder again. Returns their names, and what it had to restore first.
-fn remake(
+/// Rebuilds missing metadata files. Returns their names, and the files that had to be restored
+/// first.
+fn rebuild(
     directory: &Path,
     archive: &Archive<DirectStorage>,
 ) -> Result<(Vec<&'static str>, Vec<String>), Failure> {
     let mut restored = Vec::new();
-    let opened = match folder::open(directory, None) {
+    let opened = match journal_dir::open(directory, None) {
         Err(Failure::Fatal(fatal)) if fatal.code == ExitCode::JournalMissing => {
             restored = begin_folder(directory, archive)?;
-            folder::open(directory, None)?
+            journal_dir::open(directory, None)?
         }
         other => other?,
     };
     if let Some(process) = opened.holder {
-        let what = format!("process {process} holds this journal: stop it first");
-        return Err(Failure::new(ExitCode::JournalLocked, what));
+        let message = format!("process {process} has locked this journal: stop it first");
+        return Err(Failure::new(ExitCode::JournalLocked, message));
     }
     begin_restore(opened.storage.journal()).map_err(|e| storage_failure(&e))?;
-    let made = remake_folder(&opened.storage, &opened.meta).map_err(|error| match error {
+    let rebuilt = rebuild_metadata(&opened.storage, &opened.meta).map_err(|error| match error {
         HardStateError::Storage(source) => storage_failure(&source),
         other => Failure::new(ExitCode::JournalDamaged, other.to_string()),
     })?;
-    Ok((made, restored))
+    Ok((rebuilt, restored))
 }
 
-/// Creates a folder with the archive's first segment, which has the journal's identity. Returns its name.
+/// Creates the journal directory from the archive's first segment, which carries the identity.
+/// Returns the restored names.
 fn begin_folder(
     directory: &Path,
     archive: &Archive<DirectStorage>,
@@ -443,11 +444,11 @@ fn begin_folder(
         restored.map_err(|e| failure(&e))?;
         return Ok(vec![first.kind.name(first.number)]);
     }
-    // A live copy of a log that is still in its first segment.
+    // A continuous backup of a log that is still in its first segment.
     let restored = restore_end(archive, &storage).map_err(|e| failure(&e))?;
     if restored.is_empty() {
-        let what = "neither folder nor archive has a segment: nothing says which journal it was";
-        return Err(Failure::new(ExitCode::JournalMissing, what));
+        let message = "cannot determine the journal's identity: neither the directory nor the archive has a segment";
+        return Err(Failure::new(ExitCode::JournalMissing, message));
     }
     Ok(restored)
 }
@@ -468,8 +469,8 @@ fn wanted(
     segments.chain(snapshots).collect()
 }
 
-/// Renames a file that differs, but only if the archive's copy is good.
-fn put_aside(
+/// Renames a differing file to `NAME.replaced`, after verifying the archive's copy.
+fn rename_replaced(
     storage: &LayeredStorage,
     archive: &Archive<DirectStorage>,
     kind: ArchiveKind,

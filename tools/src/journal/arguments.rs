@@ -1,6 +1,6 @@
 //! The arguments that locate a journal. All journal commands share them.
 
-use super::folder::{self, ArchiveArguments, Opened};
+use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
 use super::output::Failure;
 use crate::config_file::ConfigFile;
 use crate::output::announce_target;
@@ -46,9 +46,9 @@ impl Directory {
     }
 }
 
-fn suggest_directory(mut why: Fatal) -> Fatal {
-    why.message = format!("{}; or give the data directory", why.message.trim_end());
-    why
+fn suggest_directory(mut fatal: Fatal) -> Fatal {
+    fatal.message = format!("{}; or give the data directory", fatal.message.trim_end());
+    fatal
 }
 
 #[derive(Args)]
@@ -62,12 +62,15 @@ pub struct JournalArguments {
 
 impl JournalArguments {
     /// Opens the journal without its archive.
-    pub(super) fn open(&self) -> Result<Opened, Failure> {
-        folder::open(&self.directory.path()?, self.log_buffer.as_deref())
+    pub(super) fn open(&self) -> Result<OpenedJournal, Failure> {
+        journal_dir::open(&self.directory.path()?, self.log_buffer.as_deref())
     }
 
     /// Opens the journal together with the archived part of its log.
-    pub(super) fn open_whole(&self, archive: &ArchiveArguments) -> Result<Opened, Failure> {
-        folder::open_whole(&self.directory.path()?, self.log_buffer.as_deref(), archive)
+    pub(super) fn open_with_archive(
+        &self,
+        archive: &ArchiveArguments,
+    ) -> Result<OpenedJournal, Failure> {
+        journal_dir::open_with_archive(&self.directory.path()?, self.log_buffer.as_deref(), archive)
     }
 }

@@ -1,9 +1,9 @@
-//! Returns the batches of a journal one at a time: first from the segments, then from the log buffer.
+//! Iterates over the batches of a journal: first from the segments, then from the log buffer.
 //!
-//! It is for tools that compare two journals, or read beyond the last segment. It returns only batches with valid
-//! checksums that continue the log.
+//! It is for tools that compare two journals or read beyond the last segment. It yields only
+//! batches that have valid checksums and extend the log.
 
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use lockstep_journal::archive::LayeredStorage;
 use lockstep_journal::reader::{JournalReader, ReadOptions};
@@ -11,14 +11,14 @@ use lockstep_journal::{BatchView, LogPosition, LogTail};
 use lockstep_pipeline::journal::read_fatal;
 
 pub struct Cursor<'a> {
-    opened: &'a Opened,
+    opened: &'a OpenedJournal,
     reader: JournalReader<LayeredStorage>,
     tail: LogTail,
-    /// True if the last batch came from the log buffer. Then the next one is searched there first.
+    /// True if the last batch came from the log buffer, which is then searched first.
     in_buffer: bool,
 }
 
-fn reader(opened: &Opened, from: LogTail) -> JournalReader<LayeredStorage> {
+fn reader(opened: &OpenedJournal, from: LogTail) -> JournalReader<LayeredStorage> {
     opened.reader(ReadOptions {
         from,
         ..ReadOptions::ALL
@@ -26,11 +26,11 @@ fn reader(opened: &Opened, from: LogTail) -> JournalReader<LayeredStorage> {
 }
 
 impl<'a> Cursor<'a> {
-    pub fn new(opened: &'a Opened) -> Self {
-        Self::behind(opened, opened.first_tail())
+    pub fn new(opened: &'a OpenedJournal) -> Self {
+        Self::after(opened, opened.first_tail())
     }
 
-    pub fn behind(opened: &'a Opened, tail: LogTail) -> Self {
+    pub fn after(opened: &'a OpenedJournal, tail: LogTail) -> Self {
         Self {
             opened,
             reader: reader(opened, tail),

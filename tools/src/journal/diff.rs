@@ -3,10 +3,10 @@
 use super::arguments::JournalArguments;
 use super::cursor::Cursor;
 use super::fields;
-use super::folder::{self, ArchiveArguments, Opened};
+use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
+use super::log_end::{self, Outcome};
 use super::output::{Failure, row};
 use super::progress::Progress;
-use super::verdict::{self, Outcome};
 use clap::Args;
 use lockstep_journal::{BATCH_HEADER_LENGTH, BLOCK_LENGTH, BatchHeader, BatchView};
 use lockstep_record::Record;
@@ -16,8 +16,8 @@ use serde_json::{Value, json};
 use std::io::Write;
 use std::path::PathBuf;
 
-/// Number of batches between two updates of the progress.
-const BATCHES_A_TICK: u64 = 4096;
+/// Number of batches between progress updates.
+const BATCHES_PER_TICK: u64 = 4096;
 
 #[derive(Args)]
 #[command(allow_missing_positional = true)]
@@ -48,8 +48,12 @@ pub struct DiffArguments {
 pub fn run(arguments: &DiffArguments, out: &mut impl Write) -> Result<(), Failure> {
     let [archive_a, archive_b] = [&arguments.archive, &arguments.archive_b]
         .map(|path| ArchiveArguments::named(path.clone()));
-    let a = arguments.journal.open_whole(&archive_a)?;
-    let b = folder::open_whole(&arguments.b, arguments.log_buffer_b.as_deref(), &archive_b)?;
+    let a = arguments.journal.open_with_archive(&archive_a)?;
+    let b = journal_dir::open_with_archive(
+        &arguments.b,
+        arguments.log_buffer_b.as_deref(),
+        &archive_b,
+    )?;
     let compared = compare(&a, &b, arguments.applied)?;
     if arguments.json {
         writeln!(out, "{}", compared.to_json(&a, &b))?;
@@ -60,27 +64,27 @@ pub fn run(arguments: &DiffArguments, out: &mut impl Write) -> Result<(), Failur
     match &compared.difference {
         None if compared.first_sequence > 1 => {
             let shorter = if a.first_sequence() > 1 { &a } else { &b };
-            let what = "the journals are the same";
-            Err(shorter.incomplete(what, compared.first_sequence).into())
+            let message = "the journals are identical";
+            Err(shorter.incomplete(message, compared.first_sequence).into())
         }
         None => Ok(()),
         Some(difference) => {
-            let what = format!("the journals differ: {}", difference.what());
-            Err(Failure::new(ExitCode::CheckFailed, what))
+            let message = format!("the journals differ: {}", difference.message());
+            Err(Failure::new(ExitCode::CheckFailed, message))
         }
     }
 }
 
-/// The place of a batch.
+/// The location of a batch on disk.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Place {
+struct Location {
     segment: u64,
     /// Offset in the segment's file, in bytes.
     offset: u64,
 }
 
-impl Place {
-    fn of(opened: &Opened, batch: &BatchView<'_>) -> Self {
+impl Location {
+    fn of(opened: &OpenedJournal, batch: &BatchView<'_>) -> Self {
         let data_length = opened.meta.segment_data_length;
         Self {
             segment: batch.position.segment(data_length),
@@ -100,16 +104,16 @@ enum Difference {
     Ends {
         which: char,
         how: Outcome,
-        next: Where,
+        next: Divergence,
     },
     Header {
-        at: Where,
+        at: Divergence,
         field: &'static str,
         a: String,
         b: String,
     },
     Record {
-        at: Where,
+        at: Divergence,
         sequence: u64,
         /// Offset in the record, in bytes.
         byte: usize,
@@ -118,17 +122,17 @@ enum Difference {
         fields: Vec<(String, Value, Value)>,
     },
     /// In the bytes after the records, which are not part of the log.
-    Padding { at: Where, byte: usize },
+    Padding { at: Divergence, byte: usize },
 }
 
-/// The place of a difference: a batch in both journals, or in the one that has it.
+/// Where a difference is: a batch in both journals, or in the only one that has it.
 #[derive(Clone, Copy, Debug)]
-struct Where {
+struct Divergence {
     index: u64,
     sequence: u64,
     timestamp: u64,
-    a: Option<Place>,
-    b: Option<Place>,
+    a: Option<Location>,
+    b: Option<Location>,
 }
 
 struct Compared {
@@ -140,7 +144,7 @@ struct Compared {
     difference: Option<Difference>,
 }
 
-fn compare(a: &Opened, b: &Opened, applied: bool) -> Result<Compared, Failure> {
+fn compare(a: &OpenedJournal, b: &OpenedJournal, applied: bool) -> Result<Compared, Failure> {
     let (mut left, mut right) = (Cursor::new(a), Cursor::new(b));
     let progress = Progress::of_log("comparing", a);
     // If the beginning of one journal was trimmed, the comparison begins later.
@@ -163,16 +167,20 @@ fn compare(a: &Opened, b: &Opened, applied: bool) -> Result<Compared, Failure> {
             (None, None) => break,
             (Some(batch), None) => Some(Difference::Ends {
                 which: 'B',
-                how: verdict::judge_end(b, &end_b)?.outcome,
-                next: place(batch, Some(Place::of(a, batch)), None),
+                how: log_end::classify_end(b, &end_b)?.outcome,
+                next: location(batch, Some(Location::of(a, batch)), None),
             }),
             (None, Some(batch)) => Some(Difference::Ends {
                 which: 'A',
-                how: verdict::judge_end(a, &end_a)?.outcome,
-                next: place(batch, None, Some(Place::of(b, batch))),
+                how: log_end::classify_end(a, &end_a)?.outcome,
+                next: location(batch, None, Some(Location::of(b, batch))),
             }),
             (Some(left), Some(right)) => {
-                let at = place(left, Some(Place::of(a, left)), Some(Place::of(b, right)));
+                let at = location(
+                    left,
+                    Some(Location::of(a, left)),
+                    Some(Location::of(b, right)),
+                );
                 difference(left, right, at, applied)
             }
         };
@@ -181,15 +189,15 @@ fn compare(a: &Opened, b: &Opened, applied: bool) -> Result<Compared, Failure> {
             compared.records += u64::from(batch.header.record_count);
             compared.last_sequence = batch.header.next_sequence() - 1;
         }
-        if compared.batches.is_multiple_of(BATCHES_A_TICK) {
+        if compared.batches.is_multiple_of(BATCHES_PER_TICK) {
             progress.reach(done);
         }
     }
     Ok(compared)
 }
 
-fn place(batch: &BatchView<'_>, a: Option<Place>, b: Option<Place>) -> Where {
-    Where {
+fn location(batch: &BatchView<'_>, a: Option<Location>, b: Option<Location>) -> Divergence {
+    Divergence {
         index: batch.header.index,
         sequence: batch.header.first_sequence,
         timestamp: batch.header.timestamp,
@@ -201,10 +209,10 @@ fn place(batch: &BatchView<'_>, a: Option<Place>, b: Option<Place>) -> Where {
 fn difference(
     a: &BatchView<'_>,
     b: &BatchView<'_>,
-    at: Where,
+    at: Divergence,
     applied: bool,
 ) -> Option<Difference> {
-    // Usually the bytes are the same.
+    // Fast path: identical bytes.
     if a.bytes() == b.bytes() {
         return None;
     }
@@ -226,7 +234,7 @@ fn difference(
 /// A header field, and how it is printed.
 type Field = (&'static str, fn(&BatchHeader) -> String);
 
-/// The fields that decide what a batch does.
+/// The fields that affect the state machine.
 const FIELDS_APPLIED: &[Field] = &[
     ("kind", |h| h.kind.to_string()),
     ("term", |h| h.term.to_string()),
@@ -236,8 +244,8 @@ const FIELDS_APPLIED: &[Field] = &[
     ("feature_set_version", |h| h.feature_set_version.to_string()),
 ];
 
-/// The other fields. Checksums come last, because they differ whenever anything else does. The count of records is
-/// compared after the records, because the missing record says more.
+/// The remaining fields. Checksums come last, because they differ whenever anything else does. The
+/// record count is compared after the records, because the missing record is more informative.
 const FIELDS_OTHER: &[Field] = &[
     ("record_count", |h| h.record_count.to_string()),
     ("body_length", |h| h.body_length.to_string()),
@@ -267,7 +275,7 @@ fn header_difference(
     })
 }
 
-fn record_difference(a: &BatchView<'_>, b: &BatchView<'_>, at: Where) -> Option<Difference> {
+fn record_difference(a: &BatchView<'_>, b: &BatchView<'_>, at: Divergence) -> Option<Difference> {
     if a.body() == b.body() {
         return None;
     }
@@ -343,14 +351,14 @@ fn named(record: &Record<'_>) -> serde_json::Map<String, Value> {
     map
 }
 
-fn padding_difference(a: &BatchView<'_>, b: &BatchView<'_>, at: Where) -> Option<Difference> {
-    let behind = BATCH_HEADER_LENGTH + a.header.body_length as usize;
+fn padding_difference(a: &BatchView<'_>, b: &BatchView<'_>, at: Divergence) -> Option<Difference> {
+    let body_end = BATCH_HEADER_LENGTH + a.header.body_length as usize;
     let byte = first_byte(a.bytes(), b.bytes());
-    (byte >= behind).then_some(Difference::Padding { at, byte })
+    (byte >= body_end).then_some(Difference::Padding { at, byte })
 }
 
 impl Difference {
-    fn at(&self) -> &Where {
+    fn at(&self) -> &Divergence {
         match self {
             Self::Ends { next: at, .. }
             | Self::Header { at, .. }
@@ -375,7 +383,7 @@ impl Difference {
         }
     }
 
-    fn what(&self) -> String {
+    fn message(&self) -> String {
         let at = self.at();
         let batch = format!("batch {} at {}", at.index, Utc(at.timestamp));
         match self {
@@ -383,7 +391,7 @@ impl Difference {
                 let other = if *which == 'A' { 'B' } else { 'A' };
                 let (sequence, how) = (at.sequence, how.meaning());
                 format!(
-                    "{which} ends before sequence {sequence} ({how}); {other} goes on with {batch}"
+                    "{which} ends before sequence {sequence} ({how}); {other} continues with {batch}"
                 )
             }
             Self::Header { field, a, b, .. } => {
@@ -399,20 +407,20 @@ impl Difference {
                 fields,
                 ..
             } => {
-                let mut what = format!("{batch}: record of sequence {sequence}, byte {byte}");
+                let mut message = format!("{batch}: record of sequence {sequence}, byte {byte}");
                 if kinds.0 == kinds.1 {
-                    what += &format!(", {}", kinds.0);
+                    message += &format!(", {}", kinds.0);
                 } else {
-                    what += &format!(", {} in A, {} in B", kinds.0, kinds.1);
+                    message += &format!(", {} in A, {} in B", kinds.0, kinds.1);
                 }
                 for (name, a, b) in fields.iter().filter(|(name, ..)| name != "kind") {
-                    what += &format!(
+                    message += &format!(
                         "; {name} is {} in A, {} in B",
                         fields::word(a),
                         fields::word(b)
                     );
                 }
-                what
+                message
             }
             Self::Padding { byte, .. } => {
                 format!("{batch}: byte {byte}, after its records; not part of the log")
@@ -428,9 +436,9 @@ impl Difference {
             "sequence": self.sequence(),
             "time": Utc(at.timestamp).to_string(),
             "time_ns": at.timestamp,
-            "a": at.a.map(Place::to_json),
-            "b": at.b.map(Place::to_json),
-            "what": self.what(),
+            "a": at.a.map(Location::to_json),
+            "b": at.b.map(Location::to_json),
+            "message": self.message(),
         });
         match self {
             Self::Ends { which, how, .. } => {
@@ -450,21 +458,26 @@ impl Difference {
 }
 
 impl Compared {
-    fn print(&self, a: &Opened, b: &Opened, out: &mut impl Write) -> Result<(), Failure> {
+    fn print(
+        &self,
+        a: &OpenedJournal,
+        b: &OpenedJournal,
+        out: &mut impl Write,
+    ) -> Result<(), Failure> {
         row(out, "A", a.folder.display())?;
         row(out, "B", b.folder.display())?;
         let same = format!(
             "{} batches, {} records (last sequence {})",
             self.batches, self.records, self.last_sequence
         );
-        row(out, "the same", same)?;
+        row(out, "identical", same)?;
         match &self.difference {
             None => row(out, "difference", "none")?,
             Some(difference) => {
-                row(out, "difference", difference.what())?;
+                row(out, "difference", difference.message())?;
                 let at = difference.at();
-                for (name, place) in [("in A", at.a), ("in B", at.b)] {
-                    if let Some(Place { segment, offset }) = place {
+                for (name, location) in [("in A", at.a), ("in B", at.b)] {
+                    if let Some(Location { segment, offset }) = location {
                         row(out, name, format!("segment {segment} offset {offset}"))?;
                     }
                 }
@@ -473,7 +486,7 @@ impl Compared {
         Ok(())
     }
 
-    fn to_json(&self, a: &Opened, b: &Opened) -> Value {
+    fn to_json(&self, a: &OpenedJournal, b: &OpenedJournal) -> Value {
         json!({
             "a": a.folder.display().to_string(),
             "b": b.folder.display().to_string(),

@@ -1,4 +1,4 @@
-//! The fields of an event by name, for people and for JSON.
+//! The named fields of an event, for text and JSON output.
 
 use super::fields::{Fields, part_name, part_value, text, trimmed};
 use lockstep_record::event::{Event, OrderTerms, UserRef};
@@ -110,7 +110,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
             ("match_number", e.match_number.to_string().into()),
         ]),
         Event::ExecutedWith(e) => {
-            // Without its user reference, which is there already.
+            // The user reference was already added.
             let plain = event_fields(&event.plain());
             fields.extend(
                 plain
@@ -125,7 +125,7 @@ pub fn event_fields(event: &Event<'_>) -> Fields {
         ]),
         Event::Rejected(e) => fields.extend([
             ("reason", format!("0x{:02X}", e.reason as u16).into()),
-            ("why", format!("{:?}", e.reason).into()),
+            ("reason_name", format!("{:?}", e.reason).into()),
             ("client_order_id", trimmed(&e.client_order_id).into()),
         ]),
         Event::CancelPending(_) | Event::CancelReject(_) | Event::AccountQueryResponse(_) => {}

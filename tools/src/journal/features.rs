@@ -1,14 +1,14 @@
 //! `lockstep feature history`: every change of a feature in a log.
 //!
-//! The log is replayed, because only the state machine knows which commands took effect.
+//! The log is replayed, because only the state machine determines which commands took effect.
 
 mod row;
 
-use super::folder::{self, ArchiveArguments};
+use super::journal_dir::{self, ArchiveArguments};
 use super::output::Failure;
 use super::replay::{Extent, LogSink, replay};
 use lockstep_control::admin::symbol_of;
-use lockstep_core::{Asked, CONFIRMATION_TIME, Feature, Guard, StateMachine};
+use lockstep_core::{CONFIRMATION_TIME, Feature, Guard, StateMachine, UnconfirmedChange};
 use lockstep_journal::BatchHeader;
 use lockstep_record::command::{ActivateFeature, FinaliseFeature, RevertFeature};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, FeatureChange};
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
 
-/// Who gave a command, and with which guards.
+/// The operator who issued a command, and its guards.
 #[derive(Clone, Default)]
 struct Origin {
     operator: String,
@@ -43,17 +43,17 @@ struct History {
     rows: Vec<Row>,
     timestamp: u64,
     sequence: u64,
-    /// Of the present record. Empty if it is a client's, or if the time has caused what happens.
+    /// Origin of the current record. Empty for client records and timer events.
     origin: Origin,
-    /// Of the last record that changed who must agree, or what waits.
+    /// Origin of the last record that changed the two-operator rule or the pending change.
     rules: Origin,
-    /// The change that waited for a second operator after the last batch.
-    asked: Option<Asked>,
-    needs_two: bool,
-    /// The values that are planned, by number of the feature.
+    /// The change that was awaiting confirmation after the last batch.
+    pending: Option<UnconfirmedChange>,
+    requires_two: bool,
+    /// Planned values, by feature number.
     plans: BTreeMap<u32, (u64, Origin)>,
     symbols: BTreeMap<InstrumentId, String>,
-    /// Rows before this one have their symbols.
+    /// Rows before this index have their symbols resolved.
     named: usize,
 }
 
@@ -67,10 +67,10 @@ impl EventSink for History {
         self.origin = Origin::of(record);
         let kind = record.header().kind;
         if kind == Kind::CONFIRM_FEATURE
-            && let Some(asked) = &self.asked
+            && let Some(pending) = &self.pending
         {
-            let first = Origin::of(&asked.record());
-            let by = format!(", who confirmed what {} asked for", first.operator);
+            let first = Origin::of(&pending.record());
+            let by = format!(", confirming the request of {}", first.operator);
             self.origin.operator.push_str(&by);
             self.origin.guards = first.guards;
         }
@@ -112,11 +112,12 @@ impl EventSink for History {
             FeatureChange::Dropped => {
                 dropped = self.plans.remove(&feature.number);
                 if refusal.is_some() {
-                    // Nobody dropped it: it was due.
+                    // No operator dropped it: it was rejected when it became due.
                     origin = Origin::default();
                 }
             }
-            // A command at once would have dropped the plan before. So this is the plan, and who opened the day did not choose it.
+            // An immediate command would already have dropped the plan. This is therefore the
+            // planned change, and its origin is not the operator who opened the day.
             FeatureChange::Activated | FeatureChange::Reverted if may_be_plan => {
                 if let Some((_, planned)) = self.plans.remove(&feature.number) {
                     origin = planned;
@@ -132,7 +133,7 @@ impl EventSink for History {
             timestamp: self.timestamp,
             feature,
             instrument,
-            // Others get it after the batch: their number may have belonged to another instrument.
+            // Other changes are resolved after the batch, because the id may have been reused.
             symbol: self
                 .symbols
                 .get(&instrument)
@@ -140,7 +141,7 @@ impl EventSink for History {
                 .cloned(),
             before: Some(before),
             after,
-            what: row::what(why),
+            event: row::event(why),
             planned_for: (why == FeatureChange::Planned).then_some(at),
             dropped: dropped.map(|(value, origin)| (value, origin.operator)),
             refusal,
@@ -152,18 +153,18 @@ impl EventSink for History {
 
 impl LogSink for History {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        self.needs_two = machine.needs_confirmation();
-        self.asked = machine.asked_change().copied();
+        self.requires_two = machine.needs_confirmation();
+        self.pending = machine.pending_change().copied();
         self.name_instruments(machine);
         for feature in &lockstep_core::REGISTRY {
             let state = machine.feature_state(feature);
             if let Some(active) = state.active {
-                let what = match active.is_final {
-                    true => "active for ever",
+                let event = match active.is_final {
+                    true => "active and final",
                     false => "active",
                 };
                 let value = machine.features().value(feature);
-                let mut change = Change::before_the_log(feature, value, what, active.since);
+                let mut change = Change::before_the_log(feature, value, event, active.since);
                 change.guards = active.guards.iter().copied().collect();
                 self.rows.push(Row::Change(change));
             }
@@ -179,7 +180,7 @@ impl LogSink for History {
                 self.plans.insert(feature.number, (value, origin));
             }
         }
-        for own in machine.own_values() {
+        for own in machine.overrides() {
             let mut change = Change::before_the_log(own.feature, own.value, "active", own.since);
             change.instrument = own.instrument;
             change.symbol = self.symbols.get(&own.instrument).cloned();
@@ -191,21 +192,22 @@ impl LogSink for History {
 
     fn batch(&mut self, header: &BatchHeader) {
         self.timestamp = header.timestamp;
-        // What happens before the first record follows from the time, not from a command.
+        // Events before the first record are caused by timers, not by a command.
         self.origin = Origin::default();
     }
 
     fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.name_instruments(machine);
-        self.follow_requests(machine);
+        self.track_requests(machine);
         Ok(())
     }
 }
 
 impl History {
-    /// Remembers the symbols of instruments with a value of their own. When it ends, the instrument may be gone.
+    /// Caches the symbols of instruments with an override, because the instrument may be retired by
+    /// the time the override ends.
     fn name_instruments(&mut self, machine: &StateMachine) {
-        for own in machine.own_values() {
+        for own in machine.overrides() {
             if let Some(symbol) = symbol_of(machine, own.instrument) {
                 self.symbols.insert(own.instrument, symbol);
             }
@@ -214,62 +216,65 @@ impl History {
             if let Row::Change(change) = row
                 && change.symbol.is_none()
             {
-                let known = || self.symbols.get(&change.instrument).cloned();
-                change.symbol = symbol_of(machine, change.instrument).or_else(known);
+                let previous = || self.symbols.get(&change.instrument).cloned();
+                change.symbol = symbol_of(machine, change.instrument).or_else(previous);
             }
         }
         self.named = self.rows.len();
     }
 
-    /// Notes who must agree to a change, and what waits for a second operator or does not wait any more.
-    fn follow_requests(&mut self, machine: &StateMachine) {
-        let (asked, needs_two) = (machine.asked_change(), machine.needs_confirmation());
-        let known = self.asked.take();
-        let is_same = |other: &Asked| asked.is_some_and(|asked| asked.since == other.since);
-        let request = |what, feature, operator: &str| {
+    /// Adds rows for changes of the two-operator rule and of the pending change.
+    fn track_requests(&mut self, machine: &StateMachine) {
+        let (pending, requires_two) = (machine.pending_change(), machine.needs_confirmation());
+        let previous = self.pending.take();
+        let is_same =
+            |other: &UnconfirmedChange| pending.is_some_and(|pending| pending.since == other.since);
+        let request = |event, feature, operator: &str| {
             Row::Request(Request {
                 sequence: self.sequence,
                 timestamp: self.timestamp,
                 feature,
-                what,
+                event,
                 operator: operator.to_owned(),
             })
         };
         let mut rows = Vec::new();
-        if needs_two != self.needs_two {
-            let what = match needs_two {
-                true => "an activation needs two operators from now on",
-                false => "one operator is enough from now on",
+        if requires_two != self.requires_two {
+            let event = match requires_two {
+                true => "activation now requires two operators",
+                false => "activation now requires one operator",
             };
-            rows.push(request(what.to_owned(), None, &self.rules.operator));
+            rows.push(request(event.to_owned(), None, &self.rules.operator));
         }
-        if let Some(known) = known.filter(|known| !is_same(known)) {
-            let (feature, wanted) = wanted(machine, &known.record());
-            let is_over =
-                self.timestamp.saturating_sub(known.since.timestamp.0) > CONFIRMATION_TIME;
-            let is_confirmed = self.rules.operator.contains(", who confirmed what ");
-            if is_over {
-                let what = format!("nobody confirmed {wanted} in time");
-                rows.push(request(what, feature, ""));
+        if let Some(previous) = previous.filter(|previous| !is_same(previous)) {
+            let (feature, wanted) = wanted(machine, &previous.record());
+            let has_expired =
+                self.timestamp.saturating_sub(previous.since.timestamp.0) > CONFIRMATION_TIME;
+            let is_confirmed = self.rules.operator.contains(", confirming the request of ");
+            if has_expired {
+                let event = format!("{wanted} expired without confirmation");
+                rows.push(request(event, feature, ""));
             } else if !is_confirmed {
-                let what = format!("{wanted} does not wait for a confirmation any more");
-                rows.push(request(what, feature, &self.rules.operator));
+                let event = format!("{wanted} is no longer pending");
+                rows.push(request(event, feature, &self.rules.operator));
             }
         }
-        if let Some(asked) = asked.filter(|asked| known.is_none_or(|k| k.since != asked.since)) {
-            let (feature, wanted) = wanted(machine, &asked.record());
-            let operator = Origin::of(&asked.record()).operator;
-            let what = format!("{wanted} waits for another user");
-            rows.push(request(what, feature, &operator));
+        if let Some(pending) =
+            pending.filter(|pending| previous.is_none_or(|k| k.since != pending.since))
+        {
+            let (feature, wanted) = wanted(machine, &pending.record());
+            let operator = Origin::of(&pending.record()).operator;
+            let event = format!("{wanted} is awaiting confirmation");
+            rows.push(request(event, feature, &operator));
         }
         self.rows.extend(rows);
-        self.asked = asked.copied();
-        self.needs_two = needs_two;
+        self.pending = pending.copied();
+        self.requires_two = requires_two;
         self.rules = Origin::default();
     }
 }
 
-/// What a record that needs two operators asks for.
+/// Describes the request in a record that requires two operators.
 fn wanted(machine: &StateMachine, record: &Record<'_>) -> (Option<&'static Feature>, String) {
     if let Some(body) = record.body::<ActivateFeature>() {
         let feature = Feature::of_number(body.feature.to_native());
@@ -284,28 +289,29 @@ fn wanted(machine: &StateMachine, record: &Record<'_>) -> (Option<&'static Featu
         (feature, format!("the change to {value}{scope}{when}"))
     } else if let Some(body) = record.body::<FinaliseFeature>() {
         let feature = Feature::of_number(body.feature.to_native());
-        (feature, "that it becomes final".to_owned())
+        (feature, "the finalisation".to_owned())
     } else if let Some(body) = record.body::<RevertFeature>() {
         let instrument = InstrumentId(body.instrument.to_native());
         let scope = row::scope(instrument, symbol_of(machine, instrument).as_deref());
         let feature = Feature::of_number(body.feature.to_native());
         (feature, format!("the revert{scope}"))
     } else {
-        (None, "that one operator is enough".to_owned())
+        (None, "the change to one operator".to_owned())
     }
 }
 
-/// Prints the changes, oldest first. If the beginning of the log is missing, says so after them.
+/// Prints the changes, oldest first. If the start of the log is missing, returns an error
+/// afterwards.
 pub fn run(
     directory: &Path,
     archive: &ArchiveArguments,
     is_json: bool,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let opened = folder::open_whole(directory, None, archive)?;
+    let opened = journal_dir::open_with_archive(directory, None, archive)?;
     let extent = Extent::default();
     let (replayed, history) = replay(&opened, &extent, History::default())?;
-    replayed.tell_torn_tail();
+    replayed.warn_of_torn_tail();
     for row in &history.rows {
         let line = match is_json {
             true => row.to_json().to_string(),
@@ -313,8 +319,8 @@ pub fn run(
         };
         writeln!(out, "{line}")?;
     }
-    let result = replayed.whole_result(&opened, &extent);
-    // Nobody knows this of a log that could not be read to its end.
+    let result = replayed.full_log_result(&opened, &extent);
+    // This claim is valid only if the whole log was read.
     if history.rows.is_empty() && !is_json && result.is_ok() {
         writeln!(out, "no feature was ever changed")?;
     }

@@ -1,6 +1,6 @@
-//! The fields of a record by name, for people and for JSON.
+//! The named fields of a record, for text and JSON output.
 //!
-//! Values are shown as they are in the journal, even if the protocol does not know them.
+//! Values are shown as they are in the journal, even if they are invalid in the protocol.
 
 use lockstep_api::config::definition::InstrumentFields;
 use lockstep_record::command::visit_fields;
@@ -50,7 +50,7 @@ trait Padded {
 }
 
 impl Padded for [u8] {
-    /// Removes only spaces, because other white space is no padding.
+    /// Removes only spaces, because other white space is not padding.
     fn trim_ascii_spaces(&self) -> &Self {
         let used = |byte: &u8| *byte != b' ';
         let Some(first) = self.iter().position(used) else {
@@ -85,7 +85,7 @@ fn json(value: FieldValue<'_>) -> Value {
     }
 }
 
-/// The fields of a record's body. `None` if this build does not know the kind, the version or the length.
+/// The fields of a record's body. `None` if this build does not support the kind, the version or the length.
 pub fn body(record: &Record<'_>) -> Option<Fields> {
     let mut fields = Fields::new();
     visit_fields(record, &mut |name, value| fields.push((name, json(value))))?;
@@ -113,11 +113,11 @@ enum PartValue {
     Text,
     /// Two u32 values: a price, and the tick size from this price on.
     Band,
-    /// What a feature's guard counts, how often it may happen, and the window in ns.
+    /// A feature guard: counted event, threshold and window in ns.
     Guard,
 }
 
-/// Name and type of a part. `None` if this build does not know the tag.
+/// Name and type of a part. `None` if this build does not support the tag.
 fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
     use PartValue::{Band, Guard, Integer, Signed, Text};
     Some(match tag {
@@ -166,12 +166,12 @@ fn part_known(tag: PartTag) -> Option<(&'static str, PartValue)> {
         PartTag::FEATURE_AT => ("feature_at", Integer),
         PartTag::FEATURE_GUARD => ("feature_guard", Guard),
         PartTag::FEATURE_NO_GUARDS => ("feature_no_guards", Integer),
-        PartTag::FEATURE_WITHOUT => ("feature_without", Integer),
+        PartTag::FEATURE_EXEMPT_NODE => ("feature_exempt_node", Integer),
         PartTag::FEATURE_PLAN => ("feature_plan", Integer),
         PartTag::FEATURE_LAST => ("feature_last", Integer),
         PartTag::FEATURE_LETTERS => ("feature_letters", Text),
         PartTag::FEATURE_VALUE => ("feature_value", Text),
-        PartTag::CUT_OFF => ("cut_off", Text),
+        PartTag::FENCING => ("fencing", Text),
         _ => (InstrumentFields::part_key(tag)?, Integer),
     })
 }
@@ -262,10 +262,10 @@ mod tests {
     }
 
     /// Story: collars, tick bands (270 to 280) and a session's self-trade prevention were shown as `tag_270` and
-    /// hexadecimal for weeks, because nothing said that a new part must be added here. This test reads the record
+    /// hexadecimal for weeks, because nothing enforced adding new parts here. This test reads the record
     /// crate's source.
     #[test]
-    fn every_part_of_the_record_crate_has_its_name() {
+    fn every_part_has_a_name() {
         let tags = constants("impl PartTag {");
         assert!(tags.len() >= 40, "{}", tags.len());
         for (name, number) in tags {

@@ -1,4 +1,4 @@
-//! Selects the records that an operator wants to see.
+//! Record filters of `journal inspect`.
 
 use super::fields::trimmed;
 use super::output::Failure;
@@ -16,7 +16,7 @@ use lockstep_runtime::notation::utc::{self, Utc};
 use lockstep_wire::soup::User;
 use std::collections::{HashMap, HashSet};
 
-/// Highest number of orders that `--symbol` can follow. If there are more, the command reports this and ends.
+/// Maximum number of orders that `--symbol` can track. Beyond it the command fails.
 pub const ORDERS_FOLLOWED_MAX: usize = 1 << 24;
 
 #[derive(Args, Default)]
@@ -58,7 +58,7 @@ fn parse_kind(text: &str) -> Result<Kind, String> {
             .filter_map(|number| Kind(number).name())
             .collect();
         format!(
-            "no record kind is called `{text}`; there are {}",
+            "unknown record kind `{text}`; expected one of {}",
             names.join(", ")
         )
     })
@@ -81,7 +81,9 @@ fn parse_session(text: &str) -> Result<SessionName, String> {
 
 /// The session in the returned key is a placeholder.
 fn parse_order(text: &str) -> Result<(SessionName, OrderKey), String> {
-    let wrong = || format!("`{text}` is no order: SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER");
+    let wrong = || {
+        format!("invalid order `{text}`: expected SESSION:NUMBER or SESSION:USER-REF-IDX:NUMBER")
+    };
     let (session, rest) = text.split_once(':').ok_or_else(wrong)?;
     let key = OrderKey::parse(&format!("0:{rest}")).ok_or_else(wrong)?;
     Ok((parse_session(session)?, key))
@@ -91,7 +93,9 @@ fn parse_symbol(text: &str) -> Result<[u8; 8], String> {
     let mut symbol = [b' '; 8];
     let bytes = text.as_bytes();
     if bytes.is_empty() || bytes.len() > symbol.len() || !text.is_ascii() {
-        return Err(format!("`{text}` is no symbol: 1 to 8 ASCII letters"));
+        return Err(format!(
+            "invalid symbol `{text}`: expected 1 to 8 ASCII characters"
+        ));
     }
     symbol[..bytes.len()].copy_from_slice(bytes);
     Ok(symbol)
@@ -159,12 +163,12 @@ impl FilterArguments {
     }
 }
 
-/// The arguments, and what was learnt while following an instrument.
+/// The arguments, and the state needed to track an instrument, order or user.
 #[derive(Default)]
 pub struct Filter<'a> {
     arguments: Option<&'a FilterArguments>,
     orders: HashSet<OrderKey>,
-    /// All names that the selected order has had.
+    /// All keys of the selected order and its replacements.
     names: HashSet<OrderKey>,
     /// Ids with which the symbol was defined.
     instruments: Vec<u32>,
@@ -196,7 +200,7 @@ impl<'a> Filter<'a> {
             self.users.insert(defined.session.to_native(), defined.user);
             self.users_seen.insert(defined.user);
         }
-        // This comes first, because it learns from every record.
+        // This check comes first, because it tracks state from every record.
         if let Some(symbol) = wanted.symbol
             && !self.is_about(symbol, record)?
         {
@@ -225,11 +229,11 @@ impl<'a> Filter<'a> {
         let Some(user) = named.find(|user| !self.users_seen.contains(user)) else {
             return Ok(());
         };
-        let what = format!(
+        let message = format!(
             "no record that was read defines the user `{}`: check the name, or give the session id",
             trimmed(&user)
         );
-        Err(Failure::new(ExitCode::CheckFailed, what))
+        Err(Failure::new(ExitCode::CheckFailed, message))
     }
 
     fn is_named(&self, session: u32, name: SessionName) -> bool {
@@ -244,7 +248,7 @@ impl<'a> Filter<'a> {
         let key = |number: u32| key(record, number);
         if let Some(entered) = record.body::<EnterOrder>() {
             let key = key(entered.user_ref_num.to_native());
-            // On another day this name may belong to another order.
+            // On a later day the key may belong to another order.
             self.names.remove(&key);
             return key == order;
         }
@@ -316,11 +320,10 @@ impl<'a> Filter<'a> {
 
     fn follow(&mut self, key: OrderKey) -> Result<(), Failure> {
         if self.orders.len() >= ORDERS_FOLLOWED_MAX && !self.orders.contains(&key) {
-            let what = format!(
-                "--symbol follows at most {ORDERS_FOLLOWED_MAX} orders: leave it out, or look at fewer \
-                 records"
+            let message = format!(
+                "--symbol tracks at most {ORDERS_FOLLOWED_MAX} orders: omit it, or select fewer records"
             );
-            return Err(Failure::new(ExitCode::Usage, what));
+            return Err(Failure::new(ExitCode::Usage, message));
         }
         self.orders.insert(key);
         Ok(())
@@ -338,7 +341,7 @@ fn instrument_of(record: &Record<'_>) -> Option<u32> {
         OperatorMassCancel)
 }
 
-/// The order which a client's record names with `number`.
+/// The order that a client's record names with `number`.
 pub fn key(record: &Record<'_>, number: u32) -> OrderKey {
     let channel = record.parts().find(PartTag::USER_REF_IDX);
     OrderKey {

@@ -1,4 +1,4 @@
-//! A problem that the tools find in a journal, in one form for people and for programs.
+//! A problem found in a journal, with its text and JSON forms.
 
 use serde_json::{Map, Value};
 use std::fmt;
@@ -6,13 +6,13 @@ use std::fmt;
 /// What a finding means for the journal.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Debug)]
 pub enum Severity {
-    /// Worth knowing, but everything acknowledged is safe.
+    /// Informational: everything acknowledged is safe.
     Note,
     /// Bytes are missing, or differ from what was written.
     Damage,
 }
 
-/// One finding. Its `kind` never changes its meaning, so programs may compare it.
+/// One finding. `kind` is stable, so scripts may match on it.
 #[derive(Clone, Debug)]
 pub struct Finding {
     pub severity: Severity,
@@ -26,19 +26,19 @@ pub struct Finding {
     pub sequence: Option<u64>,
     /// Index of the affected batch.
     pub index: Option<u64>,
-    pub what: String,
+    pub message: String,
 }
 
 impl Finding {
-    pub fn damage(kind: &'static str, what: impl Into<String>) -> Self {
-        Self::new(Severity::Damage, kind, what.into())
+    pub fn damage(kind: &'static str, message: impl Into<String>) -> Self {
+        Self::new(Severity::Damage, kind, message.into())
     }
 
-    pub fn note(kind: &'static str, what: impl Into<String>) -> Self {
-        Self::new(Severity::Note, kind, what.into())
+    pub fn note(kind: &'static str, message: impl Into<String>) -> Self {
+        Self::new(Severity::Note, kind, message.into())
     }
 
-    fn new(severity: Severity, kind: &'static str, what: String) -> Self {
+    fn new(severity: Severity, kind: &'static str, message: String) -> Self {
         Self {
             severity,
             kind,
@@ -47,7 +47,7 @@ impl Finding {
             offset: None,
             sequence: None,
             index: None,
-            what,
+            message,
         }
     }
 
@@ -83,7 +83,7 @@ impl Finding {
         put("offset", self.offset.into());
         put("sequence", self.sequence.into());
         put("index", self.index.into());
-        put("what", self.what.clone().into());
+        put("message", self.message.clone().into());
         Value::Object(object)
     }
 }
@@ -110,7 +110,7 @@ impl fmt::Display for Finding {
                 write!(f, " {name} {value}")?;
             }
         }
-        write!(f, ": {}", self.what)?;
+        write!(f, ": {}", self.message)?;
         match self.row {
             Some(row) => write!(f, " ({row})"),
             None => Ok(()),

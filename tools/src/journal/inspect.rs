@@ -4,13 +4,13 @@ use super::arguments::JournalArguments;
 use super::fields::kind_name;
 use super::filter::{Filter, FilterArguments};
 use super::finding::Finding;
-use super::folder::{ArchiveArguments, Opened};
+use super::journal_dir::{ArchiveArguments, OpenedJournal};
+use super::log_end::{self, LogEnd};
 use super::output::{Failure, row};
 use super::progress::Progress;
 use super::record_line::RecordLine;
 use super::segment_table::SegmentRow;
-use super::verdict::{self, Verdict};
-use super::walk::{Break, Place, SegmentFile, Visitor, walk};
+use super::walk::{Break, Location, SegmentFile, Visitor, walk};
 use clap::{Args, ValueEnum};
 use lockstep_journal::segment::SegmentSource;
 use lockstep_journal::{BatchView, LogPosition};
@@ -20,7 +20,7 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 use std::io::Write;
 
-/// Highest number of breaks in the summary. Others are only counted.
+/// Maximum number of breaks listed in the summary. The rest are only counted.
 const BREAKS_MAX: usize = 1000;
 
 #[derive(Args)]
@@ -60,7 +60,7 @@ pub fn run(arguments: &InspectArguments, out: &mut impl Write) -> Result<(), Fai
     // The summary describes the folder, but a list of records needs the whole log.
     let of_log = arguments.shows_records() || arguments.filter.is_set();
     let opened = if of_log || arguments.archive.is_named() {
-        arguments.journal.open_whole(&arguments.archive)?
+        arguments.journal.open_with_archive(&arguments.archive)?
     } else {
         arguments.journal.open()?
     };
@@ -68,17 +68,17 @@ pub fn run(arguments: &InspectArguments, out: &mut impl Write) -> Result<(), Fai
     let first = opened.first_sequence();
     if of_log && first > 1 && !arguments.filter.begins_at(first) {
         out.flush()?;
-        return Err(opened.incomplete("records are shown", first).into());
+        return Err(opened.incomplete("records are shown only", first).into());
     }
     Ok(())
 }
 
 fn inspect(
     arguments: &InspectArguments,
-    opened: &Opened,
+    opened: &OpenedJournal,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let mut look = Look::new(opened, arguments, out);
+    let mut inspection = Inspection::new(opened, arguments, out);
     let first = arguments
         .shows_records()
         .then(|| first_segment(opened, &arguments.filter));
@@ -88,27 +88,27 @@ fn inspect(
         opened,
         first.flatten().or(opened.trimmed_to()),
         until,
-        &mut look,
+        &mut inspection,
     )?;
-    if !look.wants_more() {
+    if !inspection.wants_more() {
         return Ok(());
     }
-    let committed_index = verdict::committed_index(opened)?;
-    if look.breaks_seen == 0 {
-        let verdict = verdict::judge(opened, &end.tail, committed_index)?;
-        look.in_log_buffer = true;
-        let last = verdict.tail.index;
-        verdict::ahead(opened, end.tail, last, |batch| {
-            look.records_of(batch, false)
+    let committed_index = log_end::committed_index(opened)?;
+    if inspection.breaks_seen == 0 {
+        let log_end = log_end::classify(opened, &end.tail, committed_index)?;
+        inspection.in_log_buffer = true;
+        let last = log_end.tail.index;
+        log_end::for_each_batch(opened, end.tail, last, |batch| {
+            inspection.records_of(batch, false)
         })?;
-        return look.conclude(&verdict);
+        return inspection.conclude(&log_end);
     }
-    let verdict = verdict::judge(opened, &end.sound_tail, committed_index)?;
-    look.conclude(&verdict)
+    let log_end = log_end::classify(opened, &end.intact_tail, committed_index)?;
+    inspection.conclude(&log_end)
 }
 
 /// The last segment whose first batch is not after the selected records.
-fn first_segment(opened: &Opened, filter: &FilterArguments) -> Option<u64> {
+fn first_segment(opened: &OpenedJournal, filter: &FilterArguments) -> Option<u64> {
     let data_length = opened.meta.segment_data_length;
     let mut source = SegmentSource::new(opened.storage.clone(), data_length);
     for number in opened.segments.iter().rev() {
@@ -123,8 +123,8 @@ fn first_segment(opened: &Opened, filter: &FilterArguments) -> Option<u64> {
     None
 }
 
-struct Look<'a, W: Write> {
-    opened: &'a Opened,
+struct Inspection<'a, W: Write> {
+    opened: &'a OpenedJournal,
     arguments: &'a InspectArguments,
     filter: Filter<'a>,
     out: &'a mut W,
@@ -145,8 +145,8 @@ struct Look<'a, W: Write> {
     progress: Progress,
 }
 
-impl<'a, W: Write> Look<'a, W> {
-    fn new(opened: &'a Opened, arguments: &'a InspectArguments, out: &'a mut W) -> Self {
+impl<'a, W: Write> Inspection<'a, W> {
+    fn new(opened: &'a OpenedJournal, arguments: &'a InspectArguments, out: &'a mut W) -> Self {
         Self {
             opened,
             arguments,
@@ -169,7 +169,7 @@ impl<'a, W: Write> Look<'a, W> {
         }
     }
 
-    fn records_of(&mut self, batch: &BatchView<'_>, behind_break: bool) -> Result<(), Failure> {
+    fn records_of(&mut self, batch: &BatchView<'_>, after_break: bool) -> Result<(), Failure> {
         self.batches += 1;
         self.records += u64::from(batch.header.record_count);
         self.bytes += batch.bytes().len() as u64;
@@ -177,7 +177,7 @@ impl<'a, W: Write> Look<'a, W> {
         self.past = self.arguments.shows_records() && self.arguments.filter.is_past(&batch.header);
         let mut rest = batch.body();
         for number in 0..batch.header.record_count {
-            // The rest of the batch after a malformed record cannot be read. `verify` reports the place.
+            // The rest of the batch after a malformed record cannot be read. `verify` reports the location.
             let Ok((record, after)) = Record::parse(rest) else {
                 break;
             };
@@ -190,7 +190,7 @@ impl<'a, W: Write> Look<'a, W> {
                     batch: &batch.header,
                     sequence,
                     record: &record,
-                    behind_break,
+                    after_break,
                     log_buffer: self.in_log_buffer,
                 })?;
             }
@@ -218,22 +218,22 @@ impl<'a, W: Write> Look<'a, W> {
         Ok(())
     }
 
-    fn conclude(&mut self, verdict: &Verdict) -> Result<(), Failure> {
+    fn conclude(&mut self, log_end: &LogEnd) -> Result<(), Failure> {
         self.progress.finish();
         self.filter.require_known_users()?;
         if self.arguments.shows_records() {
             return Ok(());
         }
         if self.arguments.json {
-            let object = self.to_json(verdict);
+            let object = self.to_json(log_end);
             writeln!(self.out, "{object}")?;
             return Ok(());
         }
-        self.print_identity(verdict)?;
+        self.print_identity(log_end)?;
         self.print_log_buffer()?;
         self.print_segments()?;
         self.print_counts()?;
-        let findings: Vec<Finding> = self.findings(verdict).cloned().collect();
+        let findings: Vec<Finding> = self.findings(log_end).cloned().collect();
         for finding in findings {
             writeln!(self.out, "{finding}")?;
         }
@@ -251,11 +251,11 @@ impl<'a, W: Write> Look<'a, W> {
         Ok(())
     }
 
-    fn findings<'b>(&'b self, verdict: &'b Verdict) -> impl Iterator<Item = &'b Finding> {
-        self.opened.findings.iter().chain(&verdict.findings)
+    fn findings<'b>(&'b self, log_end: &'b LogEnd) -> impl Iterator<Item = &'b Finding> {
+        self.opened.findings.iter().chain(&log_end.findings)
     }
 
-    fn print_identity(&mut self, verdict: &Verdict) -> Result<(), Failure> {
+    fn print_identity(&mut self, log_end: &LogEnd) -> Result<(), Failure> {
         let (meta, out) = (&self.opened.meta, &mut self.out);
         row(out, "journal", self.opened.folder.display())?;
         row(out, "cluster id", meta.cluster_id)?;
@@ -279,7 +279,7 @@ impl<'a, W: Write> Look<'a, W> {
                 row(out, "stopped cleanly", text)?;
             }
             if state.owed_index != 0 || state.has_truncated_tail {
-                let text = "this member of a group waits until it has caught up";
+                let text = "this node is restricted until it has caught up";
                 row(out, "may have lost batches", text)?;
             }
             if load.is_copy {
@@ -290,11 +290,11 @@ impl<'a, W: Write> Look<'a, W> {
                 )?;
             }
         }
-        row(out, "log", verdict.outcome.meaning())?;
-        let last = verdict.tail.next_sequence - 1;
+        row(out, "log", log_end.outcome.meaning())?;
+        let last = log_end.tail.next_sequence - 1;
         let end = format!(
             "index {} sequence {last} term {}",
-            verdict.tail.index, verdict.tail.term
+            log_end.tail.index, log_end.tail.term
         );
         row(out, "ends at", end)?;
         Ok(())
@@ -322,8 +322,8 @@ impl<'a, W: Write> Look<'a, W> {
             buffer.published_index
         );
         row(out, "", positions)?;
-        if let Some(why) = &self.opened.log_buffer_ignored {
-            row(out, "", format!("not of this log: {why}"))?;
+        if let Some(reason) = &self.opened.log_buffer_ignored {
+            row(out, "", format!("ignored: {reason}"))?;
         }
         Ok(())
     }
@@ -358,7 +358,7 @@ impl<'a, W: Write> Look<'a, W> {
         Ok(())
     }
 
-    fn to_json(&self, verdict: &Verdict) -> Value {
+    fn to_json(&self, log_end: &LogEnd) -> Value {
         let meta = &self.opened.meta;
         let kinds: Map<String, Value> = self
             .kinds
@@ -388,10 +388,10 @@ impl<'a, W: Write> Look<'a, W> {
             "log_buffer": self.log_buffer_json(),
             "segments": self.segments.iter().map(SegmentRow::to_json).collect::<Vec<_>>(),
             "missing_segments": self.missing.iter().map(|(from, to)| json!([from, to - 1])).collect::<Vec<_>>(),
-            "outcome": verdict.outcome.name(),
-            "last_index": verdict.tail.index,
-            "last_sequence": verdict.tail.next_sequence - 1,
-            "last_term": verdict.tail.term,
+            "outcome": log_end.outcome.name(),
+            "last_index": log_end.tail.index,
+            "last_sequence": log_end.tail.next_sequence - 1,
+            "last_term": log_end.tail.term,
             "batches": self.batches,
             "records": self.records,
             "bytes": self.bytes,
@@ -400,7 +400,7 @@ impl<'a, W: Write> Look<'a, W> {
             "kinds": kinds,
             "breaks": breaks.collect::<Vec<_>>(),
             "breaks_total": self.breaks_seen,
-            "findings": self.findings(verdict).map(Finding::to_json).collect::<Vec<_>>(),
+            "findings": self.findings(log_end).map(Finding::to_json).collect::<Vec<_>>(),
         })
     }
 
@@ -448,7 +448,7 @@ impl<'a, W: Write> Look<'a, W> {
     }
 }
 
-impl<W: Write> Visitor for Look<'_, W> {
+impl<W: Write> Visitor for Inspection<'_, W> {
     fn segment(&mut self, file: &SegmentFile) -> Result<(), Failure> {
         self.segments.push(SegmentRow::new(file));
         Ok(())
@@ -468,11 +468,11 @@ impl<W: Write> Visitor for Look<'_, W> {
         Ok(())
     }
 
-    fn batch(&mut self, batch: &BatchView<'_>, place: &Place) -> Result<(), Failure> {
+    fn batch(&mut self, batch: &BatchView<'_>, location: &Location) -> Result<(), Failure> {
         if let Some(row) = self.segments.last_mut() {
             row.add(&batch.header);
         }
-        self.records_of(batch, place.behind_break)
+        self.records_of(batch, location.after_break)
     }
 
     fn broken(&mut self, found: &Break) -> Result<(), Failure> {

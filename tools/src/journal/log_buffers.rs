@@ -1,9 +1,9 @@
-//! `lockstep journal buffers`: lists the log buffers in shared memory, their owners, and those that nobody needs any
-//! more.
+//! `lockstep journal buffers`: lists the log buffers in shared memory with their owners, and
+//! removes unneeded ones.
 //!
-//! A log buffer survives its process on purpose, and uses memory until the next start of its folder has read it. If the
-//! folder was deleted, this never happens. The list includes the small files with proofs of logins, one for each data
-//! folder.
+//! A log buffer deliberately outlives its process, and occupies memory until the next start of its
+//! journal has recovered it. If the journal was deleted, that never happens. The list includes the
+//! login caches, one per data directory.
 
 use super::output::Failure;
 use clap::Args;
@@ -33,12 +33,12 @@ pub struct BuffersArguments {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Use {
     Running,
-    /// Its node was killed. The next start will use its content.
+    /// Its node was killed. The next start will recover it.
     Needed,
-    /// According to its folder it is not used any more.
+    /// Its journal no longer references it.
     Unneeded,
     /// The folder was moved or deleted, or is not visible from here.
-    FolderGone,
+    Orphaned,
 }
 
 impl Use {
@@ -48,7 +48,7 @@ impl Use {
             return Self::Running;
         }
         if !buffer.owner().is_there() {
-            return Self::FolderGone;
+            return Self::Orphaned;
         }
         match named_by(buffer) {
             Some(named) if named != buffer.identity.log_buffer_id => Self::Unneeded,
@@ -61,23 +61,23 @@ impl Use {
             Self::Running => "running",
             Self::Needed => "needed",
             Self::Unneeded => "unneeded",
-            Self::FolderGone => "folder gone",
+            Self::Orphaned => "orphaned",
         }
     }
 
     fn meaning(self) -> &'static str {
         match self {
             Self::Running => "a node is using it",
-            Self::Needed => "its node was killed; the next start takes what it holds",
-            Self::Unneeded => "its folder has no use for it: --remove-unneeded",
-            Self::FolderGone => {
-                "its folder was deleted (then remove the file) or moved (then start it, and it is found)"
+            Self::Needed => "its node was killed; the next start recovers it",
+            Self::Unneeded => "its journal no longer needs it; use --remove-unneeded",
+            Self::Orphaned => {
+                "its journal was deleted (remove this file) or moved (start the node to recover it)"
             }
         }
     }
 }
 
-/// The log buffer that the owner's hard state names; zero after a clean stop. `None` if this cannot be read.
+/// The log buffer that the owner's hard state references; zero after a clean stop. `None` if this cannot be read.
 fn named_by(buffer: &ObservedLogBuffer) -> Option<LogBufferId> {
     let storage = DirectStorage::open(&buffer.folder).ok()?;
     let meta = read_meta(&storage).ok()?;
@@ -99,9 +99,9 @@ pub fn run(arguments: &BuffersArguments, out: &mut impl Write) -> Result<(), Fai
         }
         let (mib, path) = (buffer.identity.ring_length >> 20, buffer.path.display());
         writeln!(out, "{path}  {mib} MiB  {}", state.name())?;
-        writeln!(out, "    of {}", buffer.folder.display())?;
-        let what = if remove { "removed" } else { state.meaning() };
-        writeln!(out, "    {what}")?;
+        writeln!(out, "    owner: {}", buffer.folder.display())?;
+        let message = if remove { "removed" } else { state.meaning() };
+        writeln!(out, "    {message}")?;
     }
     let logins = logins(arguments, out)?;
     if arguments.json {
@@ -113,13 +113,13 @@ pub fn run(arguments: &BuffersArguments, out: &mut impl Write) -> Result<(), Fai
 
 fn remove_file(path: &Path) -> Result<(), Failure> {
     std::fs::remove_file(path).map_err(|error| {
-        let what = format!("cannot remove {}: {error}", path.display());
-        Failure::new(ExitCode::Io, what)
+        let message = format!("cannot remove {}: {error}", path.display());
+        Failure::new(ExitCode::Io, message)
     })
 }
 
-/// Lists the proofs of logins. If the folder of some is gone, they are useless. Losing proofs costs one hash for each
-/// member.
+/// Lists the login caches. A cache whose directory is gone is useless. Losing a cache costs one
+/// password hash per user.
 fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Value>, Failure> {
     let mut rows = Vec::new();
     for file in LoginCacheFile::list(&arguments.dir) {
@@ -129,7 +129,7 @@ fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Valu
             remove_file(&file.path)?;
         }
         let (path, folder) = (file.path.display(), file.folder.display());
-        let state = if is_wanted { "needed" } else { "folder gone" };
+        let state = if is_wanted { "needed" } else { "orphaned" };
         if arguments.json {
             rows.push(json!({
                 "path": path.to_string(),
@@ -139,14 +139,15 @@ fn logins(arguments: &BuffersArguments, out: &mut impl Write) -> Result<Vec<Valu
             }));
             continue;
         }
-        let what = match (is_wanted, remove) {
-            (true, _) => {
-                "members who have logged in before can log in again without a password hash"
-            }
+        let message = match (is_wanted, remove) {
+            (true, _) => "returning users can log in without a password hash being computed",
             (false, true) => "removed",
-            (false, false) => "its folder was deleted: --remove-unneeded",
+            (false, false) => "its directory was deleted; use --remove-unneeded",
         };
-        writeln!(out, "{path}  logins  {state}\n    of {folder}\n    {what}")?;
+        writeln!(
+            out,
+            "{path}  login cache  {state}\n    owner: {folder}\n    {message}"
+        )?;
     }
     Ok(rows)
 }

@@ -1,19 +1,20 @@
-//! `lockstep cluster loss`: lists what clients were told at an old site and the group does not know, since a node went on alone.
+//! `lockstep cluster loss`: lists what an old site acknowledged and the cluster lost in a forced
+//! promotion.
 //!
-//! Both logs are the same up to the batch after which they parted. What the old one has after it is replayed, and each message that
-//! it caused is listed: these are acknowledgements that do not count any more. What operators, the schedule and the configuration
-//! decided there is listed too, because the group does not know it either.
+//! Both logs are identical up to the point of divergence. The rest of the old log is replayed, and
+//! every message that it produced is listed: these acknowledgements are void. Commands from
+//! operators, the schedule and the configuration are listed too, because they are also lost.
 
 use super::arguments::JournalArguments;
 use super::cursor::Cursor;
 use super::event_fields::{event_fields, event_name};
 use super::fields;
-use super::folder::{self, ArchiveArguments, Opened};
+use super::journal_dir::{self, ArchiveArguments, OpenedJournal};
+use super::log_end;
 use super::output::Failure;
 use super::readable::field;
 use super::record_line::fields_text;
 use super::replay::{Extent, LogSink, replay};
-use super::verdict;
 use clap::Args;
 use lockstep_core::StateMachine;
 use lockstep_journal::BatchHeader;
@@ -45,21 +46,23 @@ pub struct LossArguments {
 
 pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Result<(), Failure> {
     let archive = ArchiveArguments::named(None);
-    let old = arguments.journal.open_whole(&archive)?;
+    let old = arguments.journal.open_with_archive(&archive)?;
     if old.segments.is_empty()
         || old
             .hard_state
             .as_ref()
             .is_some_and(|h| h.state.policy.is_none())
     {
-        let what = format!(
-            "{}: no node has ever run with this journal. After `cluster rejoin`, the old one is in `journal.aside-N` beside it",
+        let message = format!(
+            "{}: no node has ever run with this journal. After `cluster rejoin`, the old one is in `journal.aside-N` next to it",
             old.folder.display()
         );
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     }
     let after = match (&arguments.new, arguments.after) {
-        (Some(new), _) => parted(&old, &folder::open_whole(new, None, &archive)?)?,
+        (Some(new), _) => {
+            last_common_record(&old, &journal_dir::open_with_archive(new, None, &archive)?)?
+        }
         (None, after) => after.unwrap_or(0),
     };
     let lost = Lost {
@@ -68,13 +71,13 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
         out: &mut *out,
         users: HashMap::new(),
         now: (0, 0),
-        committed_index: verdict::committed_index(&old)?,
-        is_sure: true,
-        decision: None,
+        committed_index: log_end::committed_index(&old)?,
+        is_committed: true,
+        command_line: None,
         counts: Counts::default(),
         failure: None,
     };
-    // The last answers before the end of a site are in batches that no later one shows to be committed.
+    // The old site's last responses are in batches that no later batch shows to be committed.
     let extent = Extent {
         with_uncommitted: true,
         ..Extent::default()
@@ -83,13 +86,13 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
     let counts = lost.counts;
     replayed.result(&extent)?;
     if after > replayed.machine.last_sequence().0 {
-        let what = format!(
-            "the old journal ends with record {}, before record {after}: name the node of the old site that led last",
+        let message = format!(
+            "the old journal ends with record {}, before record {after}: use the journal of the old site's last leader",
             replayed.machine.last_sequence().0
         );
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    tell(
+    print_totals(
         &counts,
         (after, replayed.machine.last_sequence().0),
         json,
@@ -97,8 +100,8 @@ pub fn run(arguments: &LossArguments, json: bool, out: &mut impl Write) -> Resul
     )
 }
 
-/// What is lost in all. `after`: the last record that both sites have. `last`: the last one of the old site.
-fn tell(
+/// Prints the totals. `after` is the last common record, and `last` the old site's last record.
+fn print_totals(
     counts: &Counts,
     (after, last): (u64, u64),
     json: bool,
@@ -106,57 +109,57 @@ fn tell(
 ) -> Result<(), Failure> {
     if json {
         let total = json!({
-            "what": "total",
+            "type": "total",
             "after": after,
             "last": last,
             "accepted": counts.accepted,
             "executed": counts.executed,
             "messages": counts.messages,
             "sessions": counts.sessions.len(),
-            "decisions": counts.decisions,
-            "unsure": counts.unsure,
+            "commands": counts.commands,
+            "uncertain": counts.uncertain,
         });
         writeln!(out, "{total}")?;
         return Ok(());
     }
     match counts.messages {
-        0 if counts.decisions == 0 => writeln!(
+        0 if counts.commands == 0 => writeln!(
             out,
-            "Nothing is lost: no client was told anything after record {after}, the last one that both sites have."
+            "Nothing is lost: no message was sent to a client after record {after}, the last common record."
         )?,
         messages => writeln!(
             out,
-            "{messages} messages to {} sessions are lost: {} accepted orders, {} executions. Both sites have record {after}; the old one \
-             ends with {last}.",
+            "{messages} messages to {} sessions are lost: {} accepted orders, {} executions. The last common record is {after}; the old \
+             log ends with {last}.",
             counts.sessions.len(),
             counts.accepted,
             counts.executed
         )?,
     }
-    if counts.decisions > 0 {
+    if counts.commands > 0 {
         writeln!(
             out,
-            "{} decisions of operators, the schedule or the configuration are lost too. Give those that still count again, to the node \
-             that leads now.",
-            counts.decisions
+            "{} commands from operators, the schedule or the configuration are lost too. Reissue those that still apply on the \
+             current leader.",
+            counts.commands
         )?;
     }
-    if counts.unsure > 0 {
+    if counts.uncertain > 0 {
         writeln!(
             out,
-            "{} of these are marked `perhaps`: they are in the last batches, and this journal alone does not show whether they were \
+            "{} of these are marked `uncertain`: they are in the last batches, and this journal does not show whether they were \
              committed and sent.",
-            counts.unsure
+            counts.uncertain
         )?;
     }
     Ok(())
 }
 
-/// The last record that both logs have before they part, or before one of them ends.
-fn parted(old: &Opened, new: &Opened) -> Result<u64, Failure> {
+/// Returns the last common record of two logs, before they diverge or one of them ends.
+fn last_common_record(old: &OpenedJournal, new: &OpenedJournal) -> Result<u64, Failure> {
     if old.meta.cluster_id != new.meta.cluster_id {
-        let what = "the two journals belong to different groups";
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        let message = "the two journals belong to different groups";
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     }
     let (mut left, mut right) = (Cursor::new(old), Cursor::new(new));
     let first = old.first_sequence().max(new.first_sequence());
@@ -166,10 +169,10 @@ fn parted(old: &Opened, new: &Opened) -> Result<u64, Failure> {
     if left.tail().index != right.tail().index
         || left.tail().header_checksum != right.tail().header_checksum
     {
-        let what = format!(
-            "the two journals have no batch in common before record {first}: name other copies, or give --after"
+        let message = format!(
+            "the two journals have no batch in common before record {first}: use other copies, or pass --after"
         );
-        return Err(Failure::new(ExitCode::Incomplete, what));
+        return Err(Failure::new(ExitCode::Incomplete, message));
     }
     let mut lineage = None;
     loop {
@@ -182,7 +185,8 @@ fn parted(old: &Opened, new: &Opened) -> Result<u64, Failure> {
             lineage = Some(a.lineage);
             continue;
         }
-        // The site that went on alone began a new lineage there, or later: it may have had more than this old node.
+        // The promoted site started a new timeline here, or later if its log was longer than this
+        // old node's.
         let begins = |mut header: Option<BatchHeader>, cursor: &mut Cursor<'_>| {
             while let Some(next) = header {
                 if lineage.is_some_and(|before| before != next.lineage) {
@@ -195,18 +199,20 @@ fn parted(old: &Opened, new: &Opened) -> Result<u64, Failure> {
         if begins(b, &mut right)? {
             return Ok(common);
         }
-        let what = match begins(a, &mut left)? {
-            true => "the first folder has the journal that went on alone: exchange the two folders",
-            // Two copies of one node may both have gone on alone. These have not.
+        let message = match begins(a, &mut left)? {
+            true => {
+                "the first directory contains the promoted node's journal: swap the two directories"
+            }
+            // Two copies of one node could both have been promoted, but these were not.
             false if old.meta.journal_id == new.meta.journal_id => {
-                "both folders have the same journal: name one of the old site, and one of the node that went on alone"
+                "both directories contain the same journal: give one from the old site and one from the promoted node"
             }
             false => {
-                "neither journal shows that a node went on alone after they part: the second folder must be of that node, or of one that joined \
+                "neither journal shows a forced promotion after they diverge: --new must be the promoted node, or a node that joined \
                  it later"
             }
         };
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     }
 }
 
@@ -216,32 +222,32 @@ struct Counts {
     accepted: u64,
     executed: u64,
     sessions: BTreeSet<u32>,
-    decisions: u64,
-    /// Messages and decisions in batches that are not known to be committed.
-    unsure: u64,
+    commands: u64,
+    /// Messages and commands in batches that are not known to be committed.
+    uncertain: u64,
 }
 
-/// What each node and each leader writes by itself. It says nothing that anybody wanted.
-const OF_NO_OPERATOR: [Kind; 4] = [
+/// Kinds that nodes write automatically, without an operator's intent.
+const AUTOMATIC_KINDS: [Kind; 4] = [
     Kind::HANDOVER,
     Kind::SET_MEMBERS,
     Kind::REPORT_MEMBER,
     Kind::START_TIMELINE,
 ];
 
-/// Prints the messages after the logs have parted.
+/// Prints the messages and commands after the point of divergence.
 struct Lost<'a, W> {
     after: u64,
     json: bool,
     out: &'a mut W,
     users: HashMap<u32, [u8; 6]>,
-    /// Sequence and time of the present record.
+    /// Sequence and time of the current record.
     now: (u64, u64),
-    /// The last batch that the journal shows to be committed, and whether the present one is.
+    /// The last batch known to be committed, and whether the current batch is.
     committed_index: u64,
-    is_sure: bool,
-    /// The line of an operator's record, until it is known that the record was not refused.
-    decision: Option<String>,
+    is_committed: bool,
+    /// The line for an operator command, held back until it is known not to have been rejected.
+    command_line: Option<String>,
     counts: Counts,
     failure: Option<Failure>,
 }
@@ -254,7 +260,7 @@ impl<W: Write> Lost<'_, W> {
         let user = String::from_utf8_lossy(&user).trim().to_owned();
         if self.json {
             let object = json!({
-                "what": "lost",
+                "type": "lost",
                 "sequence": sequence,
                 "time": Utc(timestamp).to_string(),
                 "time_ns": timestamp,
@@ -263,7 +269,7 @@ impl<W: Write> Lost<'_, W> {
                 "user": user,
                 "number": to.number.0,
                 "fields": fields::object(named),
-                "committed": self.is_sure,
+                "committed": self.is_committed,
             });
             return object.to_string();
         }
@@ -279,11 +285,11 @@ impl<W: Write> Lost<'_, W> {
         line
     }
 
-    /// A record that somebody signed: who, when and what.
-    fn decision(&self, record: &Record<'_>) -> Option<String> {
+    /// Formats a record that carries an operator identity.
+    fn command_line(&self, record: &Record<'_>) -> Option<String> {
         let (sequence, timestamp) = self.now;
         let kind = record.header().kind;
-        if sequence <= self.after || OF_NO_OPERATOR.contains(&kind) {
+        if sequence <= self.after || AUTOMATIC_KINDS.contains(&kind) {
             return None;
         }
         let by = record.parts().find(PartTag::OPERATOR)?;
@@ -293,7 +299,7 @@ impl<W: Write> Lost<'_, W> {
             let parts = record.parts().filter(|part| !signature.contains(&part.tag));
             let parts = parts.map(|part| (fields::part_name(part.tag), fields::part_value(&part)));
             let object = json!({
-                "what": "decision",
+                "type": "command",
                 "sequence": sequence,
                 "time": Utc(timestamp).to_string(),
                 "time_ns": timestamp,
@@ -301,7 +307,7 @@ impl<W: Write> Lost<'_, W> {
                 "by": by,
                 "fields": fields::body(record).map(fields::object),
                 "parts": parts.collect::<serde_json::Map<_, _>>(),
-                "committed": self.is_sure,
+                "committed": self.is_committed,
             });
             return Some(object.to_string());
         }
@@ -314,18 +320,18 @@ impl<W: Write> Lost<'_, W> {
         ))
     }
 
-    fn tell_decision(&mut self) {
-        if let Some(line) = self.decision.take() {
-            self.counts.decisions += 1;
+    fn flush_command(&mut self) {
+        if let Some(line) = self.command_line.take() {
+            self.counts.commands += 1;
             self.print(&line);
         }
     }
 
     fn print(&mut self, line: &str) {
-        self.counts.unsure += u64::from(!self.is_sure);
-        let mark = match self.is_sure || self.json {
+        self.counts.uncertain += u64::from(!self.is_committed);
+        let mark = match self.is_committed || self.json {
             true => "",
-            false => " [perhaps]",
+            false => " [uncertain]",
         };
         if self.failure.is_none()
             && let Err(error) = writeln!(self.out, "{line}{mark}")
@@ -337,9 +343,9 @@ impl<W: Write> Lost<'_, W> {
 
 impl<W: Write> EventSink for Lost<'_, W> {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
-        self.tell_decision();
+        self.flush_command();
         self.now.0 = sequence.0;
-        self.decision = self.decision(record);
+        self.command_line = self.command_line(record);
         if let Some(defined) = record.body::<DefineSession>() {
             self.users.insert(defined.session.to_native(), defined.user);
         }
@@ -349,7 +355,7 @@ impl<W: Write> EventSink for Lost<'_, W> {
         if self.now.0 <= self.after {
             return;
         }
-        self.tell_decision();
+        self.flush_command();
         self.counts.messages += 1;
         self.counts.accepted += u64::from(matches!(event, Event::Accepted(_)));
         self.counts.executed += u64::from(matches!(event.plain(), Event::Executed(_)));
@@ -359,10 +365,10 @@ impl<W: Write> EventSink for Lost<'_, W> {
     }
 
     fn control(&mut self, control: &Control) {
-        if let Control::OperatorAnswered { refusal, .. } = control
+        if let Control::OperatorResult { refusal, .. } = control
             && refusal.is_some()
         {
-            self.decision = None;
+            self.command_line = None;
         }
     }
 }
@@ -372,27 +378,27 @@ impl<W: Write> LogSink for Lost<'_, W> {
         for session in machine.sessions() {
             self.users.insert(session.session.0, session.user);
         }
-        // The replay may begin after the place where the logs parted.
+        // The replay may start after the point of divergence.
         match machine.last_sequence().0 > self.after {
             true => {
-                let what = format!(
-                    "the old journal does not reach back to record {}: name its archive's folder as a whole copy",
+                let message = format!(
+                    "the old journal does not reach back to record {}: use a complete copy that includes its archived segments",
                     self.after
                 );
-                Err(Failure::new(ExitCode::Incomplete, what))
+                Err(Failure::new(ExitCode::Incomplete, message))
             }
             false => Ok(()),
         }
     }
 
     fn batch(&mut self, header: &BatchHeader) {
-        // Events that the passing of time causes come before the batch's first record.
+        // Timer events precede the batch's first record.
         self.now = (header.first_sequence, header.timestamp);
-        self.is_sure = header.index <= self.committed_index;
+        self.is_committed = header.index <= self.committed_index;
     }
 
     fn batch_applied(&mut self, _: &StateMachine) -> Result<(), Failure> {
-        self.tell_decision();
+        self.flush_command();
         self.failure.take().map_or(Ok(()), Err)
     }
 }

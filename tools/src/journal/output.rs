@@ -1,4 +1,4 @@
-//! Standard output of the journal tools. If the reader of a pipe has gone, that is no error.
+//! Standard output of the journal tools. A broken pipe is not an error.
 
 use crate::output::printed;
 use lockstep_runtime::fatal::{ExitCode, Fatal};
@@ -38,7 +38,7 @@ impl Failure {
         Self::Fatal(Fatal::new(code, message))
     }
 
-    /// Converts the failure. If the reader of a pipe has seen enough (`… | head`), the tool ends without an error.
+    /// Converts the failure. A broken pipe (`… | head`) counts as success.
     pub fn into_fatal(self) -> Result<(), Fatal> {
         match self {
             Self::Fatal(fatal) => Err(fatal),
@@ -47,7 +47,7 @@ impl Failure {
     }
 }
 
-/// `count` for each second, as a whole number; 0 if no time has passed.
+/// The rate per second, rounded down; 0 if no time has passed.
 pub fn per_second(count: u64, elapsed: Duration) -> u64 {
     let per_second = u128::from(count) * 1_000_000_000;
     per_second

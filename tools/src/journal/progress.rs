@@ -1,6 +1,6 @@
 //! The progress bar of long commands. It is drawn on standard error, and only if that is a terminal.
 
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ pub struct Progress {
 
 impl Progress {
     /// Progress through the segments of a journal; see [`Self::reach`].
-    pub fn of_log(verb: &'static str, opened: &Opened) -> Self {
+    pub fn of_log(verb: &'static str, opened: &OpenedJournal) -> Self {
         let length = opened.meta.segment_data_length;
         let total = opened.segments.len() as u64 * length;
         let first = opened.segments.first().unwrap_or(&0);

@@ -1,6 +1,6 @@
-//! The fields of a record for people: prices as decimals, percentages, durations and times of day.
+//! Human-readable record fields: decimal prices, percentages, durations and times of day.
 //!
-//! For programs and comparisons, `fields` has the integers of the log.
+//! `fields` has the raw integers, for JSON and comparisons.
 
 use super::fields::word;
 use lockstep_api::config::definition::InstrumentFields;
@@ -8,7 +8,7 @@ use lockstep_runtime::notation::utc::Utc;
 use lockstep_runtime::notation::{clock_time, duration, escaped, short_price};
 use serde_json::Value;
 
-/// `name=value` in the notation for people.
+/// Formats `name=value` in human-readable notation.
 pub fn field(name: &str, value: &Value) -> String {
     let number = value.as_u64();
     let text = match (name, number) {
@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_person_reads_no_ten_thousandths_and_no_nanoseconds() {
+    fn formats_prices_and_durations() {
         let cases = [
             ("price", Value::from(1_012_500), "price=101.25"),
             ("static_collar", Value::from(500), "static_collar=5%"),

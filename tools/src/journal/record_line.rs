@@ -9,13 +9,13 @@ use lockstep_runtime::notation::short_price;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
 
-/// A record with its place in the log.
+/// A record with its location in the log.
 pub struct RecordLine<'a> {
     pub batch: &'a BatchHeader,
     pub sequence: u64,
     pub record: &'a Record<'a>,
     /// True if the log has a break before it.
-    pub behind_break: bool,
+    pub after_break: bool,
     /// True if it is only in the log buffer so far.
     pub log_buffer: bool,
 }
@@ -54,7 +54,7 @@ impl RecordLine<'_> {
             "fields": known.map(fields::object),
             "body": body,
             "parts": parts,
-            "behind_break": self.behind_break,
+            "after_break": self.after_break,
             "log_buffer": self.log_buffer,
         })
     }
@@ -71,7 +71,7 @@ impl RecordLine<'_> {
             header.source.epoch.0,
             fields_text(self.record, &[])
         );
-        if self.behind_break {
+        if self.after_break {
             line += " [after a break]";
         }
         if self.log_buffer {
@@ -85,7 +85,8 @@ impl RecordLine<'_> {
     }
 }
 
-/// `field=value … +part=value …` in the notation for people. Parts with the tags in `without` are left out.
+/// Formats `field=value … +part=value …` in human-readable notation, omitting the parts in
+/// `without`.
 pub fn fields_text(record: &Record<'_>, without: &[PartTag]) -> String {
     let mut words = Vec::new();
     match fields::body(record) {
@@ -108,7 +109,8 @@ pub fn fields_text(record: &Record<'_>, without: &[PartTag]) -> String {
     words.join(" ")
 }
 
-/// How to show the values in an activation. Their type is in the record, because a later release may have the feature.
+/// Formats the values of an activation. The record carries their type, because the feature may be
+/// from a later release.
 fn value_of_feature(record: &Record<'_>) -> impl Fn(&str, u64) -> Option<String> {
     let value_type = record.body::<ActivateFeature>().map(|body| body.value_type);
     move |name, value| {
@@ -139,10 +141,10 @@ mod tests {
     #[repr(align(8))]
     struct Aligned([u8; RECORD_LENGTH_MAX]);
 
-    /// Years from now, an auditor may read a log with the tools of this release. They must show what a later release has
-    /// activated, also if its value is of a type that no feature of today has.
+    /// An auditor may read a future log with this release's tools. They must show what a later
+    /// release activated, even if no current feature has that value type.
     #[test]
-    fn a_feature_that_nobody_knows_yet_is_shown_with_its_value() {
+    fn shows_value_of_unknown_feature() {
         let line = |value_type: u8, value: u64, parts: &[(PartTag, &[u8])]| {
             let body = ActivateFeature {
                 value,

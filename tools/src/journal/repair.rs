@@ -1,13 +1,15 @@
-//! `lockstep journal repair`: repairs a log that a start refuses, where only an operator may decide.
+//! `lockstep journal repair`: repairs a log that recovery rejects and that needs an operator's
+//! decision.
 //!
-//! `--cut-at SEQ` ends the log there. It keeps a copy of every byte that it removes, and never removes what a snapshot
-//! proves, or a clean stop of the only node. `--take-log-buffer` continues with a log buffer that belongs to another folder.
+//! `--cut-at SEQ` truncates the log. It keeps a copy of every removed byte, and never removes
+//! batches covered by a snapshot or by the clean stop of a single node. `--take-log-buffer` adopts
+//! a log buffer that belongs to another directory.
 
 use super::arguments::JournalArguments;
-use super::folder::{self, Opened};
+use super::journal_dir::{self, OpenedJournal};
+use super::log_end;
 use super::output::{Failure, row};
-use super::verdict;
-use super::walk::{Place, Visitor, walk};
+use super::walk::{Location, Visitor, walk};
 use clap::Args;
 use lockstep_journal::folder::{AcknowledgementPolicy, JournalFolder, OpenOptions};
 use lockstep_journal::journal::take_log_buffer;
@@ -16,7 +18,7 @@ use lockstep_journal::reader::{EndReason, JournalReader, ReadOptions};
 use lockstep_journal::recovery::{CutError, cut_at};
 use lockstep_journal::storage::{DirectStorage, StorageError};
 use lockstep_journal::{BLOCK_LENGTH, BatchView, LogTail};
-use lockstep_pipeline::journal::{folder_fatal, read_fatal, storage_code};
+use lockstep_pipeline::journal::{directory_fatal, read_fatal, storage_code};
 use lockstep_runtime::fatal::ExitCode;
 use lockstep_runtime::notation::utc::Utc;
 use serde_json::{Value, json};
@@ -47,24 +49,24 @@ pub fn run(arguments: &RepairArguments, out: &mut impl Write) -> Result<(), Fail
     let Some(sequence) = arguments.cut_at else {
         return take(arguments, &directory, out);
     };
-    let opened = folder::open(&directory, arguments.journal.log_buffer.as_deref())?;
+    let opened = journal_dir::open(&directory, arguments.journal.log_buffer.as_deref())?;
     let options = OpenOptions {
         policy: AcknowledgementPolicy::Local,
         allow_volatile: true,
     };
-    // The lock is held to the end, so that no node can start in the meantime. Without a change no lock is needed.
+    // Hold the lock throughout, so that no node can start meanwhile. A dry run needs no lock.
     let held = if arguments.dry_run {
         None
     } else {
         let held = JournalFolder::open(opened.storage.clone(), options);
-        Some(held.map_err(|error| folder_fatal(&error))?)
+        Some(held.map_err(|error| directory_fatal(&error))?)
     };
     let tail = tail_before(&opened, sequence)?;
-    let behind = look_behind(&opened, &tail)?;
-    refuse_proven(sequence, &tail, &behind)?;
+    let discarded = scan_discarded(&opened, &tail)?;
+    check_truncation(sequence, &tail, &discarded)?;
     let mut report = Report {
         tail,
-        behind,
+        discarded,
         cut_file: None,
         log_buffer_copy: None,
         done: !arguments.dry_run,
@@ -81,14 +83,14 @@ fn take(
     directory: &Path,
     out: &mut impl Write,
 ) -> Result<(), Failure> {
-    let path = folder::locate(directory)?;
+    let path = journal_dir::locate(directory)?;
     let failed = |error: StorageError| Failure::new(storage_code(&error), error.to_string());
     let options = OpenOptions {
         policy: AcknowledgementPolicy::Local,
         allow_volatile: true,
     };
     let storage = DirectStorage::open(&path).map_err(failed)?;
-    let held = JournalFolder::open(storage, options).map_err(|error| folder_fatal(&error))?;
+    let held = JournalFolder::open(storage, options).map_err(|error| directory_fatal(&error))?;
     let taken = take_log_buffer(&held, arguments.journal.log_buffer.as_deref());
     let taken = taken.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))?;
     if arguments.json {
@@ -102,13 +104,13 @@ fn take(
     }
     row(out, "journal", path.display())?;
     row(out, "log buffer", taken.display())?;
-    row(out, "next", "start: it takes what the log buffer holds")?;
+    row(out, "next", "start the node; it recovers the log buffer")?;
     Ok(())
 }
 
 /// The end of the log if its next record were `sequence`: the end of the last batch before it, which may be empty.
-fn tail_before(opened: &Opened, sequence: u64) -> Result<LogTail, Failure> {
-    let refuse = |what: String| Failure::new(ExitCode::CheckFailed, what);
+fn tail_before(opened: &OpenedJournal, sequence: u64) -> Result<LogTail, Failure> {
+    let refuse = |message: String| Failure::new(ExitCode::CheckFailed, message);
     let options = ReadOptions {
         from: opened.first_tail(),
         ..ReadOptions::ALL
@@ -121,124 +123,124 @@ fn tail_before(opened: &Opened, sequence: u64) -> Result<LogTail, Failure> {
             if tail.next_sequence == sequence {
                 return Ok(tail);
             }
-            let why = reader.end_reason().unwrap_or(EndReason::Zeros);
-            let what = format!(
-                "the segments can be read only up to sequence {} (then: {why}): there is no batch before {sequence} \
-                 to end the log with",
+            let reason = reader.end_reason().unwrap_or(EndReason::Zeros);
+            let message = format!(
+                "the segments can be read only up to sequence {} ({reason}), so the log cannot be truncated at {sequence}",
                 tail.next_sequence - 1
             );
-            return Err(refuse(what));
+            return Err(refuse(message));
         };
         if header.next_sequence() > sequence {
             if tail.next_sequence == sequence {
                 return Ok(tail);
             }
-            let what = format!(
-                "sequence {sequence} is in the middle of a batch, {} to {}: give {0} or {}",
+            let message = format!(
+                "sequence {sequence} is in the middle of a batch, {} to {}: use {0} or {}",
                 header.first_sequence,
                 header.next_sequence() - 1,
                 header.next_sequence()
             );
-            return Err(refuse(what));
+            return Err(refuse(message));
         }
         reader.next_batch().map_err(|error| read_fatal(&error))?;
     }
 }
 
-/// What is known about the log after the cut.
+/// What the truncation would discard.
 #[derive(Clone, Copy, Debug, Default)]
-struct Behind {
+struct Discarded {
     /// Number of complete batches and of their records, and the last sequence.
     batches: u64,
     records: u64,
     last_sequence: u64,
     last_timestamp: u64,
-    /// The only node stopped cleanly with a log that was complete up to this index, which the cut would remove.
+    /// The index at which a single node stopped cleanly, if the truncation would remove it.
     stopped_index: Option<u64>,
     /// Highest index of a snapshot.
     snapshot: Option<u64>,
-    /// True if there are also damaged batches, or other bytes that are not zero.
+    /// True if there are also damaged batches, or other non-zero bytes.
     broken: bool,
 }
 
-struct Looking {
+struct DiscardScan {
     tail: LogTail,
-    behind: Behind,
+    discarded: Discarded,
 }
 
-impl Visitor for Looking {
-    fn batch(&mut self, batch: &BatchView<'_>, _: &Place) -> Result<(), Failure> {
+impl Visitor for DiscardScan {
+    fn batch(&mut self, batch: &BatchView<'_>, _: &Location) -> Result<(), Failure> {
         let header = &batch.header;
         if header.index <= self.tail.index {
             return Ok(());
         }
-        let behind = &mut self.behind;
-        behind.batches += 1;
-        behind.records += u64::from(header.record_count);
-        behind.last_sequence = header.next_sequence() - 1;
-        behind.last_timestamp = header.timestamp;
+        let discarded = &mut self.discarded;
+        discarded.batches += 1;
+        discarded.records += u64::from(header.record_count);
+        discarded.last_sequence = header.next_sequence() - 1;
+        discarded.last_timestamp = header.timestamp;
         Ok(())
     }
 
     fn broken(&mut self, _: &super::walk::Break) -> Result<(), Failure> {
-        self.behind.broken = true;
+        self.discarded.broken = true;
         Ok(())
     }
 }
 
-fn has_peers(opened: &Opened) -> bool {
+fn has_peers(opened: &OpenedJournal) -> bool {
     let stored = opened.hard_state.as_ref();
     stored.is_some_and(|load| !load.state.is_only_copy())
 }
 
-fn look_behind(opened: &Opened, tail: &LogTail) -> Result<Behind, Failure> {
+fn scan_discarded(opened: &OpenedJournal, tail: &LogTail) -> Result<Discarded, Failure> {
     // A replica gets the batches back from its peers, and its vote is restricted until then (decision 0056).
-    let alone = opened.hard_state.as_ref().filter(|_| !has_peers(opened));
-    let stopped_index = alone.map(|load| load.state.stopped_index);
-    let mut looking = Looking {
+    let single_node = opened.hard_state.as_ref().filter(|_| !has_peers(opened));
+    let stopped_index = single_node.map(|load| load.state.stopped_index);
+    let mut scan = DiscardScan {
         tail: *tail,
-        behind: Behind {
+        discarded: Discarded {
             snapshot: opened.newest_snapshot().map(|facts| facts.tail.index),
             stopped_index: stopped_index.filter(|index| *index > tail.index),
-            ..Behind::default()
+            ..Discarded::default()
         },
     };
-    let end = walk(opened, opened.trimmed_to(), None, &mut looking)?;
+    let end = walk(opened, opened.trimmed_to(), None, &mut scan)?;
     // Batches that are only in the log buffer are lost, too.
-    verdict::ahead(opened, end.sound_tail, u64::MAX, |batch| {
+    log_end::for_each_batch(opened, end.intact_tail, u64::MAX, |batch| {
         if batch.header.index <= end.tail.index {
             return Ok(());
         }
-        looking.batch(batch, &Place::NOWHERE)
+        scan.batch(batch, &Location::IN_LOG_BUFFER)
     })?;
-    Ok(looking.behind)
+    Ok(scan.discarded)
 }
 
-fn refuse_proven(sequence: u64, tail: &LogTail, behind: &Behind) -> Result<(), Failure> {
+fn check_truncation(sequence: u64, tail: &LogTail, discarded: &Discarded) -> Result<(), Failure> {
     let index = tail.index;
-    let what = if let Some(proof) = behind.stopped_index {
+    let message = if let Some(covered) = discarded.stopped_index {
         format!(
-            "the last run stopped cleanly, with a log that was complete up to batch {proof}; only {index} batches \
-             would be left: restore the damaged segment from a copy"
+            "the last run stopped cleanly, with a log that was complete up to batch {covered}; only {index} batches \
+             would remain: restore the damaged segment from a copy"
         )
-    } else if let Some(proof) = behind.snapshot.filter(|proof| *proof > index) {
+    } else if let Some(covered) = discarded.snapshot.filter(|covered| *covered > index) {
         format!(
-            "a snapshot proves batch {proof}; only {index} would be left: restore the damaged segment from a copy"
+            "a snapshot covers batch {covered}; only {index} batches would remain: restore the damaged segment from a copy"
         )
-    } else if behind.batches == 0 && !behind.broken {
-        format!("the log ends before sequence {sequence}: there is nothing to cut")
+    } else if discarded.batches == 0 && !discarded.broken {
+        format!("the log ends before sequence {sequence}: there is nothing to truncate")
     } else {
         return Ok(());
     };
-    Err(Failure::new(ExitCode::CheckFailed, what))
+    Err(Failure::new(ExitCode::CheckFailed, message))
 }
 
-fn cut(opened: &Opened, tail: &LogTail, report: &mut Report) -> Result<(), Failure> {
-    // The log buffer is copied and removed first, because it would bring back what is cut.
+fn cut(opened: &OpenedJournal, tail: &LogTail, report: &mut Report) -> Result<(), Failure> {
+    // Copy and remove the log buffer too, because recovery would restore the truncated batches from
+    // it.
     if let Some(buffer) = opened.usable_log_buffer() {
         report.log_buffer_copy = Some(keep_log_buffer(&opened.folder, buffer)?);
     }
-    let witness_index = report.behind.snapshot.unwrap_or(0);
+    let witness_index = report.discarded.snapshot.unwrap_or(0);
     let name = cut_at(
         &opened.storage,
         &opened.meta,
@@ -283,7 +285,7 @@ fn cut_failure(error: &CutError) -> Failure {
 
 struct Report {
     tail: LogTail,
-    behind: Behind,
+    discarded: Discarded,
     cut_file: Option<String>,
     log_buffer_copy: Option<PathBuf>,
     done: bool,
@@ -293,14 +295,14 @@ impl Report {
     fn print(
         &self,
         arguments: &RepairArguments,
-        opened: &Opened,
+        opened: &OpenedJournal,
         out: &mut impl Write,
     ) -> Result<(), Failure> {
         if arguments.json {
             writeln!(out, "{}", self.to_json(opened))?;
             return Ok(());
         }
-        let (tail, behind) = (&self.tail, &self.behind);
+        let (tail, discarded) = (&self.tail, &self.discarded);
         let data_length = opened.meta.segment_data_length;
         row(out, "journal", opened.folder.display())?;
         let end = format!(
@@ -313,49 +315,57 @@ impl Report {
         row(
             out,
             if self.done {
-                "ends now at"
+                "now ends at"
             } else {
                 "would end at"
             },
             end,
         )?;
-        let lost = match behind.batches {
-            0 => "no whole batch".to_owned(),
+        let lost = match discarded.batches {
+            0 => "no complete batch".to_owned(),
             count => format!(
-                "{count} whole batches, {} records, the last of sequence {} at {}",
-                behind.records,
-                behind.last_sequence,
-                Utc(behind.last_timestamp)
+                "{count} complete batches, {} records, up to sequence {} at {}",
+                discarded.records,
+                discarded.last_sequence,
+                Utc(discarded.last_timestamp)
             ),
         };
-        row(out, if self.done { "cut" } else { "would be cut" }, lost)?;
+        row(
+            out,
+            if self.done {
+                "discarded"
+            } else {
+                "would discard"
+            },
+            lost,
+        )?;
         if let Some(name) = &self.cut_file {
-            row(out, "kept in", opened.folder.join(name).display())?;
+            row(out, "saved in", opened.folder.join(name).display())?;
         }
         if let Some(path) = &self.log_buffer_copy {
-            row(out, "log buffer kept", path.display())?;
+            row(out, "log buffer saved", path.display())?;
         }
         if self.done {
             let next = if has_peers(opened) {
                 "start the node; it catches up from its peers, and its vote is restricted until then"
             } else {
-                "verify the journal, then start; what was cut is lost to clients"
+                "verify the journal, then start the node; the discarded records are lost to clients"
             };
             row(out, "next", next)?;
         }
         Ok(())
     }
 
-    fn to_json(&self, opened: &Opened) -> Value {
-        let behind = &self.behind;
+    fn to_json(&self, opened: &OpenedJournal) -> Value {
+        let discarded = &self.discarded;
         json!({
             "journal": opened.folder.display().to_string(),
             "done": self.done,
             "last_index": self.tail.index,
             "last_sequence": self.tail.next_sequence - 1,
-            "cut_batches": behind.batches,
-            "cut_records": behind.records,
-            "cut_last_sequence": (behind.batches > 0).then_some(behind.last_sequence),
+            "cut_batches": discarded.batches,
+            "cut_records": discarded.records,
+            "cut_last_sequence": (discarded.batches > 0).then_some(discarded.last_sequence),
             "kept_in": self.cut_file.as_ref().map(|name| opened.folder.join(name).display().to_string()),
             "log_buffer_kept_in": self.log_buffer_copy.as_ref().map(|path| path.display().to_string()),
         })

@@ -1,14 +1,14 @@
-//! `lockstep journal replay`: calculates the state at the end of the log or at any sequence.
+//! `lockstep journal replay`: computes the state at the end of the log or at any sequence.
 
 use super::arguments::JournalArguments;
-use super::folder::{ArchiveArguments, Opened};
+use super::journal_dir::{ArchiveArguments, OpenedJournal};
+use super::log_end::{self, LogEnd, Outcome};
 use super::output::Failure;
 use super::progress::Progress;
 use super::replay_report::Report;
 use super::start;
 use super::stream_hash::StreamHashes;
-use super::verdict::{self, Outcome, Verdict};
-use crate::output::complain;
+use crate::output::print_error;
 use clap::{Args, ValueEnum};
 use lockstep_core::StateMachine;
 use lockstep_journal::reader::ReadOptions;
@@ -23,8 +23,8 @@ use lockstep_storage::replay::Replayer;
 use std::io::Write;
 use std::time::Duration;
 
-/// Number of batches between two updates of the progress.
-const BATCHES_A_TICK: u64 = 4096;
+/// Number of batches between progress updates.
+const BATCHES_PER_TICK: u64 = 4096;
 
 #[derive(Args)]
 pub struct ReplayArguments {
@@ -72,7 +72,7 @@ pub struct Extent {
     /// Stop after this batch.
     #[arg(skip)]
     pub until_index: Option<u64>,
-    /// Also apply the batches at the end of a group member's log that are not known to be committed.
+    /// Also apply the tail of a cluster node's log that is not known to be committed.
     #[arg(skip)]
     pub with_uncommitted: bool,
     /// Ignore batches that are only in the log buffer
@@ -84,7 +84,7 @@ pub struct Extent {
     pub from_snapshot: Option<u64>,
 }
 
-/// Receives the events of a replay, and their place in the log.
+/// Receives the events of a replay, and their location in the log.
 pub trait LogSink: EventSink {
     /// Called with the state of the snapshot, if the replay begins with one.
     fn begin(&mut self, _: &StateMachine) -> Result<(), Failure> {
@@ -102,9 +102,9 @@ impl LogSink for NullSink {}
 impl LogSink for StreamHashes {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         if machine.day().open {
-            let what = "`--show streams` needs the log from the day's begin, but replay begins in the middle of \
-                        it: restore earlier segments, or leave --from-snapshot out";
-            return Err(Failure::new(ExitCode::Usage, what));
+            let message = "`--show streams` needs the log from the start of the day, but the replay starts later: \
+                        restore earlier segments, or omit --from-snapshot";
+            return Err(Failure::new(ExitCode::Usage, message));
         }
         Ok(())
     }
@@ -129,14 +129,14 @@ pub fn run(arguments: &ReplayArguments, out: &mut impl Write) -> Result<(), Fail
     replayed.result(&arguments.extent).map_err(Failure::from)
 }
 
-/// Opens the journal. The state at the end of the log can be calculated from any snapshot. An earlier state, or a day's
-/// streams, may need the trimmed part.
-fn open(arguments: &ReplayArguments) -> Result<Opened, Failure> {
+/// Opens the journal. The final state can be computed from any snapshot. An earlier state, or a
+/// day's streams, may need the archived part.
+fn open(arguments: &ReplayArguments) -> Result<OpenedJournal, Failure> {
     let extent = &arguments.extent;
     let needs_begin =
         arguments.shows(Detail::Streams) || extent.until.is_some() || extent.until_time.is_some();
     if needs_begin || arguments.archive.is_named() {
-        arguments.journal.open_whole(&arguments.archive)
+        arguments.journal.open_with_archive(&arguments.archive)
     } else {
         arguments.journal.open()
     }
@@ -153,84 +153,85 @@ pub struct Replayed {
     pub digests_too_old: u64,
     /// Number of these batches that are only in the log buffer.
     pub log_buffer_batches: u64,
-    /// If `--until` cut the last batch: how many of its records were applied, and how many it has.
-    pub cut_batch: Option<(u32, u32)>,
+    /// If `--until` split the last batch: how many of its records were applied, and how many it has.
+    pub partial_batch: Option<(u32, u32)>,
     /// What was found at the log's end. `None` if the replay ended before it.
-    pub verdict: Option<Verdict>,
+    pub log_end: Option<LogEnd>,
     /// Why the state machine stopped before the end of the log.
     pub stopped: Option<Fatal>,
     pub elapsed: Duration,
 }
 
 impl Replayed {
-    /// Like [`Self::result`], for answers that depend on the log's beginning.
-    pub fn whole_result(&self, opened: &Opened, extent: &Extent) -> Result<(), Fatal> {
+    /// Like [`Self::result`], for results that need the log from its start.
+    pub fn full_log_result(&self, opened: &OpenedJournal, extent: &Extent) -> Result<(), Fatal> {
         self.result(extent)?;
         if self.first_sequence > 1 && extent.from_snapshot.is_none() {
-            return Err(opened.incomplete("the answer holds", self.first_sequence));
+            return Err(opened.incomplete("the result is valid only", self.first_sequence));
         }
         Ok(())
     }
 
-    /// Says on standard error if an incomplete end was left out, for answers that do not show what was found.
-    pub fn tell_torn_tail(&self) {
-        let torn = self.verdict.as_ref();
-        if let Some(verdict) = torn.filter(|verdict| verdict.outcome == Outcome::TornTail) {
+    /// Warns on standard error if a torn tail was skipped, for commands whose output does not show
+    /// that.
+    pub fn warn_of_torn_tail(&self) {
+        let torn = self.log_end.as_ref();
+        if let Some(log_end) = torn.filter(|log_end| log_end.outcome == Outcome::TornTail) {
             let last = self.machine.last_sequence();
-            let what = verdict.outcome.meaning();
-            complain(format_args!("{what}. The answer holds as of record {last}"));
+            let message = log_end.outcome.meaning();
+            print_error(format_args!("{message}. The result is as of record {last}"));
         }
     }
 
-    /// Returns an error unless the requested place was reached and nothing contradicts the result.
+    /// Returns an error unless the requested end was reached and the log is consistent.
     pub fn result(&self, extent: &Extent) -> Result<(), Fatal> {
         if let Some(fatal) = &self.stopped {
             return Err(Fatal::new(fatal.code, fatal.message.clone()));
         }
-        if let Some(verdict) = &self.verdict {
-            let code = match verdict.outcome {
+        if let Some(log_end) = &self.log_end {
+            let code = match log_end.outcome {
                 Outcome::Damaged => ExitCode::JournalDamaged,
                 Outcome::NewerFormat => ExitCode::NewerFormat,
                 _ => return self.reached(extent),
             };
-            let why = verdict.findings.first().map(|finding| finding.to_string());
-            let what = format!(
+            let reason = log_end.findings.first().map(|finding| finding.to_string());
+            let message = format!(
                 "the log cannot be read to its end: {}",
-                why.unwrap_or_default()
+                reason.unwrap_or_default()
             );
-            return Err(Fatal::new(code, what));
+            return Err(Fatal::new(code, message));
         }
         Ok(())
     }
 
-    /// Number of batches at the end of a group member's log that are not known to be committed. They are not applied.
+    /// Number of batches at the tail of a cluster node's log that are not known to be committed.
+    /// They are not applied.
     pub fn uncommitted_batches(&self) -> u64 {
-        let verdict = self.verdict.as_ref();
-        verdict.map_or(0, |verdict| verdict.tail.index - verdict.committed_index)
+        let log_end = self.log_end.as_ref();
+        log_end.map_or(0, |log_end| log_end.tail.index - log_end.committed_index)
     }
 
     fn reached(&self, extent: &Extent) -> Result<(), Fatal> {
         let last = self.machine.last_sequence().0;
         match extent.until {
             Some(until) if until > last && self.uncommitted_batches() > 0 => {
-                let what = format!(
-                    "the log is known to be committed up to sequence {last}, before {until}; the group may still drop \
-                     what follows"
+                let message = format!(
+                    "the log is known to be committed only up to sequence {last}, before {until}; later records may still be overwritten"
                 );
-                Err(Fatal::new(ExitCode::CheckFailed, what))
+                Err(Fatal::new(ExitCode::CheckFailed, message))
             }
             Some(until) if until > last => {
-                let what = format!("the log ends at sequence {last}, before {until}");
-                Err(Fatal::new(ExitCode::CheckFailed, what))
+                let message = format!("the log ends at sequence {last}, before {until}");
+                Err(Fatal::new(ExitCode::CheckFailed, message))
             }
             _ => Ok(()),
         }
     }
 }
 
-/// Applies the log to a new state machine, as far as `extent` says.
+/// Applies the log to a new state machine, within `extent`.
 pub fn replay<S: LogSink>(
-    opened: &Opened,
+    opened: &OpenedJournal,
     extent: &Extent,
     sink: S,
 ) -> Result<(Replayed, S), Failure> {
@@ -240,7 +241,7 @@ pub fn replay<S: LogSink>(
         sink.begin(&begin.replayer.machine)?;
     }
     let (from, first_sequence) = (begin.tail, begin.tail.next_sequence);
-    let committed_index = verdict::committed_index(opened)?;
+    let committed_index = log_end::committed_index(opened)?;
     let mut run = Run {
         replayer: begin.replayer,
         sink,
@@ -252,19 +253,19 @@ pub fn replay<S: LogSink>(
             false => committed_index,
         },
         is_at_uncommitted: false,
-        cut_batch: None,
+        partial_batch: None,
         done: extent.until.is_some_and(|until| until < first_sequence),
         stopped: None,
     };
     let progress = Progress::of_log("replaying", opened);
     let tail = segments(opened, from, &mut run, &progress)?;
-    let mut verdict = None;
+    let mut log_end = None;
     let mut log_buffer_batches = 0;
     if !run.done || run.is_at_uncommitted {
-        let judged = verdict::judge(opened, &tail, committed_index)?;
+        let classified = log_end::classify(opened, &tail, committed_index)?;
         if !extent.segments_only {
-            let last_index = judged.tail.index;
-            let reached = verdict::ahead(opened, tail, last_index, |batch| {
+            let last_index = classified.tail.index;
+            let reached = log_end::for_each_batch(opened, tail, last_index, |batch| {
                 let before = run.replayer.batches;
                 if !run.done {
                     run.apply(batch)?;
@@ -273,10 +274,10 @@ pub fn replay<S: LogSink>(
                 Ok(())
             })?;
             if !run.done && reached.index < last_index {
-                run.stopped = Some(unreachable_fatal(opened, &reached, &judged));
+                run.stopped = Some(unreachable_fatal(opened, &reached, &classified));
             }
         }
-        verdict = Some(judged);
+        log_end = Some(classified);
     }
     let elapsed = progress.finish();
     let replayed = Replayed {
@@ -287,29 +288,29 @@ pub fn replay<S: LogSink>(
         digests_too_old: run.replayer.digests_too_old,
         machine: run.replayer.machine,
         log_buffer_batches,
-        cut_batch: run.cut_batch,
-        verdict,
+        partial_batch: run.partial_batch,
+        log_end,
         stopped: run.stopped,
         elapsed,
     };
     Ok((replayed, run.sink))
 }
 
-/// The error if the log breaks before a snapshot from which a start would begin.
-fn unreachable_fatal(opened: &Opened, reached: &LogTail, verdict: &Verdict) -> Fatal {
-    let what = format!(
-        "the log is damaged after sequence {} and continues to {}: `journal verify` says where; \
+/// The error for a log that is damaged before the snapshot from which recovery would start.
+fn unreachable_fatal(opened: &OpenedJournal, reached: &LogTail, log_end: &LogEnd) -> Fatal {
+    let message = format!(
+        "the log is damaged after sequence {} and continues to {}: `journal verify` shows where; \
          --from-snapshot {} begins after the damage",
         reached.next_sequence - 1,
-        verdict.tail.next_sequence - 1,
+        log_end.tail.next_sequence - 1,
         opened.newest_snapshot().map_or(0, |facts| facts.tail.index)
     );
-    Fatal::new(ExitCode::JournalDamaged, what)
+    Fatal::new(ExitCode::JournalDamaged, message)
 }
 
 /// Applies everything in the segments. Returns where they end.
 fn segments<S: LogSink>(
-    opened: &Opened,
+    opened: &OpenedJournal,
     from: LogTail,
     run: &mut Run<S>,
     progress: &Progress,
@@ -328,14 +329,14 @@ fn segments<S: LogSink>(
     let mut tail = from;
     while !run.done {
         let next = reader.next_batch().map_err(|e| read_fatal(&e))?;
-        // What a running node is just writing is read from its log buffer.
+        // What a running node has not yet synced is read from its log buffer.
         let Some(batch) = next.filter(|batch| batch.end() <= until) else {
             break;
         };
         run.apply(&batch)?;
         tail = LogTail::after(&batch.header, batch.position);
         count += 1;
-        if count.is_multiple_of(BATCHES_A_TICK) {
+        if count.is_multiple_of(BATCHES_PER_TICK) {
             progress.reach(tail.position.0);
         }
     }
@@ -355,7 +356,7 @@ struct Run<S> {
     last_index: u64,
     /// True if the replay ended because the next batch is not known to be committed.
     is_at_uncommitted: bool,
-    cut_batch: Option<(u32, u32)>,
+    partial_batch: Option<(u32, u32)>,
     done: bool,
     stopped: Option<Fatal>,
 }
@@ -402,8 +403,8 @@ impl<S: LogSink> Run<S> {
         for _ in 0..wanted {
             let parsed = Record::parse(rest);
             let malformed = |error| {
-                let what = format!("batch {}: {error}; verify the journal", header.index);
-                Fatal::new(ExitCode::JournalDamaged, what)
+                let message = format!("batch {}: {error}; verify the journal", header.index);
+                Fatal::new(ExitCode::JournalDamaged, message)
             };
             rest = parsed.map_err(malformed)?.1;
         }
@@ -412,7 +413,7 @@ impl<S: LogSink> Run<S> {
         applied.map_err(|error| apply_fatal(&error))?;
         self.replayer.batches += 1;
         self.replayer.records += u64::from(wanted);
-        self.cut_batch = Some((wanted, header.record_count));
+        self.partial_batch = Some((wanted, header.record_count));
         Ok(())
     }
 }

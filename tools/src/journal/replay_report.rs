@@ -1,7 +1,7 @@
-//! Prints the state that `journal replay` has calculated.
+//! Prints the state that `journal replay` computed.
 
 use super::fields::{text, trimmed};
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use super::output::{Failure, per_second, row};
 use super::replay::{Detail, ReplayArguments, Replayed};
 use super::stream_hash::StreamHashes;
@@ -16,7 +16,7 @@ use std::io::Write;
 
 pub struct Report<'a> {
     pub arguments: &'a ReplayArguments,
-    pub opened: &'a Opened,
+    pub opened: &'a OpenedJournal,
     pub replayed: &'a Replayed,
     pub streams: Option<&'a StreamHashes>,
 }
@@ -54,15 +54,12 @@ impl Report<'_> {
         let counts = format!("{} batches, {} records", replayed.batches, replayed.records);
         row(out, "applied", counts)?;
         if replayed.first_sequence > 1 {
-            let from = format!(
-                "sequence {}; a snapshot has the state before",
-                replayed.first_sequence
-            );
+            let from = format!("sequence {}, after a snapshot", replayed.first_sequence);
             row(out, "applied from", from)?;
         }
         if replayed.log_buffer_batches > 0 {
             let ahead = format!(
-                "{} batches, not yet in segments (--segments-only leaves them out)",
+                "{} batches, not yet in segments (--segments-only excludes them)",
                 replayed.log_buffer_batches
             );
             row(out, "from log buffer", ahead)?;
@@ -74,10 +71,10 @@ impl Report<'_> {
             );
             row(out, "not applied", left)?;
         }
-        if let Some((applied, of)) = replayed.cut_batch {
+        if let Some((applied, of)) = replayed.partial_batch {
             row(
                 out,
-                "cut batch",
+                "partial batch",
                 format!("its first {applied} of {of} records"),
             )?;
         }
@@ -97,7 +94,7 @@ impl Report<'_> {
         row(out, "state hash", hex::encode(machine.state_hash()))?;
         row(out, "digest", format!("{:016x}", machine.digest()))?;
         let compared = format!(
-            "{} compared, {} too far back",
+            "{} compared, {} too old",
             replayed.digests_compared, replayed.digests_too_old
         );
         row(out, "digests in the log", compared)?;
@@ -107,7 +104,7 @@ impl Report<'_> {
         row(out, "instruments", machine.instruments().count())?;
         let counters = machine.counters();
         let counts = format!(
-            "{} stale, {} refused, {} answered with silence",
+            "{} stale, {} refused, {} ignored silently",
             counters.stale, counters.refused, counters.silent
         );
         row(out, "without effect", counts)?;
@@ -116,8 +113,8 @@ impl Report<'_> {
     }
 
     fn log_state(&self) -> &'static str {
-        match &self.replayed.verdict {
-            Some(verdict) => verdict.outcome.meaning(),
+        match &self.replayed.log_end {
+            Some(log_end) => log_end.outcome.meaning(),
             None => "continues after this sequence",
         }
     }
@@ -251,8 +248,8 @@ impl Report<'_> {
             "first_sequence": replayed.first_sequence,
             "log_buffer_batches": replayed.log_buffer_batches,
             "uncommitted_batches": replayed.uncommitted_batches(),
-            "cut_batch": replayed.cut_batch.map(|(applied, of)| json!({"applied": applied, "of": of})),
-            "outcome": replayed.verdict.as_ref().map(|verdict| verdict.outcome.name()),
+            "partial_batch": replayed.partial_batch.map(|(applied, of)| json!({"applied": applied, "of": of})),
+            "outcome": replayed.log_end.as_ref().map(|log_end| log_end.outcome.name()),
             "stopped": replayed.stopped.as_ref().map(|fatal| fatal.message.clone()),
             "sequence": machine.last_sequence().0,
             "index": machine.last_index().0,

@@ -92,7 +92,7 @@ impl SegmentRow {
             _ => "-".to_owned(),
         };
         let sequences = match (self.first, self.last) {
-            // Batches without records have the next sequence, which is not one of theirs.
+            // An empty batch carries the next sequence number, which is not part of the segment.
             (Some(first), Some(last)) if self.records > 0 => {
                 format!("{}..{}", first.first_sequence, last.next_sequence() - 1)
             }

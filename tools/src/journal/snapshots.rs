@@ -1,7 +1,7 @@
 //! `lockstep snapshot list | verify | show | take`: works with the snapshots of a journal.
 
 use super::arguments::JournalArguments;
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use super::output::{Failure, row};
 use super::replay::{Extent, replay};
 use crate::table::Table;
@@ -20,7 +20,7 @@ use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Time between two questions for the state of a snapshot.
+/// Interval for polling the status of a requested snapshot.
 const POLL: Duration = Duration::from_millis(20);
 
 #[derive(Subcommand)]
@@ -115,9 +115,9 @@ fn header_json(header: &SnapshotHeader) -> Value {
 fn list(arguments: &ListArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = arguments.journal.open()?;
     let mut rows = Vec::new();
-    for seen in &opened.snapshots {
-        let file = SnapshotFile::open(&opened.storage, seen.index, opened.meta.cluster_id);
-        rows.push((seen.index, file.map(|file| file.header().clone())));
+    for listed in &opened.snapshots {
+        let file = SnapshotFile::open(&opened.storage, listed.index, opened.meta.cluster_id);
+        rows.push((listed.index, file.map(|file| file.header().clone())));
     }
     if arguments.json {
         let rows = rows.iter().map(|(index, header)| match header {
@@ -147,15 +147,15 @@ fn list(arguments: &ListArguments, out: &mut impl Write) -> Result<(), Failure> 
                 hex::encode(header.facts.state_hash),
             ]),
             Err(error) => {
-                let why = format!("unusable: {error}");
-                table.row([index.to_string().as_str(), "-", "-", "-", "-", &why]);
+                let reason = format!("unusable: {error}");
+                table.row([index.to_string().as_str(), "-", "-", "-", "-", &reason]);
             }
         }
     }
     Ok(write!(out, "{table}")?)
 }
 
-fn load_one(opened: &Opened, index: u64) -> Result<LoadedSnapshot, Unusable> {
+fn load_one(opened: &OpenedJournal, index: u64) -> Result<LoadedSnapshot, Unusable> {
     let file = SnapshotFile::open(&opened.storage, index, opened.meta.cluster_id)?;
     load(&file, Capacity::default())
 }
@@ -163,56 +163,59 @@ fn load_one(opened: &Opened, index: u64) -> Result<LoadedSnapshot, Unusable> {
 fn verify(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = arguments.common.journal.open()?;
     let chosen = |index: &u64| arguments.snapshot.is_none_or(|wanted| wanted == *index);
-    let indices: Vec<u64> = opened.snapshots.iter().map(|seen| seen.index).collect();
+    let indices: Vec<u64> = opened.snapshots.iter().map(|listed| listed.index).collect();
     let indices: Vec<u64> = indices.into_iter().filter(chosen).collect();
     if let (Some(wanted), true) = (arguments.snapshot, indices.is_empty()) {
-        return Err(not_there(wanted));
+        return Err(not_found(wanted));
     }
     let (mut rows, mut bad) = (Vec::new(), 0u64);
     for index in indices {
-        let wrong = match load_one(&opened, index) {
+        let problem = match load_one(&opened, index) {
             Err(unusable) => Some(unusable.to_string()),
-            Ok(loaded) if arguments.replay => disagreement(&opened, &loaded)?,
+            Ok(loaded) if arguments.replay => replay_mismatch(&opened, &loaded)?,
             Ok(_) => None,
         };
-        bad += u64::from(wrong.is_some());
-        rows.push((index, wrong));
+        bad += u64::from(problem.is_some());
+        rows.push((index, problem));
     }
     if arguments.common.json {
         let rows = rows
             .iter()
-            .map(|(index, wrong)| json!({ "index": index, "wrong": wrong }));
+            .map(|(index, problem)| json!({ "index": index, "error": problem }));
         writeln!(
             out,
             "{}",
-            json!({ "snapshots": rows.collect::<Vec<_>>(), "bad": bad })
+            json!({ "snapshots": rows.collect::<Vec<_>>(), "unusable": bad })
         )?;
     } else {
-        for (index, wrong) in &rows {
+        for (index, problem) in &rows {
             row(
                 out,
                 &snapshot_name(*index),
-                wrong.as_deref().unwrap_or("good"),
+                problem.as_deref().unwrap_or("ok"),
             )?;
         }
     }
     match bad {
         0 => Ok(()),
         bad => {
-            let what = format!("{bad} of {} snapshots do not serve", rows.len());
-            Err(Failure::new(ExitCode::CheckFailed, what))
+            let message = format!("{bad} of {} snapshots are unusable", rows.len());
+            Err(Failure::new(ExitCode::CheckFailed, message))
         }
     }
 }
 
-fn not_there(index: u64) -> Failure {
-    let what = format!("there is no snapshot after batch {index}");
-    Failure::new(ExitCode::CheckFailed, what)
+fn not_found(index: u64) -> Failure {
+    let message = format!("there is no snapshot after batch {index}");
+    Failure::new(ExitCode::CheckFailed, message)
 }
 
 /// Compares a snapshot with the state after replaying the log up to the same batch. Returns the difference, if there is
 /// one.
-fn disagreement(opened: &Opened, loaded: &LoadedSnapshot) -> Result<Option<String>, Failure> {
+fn replay_mismatch(
+    opened: &OpenedJournal,
+    loaded: &LoadedSnapshot,
+) -> Result<Option<String>, Failure> {
     let extent = Extent {
         until_index: Some(loaded.header.facts.tail.index),
         ..Extent::default()
@@ -233,13 +236,13 @@ fn disagreement(opened: &Opened, loaded: &LoadedSnapshot) -> Result<Option<Strin
 
 fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = arguments.common.journal.open()?;
-    let newest = opened.snapshots.last().map(|seen| seen.index);
+    let newest = opened.snapshots.last().map(|listed| listed.index);
     let Some(index) = arguments.snapshot.or(newest) else {
-        let what = "the journal has no snapshot";
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        let message = "the journal has no snapshot";
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     };
-    if !opened.snapshots.iter().any(|seen| seen.index == index) {
-        return Err(not_there(index));
+    if !opened.snapshots.iter().any(|listed| listed.index == index) {
+        return Err(not_found(index));
     }
     let loaded = load_one(&opened, index)
         .map_err(|unusable| Failure::new(ExitCode::CheckFailed, unusable.to_string()))?;
@@ -270,15 +273,15 @@ fn show(arguments: &ShowArguments, out: &mut impl Write) -> Result<(), Failure> 
 
 fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failure> {
     let opened = arguments.common.journal.open()?;
-    let (header, by) = match by_the_node(&opened, arguments)? {
+    let (header, by) = match take_on_node(&opened, arguments)? {
         Some(index) => {
             let file = SnapshotFile::open(&opened.storage, index, opened.meta.cluster_id);
             let file = file.map_err(|error| Failure::new(ExitCode::Io, error.to_string()))?;
-            let new = opened.snapshots.iter().all(|seen| seen.index != index);
+            let new = opened.snapshots.iter().all(|listed| listed.index != index);
             (new.then(|| file.header().clone()), "node")
         }
         None => {
-            let mut report = |line: &str| crate::output::complain(line);
+            let mut report = |line: &str| crate::output::print_error(line);
             let log_buffer = arguments.common.journal.log_buffer.clone();
             let taken = take(&opened.storage, log_buffer, &mut report)?;
             (taken, "this process")
@@ -298,13 +301,14 @@ fn take_one(arguments: &TakeArguments, out: &mut impl Write) -> Result<(), Failu
             row(out, "bytes", header.file_length)?;
             row(out, "state hash", hex::encode(header.facts.state_hash))?;
         }
-        None => row(out, "taken", "none: the newest one is of this moment")?,
+        None => row(out, "taken", "none: the newest snapshot is up to date")?,
     }
     Ok(())
 }
 
-/// Asks the agent of a running node and waits for the snapshot. Returns its index. `None`: there is no agent to ask.
-fn by_the_node(opened: &Opened, arguments: &TakeArguments) -> Result<Option<u64>, Failure> {
+/// Requests a snapshot from a running node and waits for it. Returns its index, or `None` if no
+/// snapshot agent is available.
+fn take_on_node(opened: &OpenedJournal, arguments: &TakeArguments) -> Result<Option<u64>, Failure> {
     if arguments.in_process || !opened.is_live() {
         return Ok(None);
     }
@@ -334,8 +338,8 @@ fn by_the_node(opened: &Opened, arguments: &TakeArguments) -> Result<Option<u64>
         match view.state {
             SnapshotState::Taken => return Ok(Some(view.index)),
             SnapshotState::Failed => {
-                let what = "the node's snapshot failed: its log says why";
-                return Err(Failure::new(ExitCode::CheckFailed, what));
+                let message = "the node's snapshot failed: see its event log";
+                return Err(Failure::new(ExitCode::CheckFailed, message));
             }
             SnapshotState::Waiting => std::thread::sleep(POLL),
         }

@@ -1,6 +1,6 @@
 //! Decides where a replay begins: at the beginning of the log, or after a snapshot.
 
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use super::replay::Extent;
 use lockstep_core::{Capacity, StateMachine};
@@ -14,12 +14,12 @@ use lockstep_storage::snapshot::{Unusable, load};
 
 pub struct Begin {
     pub replayer: Replayer,
-    /// The first batch to apply follows after this one.
+    /// The first batch to apply follows this one.
     pub tail: LogTail,
 }
 
-/// Like [`begin_at`], without the records that an operator has taken out of the log.
-pub fn begin(opened: &Opened, extent: &Extent) -> Result<Begin, Failure> {
+/// Like [`begin_at`], excluding the records that an operator has skipped.
+pub fn begin(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     let begin = begin_at(opened, extent)?;
     Ok(Begin {
         replayer: begin.replayer.excluding(Exclusions::read(&opened.storage)?),
@@ -29,13 +29,14 @@ pub fn begin(opened: &Opened, extent: &Extent) -> Result<Begin, Failure> {
 
 /// The beginning of the log, if it exists. Otherwise the oldest usable snapshot, because most of the log can then be
 /// replayed.
-fn begin_at(opened: &Opened, extent: &Extent) -> Result<Begin, Failure> {
+fn begin_at(opened: &OpenedJournal, extent: &Extent) -> Result<Begin, Failure> {
     if let Some(index) = extent.from_snapshot {
-        let failed = |what: String| {
-            let what = format!("--from-snapshot {index}: {what}");
-            Failure::new(ExitCode::CheckFailed, what)
+        let failed = |message: String| {
+            let message = format!("--from-snapshot {index}: {message}");
+            Failure::new(ExitCode::CheckFailed, message)
         };
-        let begin = behind(opened, index).map_err(|unusable| failed(unusable.to_string()))?;
+        let begin =
+            from_snapshot(opened, index).map_err(|unusable| failed(unusable.to_string()))?;
         let machine = &begin.replayer.machine;
         let late = extent
             .until
@@ -45,7 +46,7 @@ fn begin_at(opened: &Opened, extent: &Extent) -> Result<Begin, Failure> {
                 .is_some_and(|until| until < Utc(machine.last_timestamp().0));
         if late {
             return Err(failed(
-                "it is of a later moment than was asked for".to_owned(),
+                "the snapshot is later than the requested end".to_owned(),
             ));
         }
         return Ok(begin);
@@ -57,24 +58,24 @@ fn begin_at(opened: &Opened, extent: &Extent) -> Result<Begin, Failure> {
         });
     };
     let length = opened.meta.segment_data_length;
-    let mut why = String::new();
-    for seen in &opened.snapshots {
+    let mut reason = String::new();
+    for listed in &opened.snapshots {
         let serves = |facts: &&SnapshotFacts| {
             facts.tail.position.segment(length) >= first && is_within(facts, extent)
         };
-        if seen.facts.as_ref().filter(serves).is_none() {
+        if listed.facts.as_ref().filter(serves).is_none() {
             continue;
         }
-        match behind(opened, seen.index) {
+        match from_snapshot(opened, listed.index) {
             Ok(begin) => return Ok(begin),
-            Err(unusable) => why = format!("; {unusable}"),
+            Err(unusable) => reason = format!("; {unusable}"),
         }
     }
-    let what = format!(
-        "the log begins only with segment {first}, and no snapshot serves for what is asked{why}; an answer is \
-         possible"
+    let message = format!(
+        "the log starts at segment {first}, and no usable snapshot precedes the requested end{reason}; a replay is \
+         possible only"
     );
-    Err(opened.incomplete(&what, opened.first_sequence()).into())
+    Err(opened.incomplete(&message, opened.first_sequence()).into())
 }
 
 /// Returns whether the snapshot contains nothing after the requested end.
@@ -87,7 +88,7 @@ fn is_within(facts: &SnapshotFacts, extent: &Extent) -> bool {
             .is_none_or(|until| Utc(facts.tail.timestamp) <= until)
 }
 
-fn behind(opened: &Opened, index: u64) -> Result<Begin, Unusable> {
+fn from_snapshot(opened: &OpenedJournal, index: u64) -> Result<Begin, Unusable> {
     let file = SnapshotFile::open(&opened.storage, index, opened.meta.cluster_id)?;
     let loaded = load(&file, Capacity::default())?;
     Ok(Begin {

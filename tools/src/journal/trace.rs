@@ -1,13 +1,15 @@
-//! `lockstep journal trace`: shows the life of an order, with every command, event and replacement.
+//! `lockstep journal trace`: shows an order's life cycle, with every command, event and
+//! replacement.
 //!
-//! A life is a chain of orders, each replaced by the next. Its name is the sequence of the record that entered the
-//! first one. The log is replayed twice: first to find the lives that the given name belongs to, then to print them.
+//! A *chain* is an order and its successive replacements, identified by the sequence number of the
+//! record that entered the first order. The log is replayed twice: to find the chains that match
+//! the given name, and then to print them.
 
 use super::arguments::JournalArguments;
 use super::event_fields::{event_fields, event_name};
 use super::fields;
 use super::filter::key;
-use super::folder::ArchiveArguments;
+use super::journal_dir::ArchiveArguments;
 use super::output::Failure;
 use super::readable::field;
 use super::record_line::RecordLine;
@@ -26,8 +28,8 @@ use serde_json::{Value, json};
 use std::collections::{BTreeSet, HashMap};
 use std::io::Write;
 
-/// Highest number of lives with the same name. A client may give every order the same id.
-pub const LIVES_MAX: usize = 10_000;
+/// Maximum number of chains with the same name. A client may give every order the same id.
+pub const CHAINS_MAX: usize = 10_000;
 
 #[derive(Args)]
 #[command(allow_missing_positional = true)]
@@ -51,7 +53,7 @@ pub struct TraceArguments {
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 enum Name {
     Reference(u64),
-    /// Used again each day, so one name may mean many orders.
+    /// Keys are reused each day, so one may match many orders.
     Key(OrderKey),
     /// An order number of the session that this user has at the time.
     OfUser([u8; 6], OrderKey),
@@ -60,18 +62,18 @@ enum Name {
 }
 
 impl Name {
-    /// Returns whether these lives are complete and the only ones with this name, although the beginning of the log is
-    /// missing. For this, the name must be unique and the life must begin in the available part.
-    fn is_whole(self, lives: &BTreeSet<u64>) -> bool {
+    /// Returns whether these chains are complete and the only matches, although the start of the
+    /// log is missing. That requires a unique name, and chains that start in the available part.
+    fn is_complete(self, chains: &BTreeSet<u64>) -> bool {
         let once = matches!(self, Self::Reference(_) | Self::Match(_));
-        once && lives.iter().all(|life| *life < LIFE_BEFORE)
+        once && chains.iter().all(|chain| *chain < LIFE_BEFORE)
     }
 }
 
 fn parse_name(text: &str) -> Result<Name, String> {
     let wrong = || {
         format!(
-            "`{text}` names no order: give an order reference (42), SESSION:NUMBER (3:17) or \
+            "invalid order `{text}`: expected an order reference (42), SESSION:NUMBER (3:17) or \
              USER:NUMBER (ALFA01:17), SESSION:INDEX:NUMBER (3:1:17), id:CLIENT-ORDER-ID or match:NUMBER"
         )
     };
@@ -105,7 +107,7 @@ fn of_user(text: &str) -> Option<Name> {
 }
 
 pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = arguments.journal.open_whole(&arguments.archive)?;
+    let opened = arguments.journal.open_with_archive(&arguments.archive)?;
     let search = Search {
         name: arguments.name,
         ledger: Ledger::default(),
@@ -117,23 +119,24 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
     let (replayed, search) = replay(&opened, &arguments.extent, search)?;
     let mut result = replayed.result(&arguments.extent);
     if search.too_many {
-        let what = format!("more than {LIVES_MAX} orders have that name: give another");
-        return Err(Failure::new(ExitCode::Usage, what));
+        let message =
+            format!("more than {CHAINS_MAX} orders match: use a more specific identifier");
+        return Err(Failure::new(ExitCode::Usage, message));
     }
     let from = replayed.first_sequence;
     if search.found.is_empty() {
         result?;
         if from > 1 {
-            return Err(opened.incomplete("no such order is known", from).into());
+            return Err(opened.incomplete("no such order", from).into());
         }
-        let what = "the log knows no such order";
-        return Err(Failure::new(ExitCode::CheckFailed, what));
+        let message = "no such order in the log";
+        return Err(Failure::new(ExitCode::CheckFailed, message));
     }
-    if result.is_ok() && from > 1 && !arguments.name.is_whole(&search.found) {
-        result = Err(opened.incomplete("the order's life is told", from));
+    if result.is_ok() && from > 1 && !arguments.name.is_complete(&search.found) {
+        result = Err(opened.incomplete("the order is traced only", from));
     }
-    let telling = Telling {
-        lives: search.found,
+    let printer = Printer {
+        chains: search.found,
         json: arguments.json,
         out,
         ledger: Ledger::default(),
@@ -142,33 +145,33 @@ pub fn run(arguments: &TraceArguments, out: &mut impl Write) -> Result<(), Failu
         now: Now::default(),
         failure: None,
     };
-    // A running node continues in the meantime. Records that the search has not read are not printed.
+    // A running node keeps appending. Stop where the search stopped.
     let last = replayed.machine.last_sequence().0;
     let extent = Extent {
         until: Some(last),
         ..arguments.extent
     };
-    replay(&opened, &extent, telling)?;
+    replay(&opened, &extent, printer)?;
     result.map_err(Failure::from)
 }
 
-/// Finds the lives that a name belongs to.
+/// Finds the chains that match a name.
 struct Search {
     name: Name,
     ledger: Ledger,
     sequence: u64,
-    /// True if the present record enters an order.
+    /// True if the current record enters an order.
     entering: bool,
     found: BTreeSet<u64>,
     too_many: bool,
 }
 
 impl Search {
-    fn find(&mut self, life: u64) {
-        if self.found.len() < LIVES_MAX {
-            self.found.insert(life);
+    fn find(&mut self, chain: u64) {
+        if self.found.len() < CHAINS_MAX {
+            self.found.insert(chain);
         } else {
-            self.too_many |= !self.found.contains(&life);
+            self.too_many |= !self.found.contains(&chain);
         }
     }
 
@@ -183,7 +186,7 @@ impl Search {
         }
     }
 
-    /// Returns whether a record that enters or replaces an order has the requested name, whatever its result is.
+    /// Returns whether an enter or replace request matches the name, regardless of its outcome.
     fn named_by(&self, record: &Record<'_>, number: u32, client_order_id: [u8; 14]) -> bool {
         match self.name {
             Name::Key(wanted) | Name::OfUser(_, wanted) => key(record, number) == wanted,
@@ -250,26 +253,26 @@ impl LogSink for Search {
     }
 }
 
-/// The batch and the record whose events come now.
+/// The batch and record that are being applied.
 #[derive(Default)]
 struct Now {
     batch: Option<BatchHeader>,
     sequence: u64,
-    /// False before the batch's first record: then the passing of time causes the events.
+    /// False before the batch's first record, where timers cause the events.
     in_record: bool,
     kind: String,
     session: u32,
-    /// The life to which the record belongs, if it is one of the requested ones.
-    life: Option<u64>,
+    /// The record's chain, if it is a requested one.
+    chain: Option<u64>,
 }
 
-/// Prints the lives.
-struct Telling<'a, W> {
-    lives: BTreeSet<u64>,
+/// Prints the chains.
+struct Printer<'a, W> {
+    chains: BTreeSet<u64>,
     json: bool,
     out: &'a mut W,
     ledger: Ledger,
-    /// The last name of each order in these lives, also after its end.
+    /// The chain of each order key, retained after the order has ended.
     keys: HashMap<OrderKey, u64>,
     /// Match numbers of their trades, with the session.
     matches: HashMap<(u32, u64), u64>,
@@ -277,13 +280,13 @@ struct Telling<'a, W> {
     failure: Option<Failure>,
 }
 
-impl<W: Write> Telling<'_, W> {
-    /// The requested life that a request concerns, if there is one.
-    fn life_of(&mut self, sequence: u64, record: &Record<'_>) -> Option<u64> {
+impl<W: Write> Printer<'_, W> {
+    /// The requested chain that a request concerns, if any.
+    fn chain_of(&mut self, sequence: u64, record: &Record<'_>) -> Option<u64> {
         if let Some(order) = record.body::<EnterOrder>() {
             let key = key(record, order.user_ref_num.to_native());
-            // Until the order is accepted, the name may belong to an earlier order.
-            let ours = self.lives.contains(&sequence);
+            // Until the order is accepted, the key may belong to an earlier order.
+            let ours = self.chains.contains(&sequence);
             if ours {
                 self.keys.entry(key).or_insert(sequence);
             }
@@ -301,7 +304,7 @@ impl<W: Write> Telling<'_, W> {
         self.keys.get(&key(record, number)).copied()
     }
 
-    fn tell_record(&mut self, life: u64, sequence: u64, record: &Record<'_>) {
+    fn print_record(&mut self, chain: u64, sequence: u64, record: &Record<'_>) {
         let Some(batch) = self.now.batch else {
             return;
         };
@@ -309,27 +312,27 @@ impl<W: Write> Telling<'_, W> {
             batch: &batch,
             sequence,
             record,
-            behind_break: false,
+            after_break: false,
             log_buffer: false,
         };
         let text = if self.json {
             let mut object = line.to_json();
-            object["life"] = life.into();
-            object["what"] = "command".into();
+            object["chain"] = chain.into();
+            object["type"] = "command".into();
             object.to_string()
         } else {
             line.to_text()
         };
-        self.say(&text);
+        self.print_line(&text);
     }
 
-    fn tell_event(&mut self, life: u64, to: &Delivery, event: &Event<'_>, more: &Value) {
+    fn print_event(&mut self, chain: u64, to: &Delivery, event: &Event<'_>, more: &Value) {
         let timestamp = self.now.batch.map_or(0, |batch| batch.timestamp);
         let named = event_fields(event);
         let text = if self.json {
             let object = json!({
-                "what": "event",
-                "life": life,
+                "type": "event",
+                "chain": chain,
                 "sequence": self.now.sequence,
                 "time": Utc(timestamp).to_string(),
                 "time_ns": timestamp,
@@ -345,7 +348,7 @@ impl<W: Write> Telling<'_, W> {
         } else {
             self.event_text(timestamp, to, event, &named, more)
         };
-        self.say(&text);
+        self.print_line(&text);
     }
 
     /// `sequence time → event s<session>#<number> field=value … by cause`
@@ -379,7 +382,7 @@ impl<W: Write> Telling<'_, W> {
         line
     }
 
-    fn say(&mut self, line: &str) {
+    fn print_line(&mut self, line: &str) {
         if self.failure.is_none()
             && let Err(error) = writeln!(self.out, "{line}")
         {
@@ -388,7 +391,7 @@ impl<W: Write> Telling<'_, W> {
     }
 }
 
-impl<W: Write> EventSink for Telling<'_, W> {
+impl<W: Write> EventSink for Printer<'_, W> {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.ledger.record(sequence.0);
         let header = record.header();
@@ -398,10 +401,10 @@ impl<W: Write> EventSink for Telling<'_, W> {
             in_record: true,
             kind: fields::kind_name(header.kind),
             session: header.source.session.0,
-            life: self.life_of(sequence.0, record),
+            chain: self.chain_of(sequence.0, record),
         };
-        if let Some(life) = self.now.life {
-            self.tell_record(life, sequence.0, record);
+        if let Some(chain) = self.now.chain {
+            self.print_record(chain, sequence.0, record);
         }
     }
 
@@ -409,7 +412,7 @@ impl<W: Write> EventSink for Telling<'_, W> {
         let touched = self.ledger.event(to, &event);
         if let Some(touched) = &touched {
             let order = &touched.after;
-            if !self.lives.contains(&order.life) {
+            if !self.chains.contains(&order.life) {
                 // On another day the same number belongs to another order.
                 if touched.before.is_none() {
                     self.keys.remove(&order.key);
@@ -422,26 +425,26 @@ impl<W: Write> EventSink for Telling<'_, W> {
                     .insert((to.session.0, e.match_number.0), order.life);
             }
             let more = json!({ "reference": order.reference.to_string(), "open": order.open });
-            return self.tell_event(order.life, to, &event, &more);
+            return self.print_event(order.life, to, &event, &more);
         }
         // The event concerns an order that has ended, or a request without effect.
-        let life = match &event {
+        let chain = match &event {
             Event::Broken(e) => self.matches.get(&(to.session.0, e.match_number.0)).copied(),
-            Event::Rejected(_) => self.now.life,
+            Event::Rejected(_) => self.now.chain,
             _ => None,
         };
-        if let Some(life) = life {
-            self.tell_event(life, to, &event, &Value::Null);
+        if let Some(chain) = chain {
+            self.print_event(chain, to, &event, &Value::Null);
         }
     }
 
     fn control(&mut self, _: &Control) {}
 }
 
-impl<W: Write> LogSink for Telling<'_, W> {
+impl<W: Write> LogSink for Printer<'_, W> {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         self.ledger.begin(machine);
-        let ours = |order: &&LiveOrder| self.lives.contains(&order.life);
+        let ours = |order: &&LiveOrder| self.chains.contains(&order.life);
         let ours = self.ledger.live().filter(ours);
         self.keys = ours.map(|order| (order.key, order.life)).collect();
         Ok(())
@@ -450,7 +453,7 @@ impl<W: Write> LogSink for Telling<'_, W> {
     fn batch(&mut self, header: &BatchHeader) {
         self.now.batch = Some(*header);
         self.now.in_record = false;
-        // Events caused by the passing of time are printed with the sequence of the next record.
+        // Timer events are printed with the sequence number of the next record.
         self.now.sequence = header.first_sequence;
     }
 

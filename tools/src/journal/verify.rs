@@ -1,20 +1,21 @@
-//! `lockstep journal verify`: checks a journal: every byte that a checksum or a rule covers.
+//! `lockstep journal verify`: checks every byte of a journal that a checksum or a format invariant
+//! covers.
 
 use super::arguments::JournalArguments;
 use super::finding::{Finding, Severity};
-use super::folder::{ArchiveArguments, Opened};
+use super::integrity::{Integrity, SealArguments};
+use super::journal_dir::{ArchiveArguments, OpenedJournal};
+use super::log_end::{self, LogEnd, Outcome};
 use super::output::{Failure, per_second, row};
 use super::progress::Progress;
-use super::proofs::{ProofArguments, Proofs};
 use super::replay::Extent;
 use super::start;
-use super::verdict::{self, Outcome, Verdict};
-use super::walk::{Break, Place, SegmentFile, Visitor, walk};
+use super::walk::{Break, Location, SegmentFile, Visitor, walk};
 use clap::Args;
 use lockstep_journal::folder::refuse_unfinished;
 use lockstep_journal::reader::EndReason;
 use lockstep_journal::{BLOCK_LENGTH, BatchView, LogTail};
-use lockstep_pipeline::journal::folder_fatal;
+use lockstep_pipeline::journal::directory_fatal;
 use lockstep_record::Record;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::event::NullSink;
@@ -23,7 +24,7 @@ use lockstep_storage::replay::Replayer;
 use serde_json::{Value, json};
 use std::io::Write;
 
-/// Highest number of findings that are kept. Others are only counted.
+/// Maximum number of findings that are listed. The rest are only counted.
 pub const FINDINGS_MAX: usize = 10_000;
 
 #[derive(Args)]
@@ -37,7 +38,7 @@ pub struct VerifyArguments {
     #[arg(long)]
     replay: bool,
     #[command(flatten)]
-    proofs: ProofArguments,
+    integrity: SealArguments,
     #[command(flatten)]
     archive: ArchiveArguments,
 }
@@ -45,13 +46,13 @@ pub struct VerifyArguments {
 pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Failure> {
     // Without a replay, only this folder is checked, not the archive.
     let mut opened = if arguments.replay || arguments.archive.is_named() {
-        arguments.journal.open_whole(&arguments.archive)?
+        arguments.journal.open_with_archive(&arguments.archive)?
     } else {
         arguments.journal.open()?
     };
-    refuse_unfinished(opened.storage.journal()).map_err(|error| folder_fatal(&error))?;
+    refuse_unfinished(opened.storage.journal()).map_err(|error| directory_fatal(&error))?;
     let mut check = Check::new(&opened);
-    check.committed_index = verdict::committed_index(&opened)?;
+    check.committed_index = log_end::committed_index(&opened)?;
     if arguments.replay {
         let begin = start::begin(&opened, &Extent::default())?;
         check.replay_from = begin.tail.index;
@@ -65,24 +66,26 @@ pub fn run(arguments: &VerifyArguments, out: &mut impl Write) -> Result<(), Fail
     let until = until.flatten().map(|buffer| buffer.durable_position);
     check.durable_known = until.is_some();
     let end = walk(&opened, opened.trimmed_to(), until, &mut check)?;
-    let verdict = verdict::judge(&opened, &end.sound_tail, check.committed_index)?;
+    let log_end = log_end::classify(&opened, &end.intact_tail, check.committed_index)?;
     // What comes after a break is not applied.
-    if check.breaks.is_empty() || verdict.outcome != Outcome::Damaged {
-        let behind = |batch: &BatchView<'_>| check.examine(batch, 0, None);
-        verdict::ahead(&opened, end.sound_tail, verdict.tail.index, behind)?;
+    if check.breaks.is_empty() || log_end.outcome != Outcome::Damaged {
+        let examine_batch = |batch: &BatchView<'_>| check.examine(batch, 0, None);
+        log_end::for_each_batch(&opened, end.intact_tail, log_end.tail.index, examine_batch)?;
     }
-    check.conclude(&verdict);
-    let mut proofs = Proofs::check(&opened, &arguments.proofs)?;
-    for finding in std::mem::take(&mut proofs.findings) {
+    check.conclude(&log_end);
+    let mut integrity = Integrity::check(&opened, &arguments.integrity)?;
+    for finding in std::mem::take(&mut integrity.findings) {
         check.find(finding);
     }
-    check.proofs = proofs;
-    check.print(&opened, &verdict, arguments.json, out)?;
+    check.integrity = integrity;
+    check.print(&opened, &log_end, arguments.json, out)?;
     out.flush()?;
-    check.result(&verdict)?;
+    check.result(&log_end)?;
     if arguments.replay && check.replay_from > 0 {
         let from = check.replayed_sequence;
-        return Err(opened.incomplete("the replay was compared", from).into());
+        return Err(opened
+            .incomplete("the replay was verified only", from)
+            .into());
     }
     Ok(())
 }
@@ -104,15 +107,15 @@ struct Check {
     /// Sequence of the first applied record.
     replayed_sequence: u64,
     diverged: bool,
-    /// True if the check ended where the durable part of a running node's segments ends.
+    /// True if the walk stopped at a running node's durable position.
     durable_known: bool,
     meta: lockstep_journal::folder::JournalMeta,
     progress: Progress,
-    proofs: Proofs,
+    integrity: Integrity,
 }
 
 impl Check {
-    fn new(opened: &Opened) -> Self {
+    fn new(opened: &OpenedJournal) -> Self {
         Self {
             findings: Vec::new(),
             findings_dropped: 0,
@@ -129,7 +132,7 @@ impl Check {
             durable_known: false,
             meta: opened.meta,
             progress: Progress::of_log("verifying", opened),
-            proofs: Proofs::default(),
+            integrity: Integrity::default(),
         }
     }
 
@@ -141,27 +144,27 @@ impl Check {
         }
     }
 
-    /// Checks a batch with valid checksums: the form of its records, its kind and, with `--replay`, its effect.
+    /// Checks a batch with valid checksums: the framing of its records, its kind and, with `--replay`, its effect.
     fn examine(
         &mut self,
         batch: &BatchView<'_>,
         segment: u64,
-        place: Option<&Place>,
+        location: Option<&Location>,
     ) -> Result<(), Failure> {
         self.batches += 1;
         self.records += u64::from(batch.header.record_count);
         self.bytes += batch.bytes().len() as u64;
-        if let Some(what) = malformed(batch) {
+        if let Some(message) = malformed(batch) {
             let header = &batch.header;
             let finding =
-                Finding::damage("record", what).batch(header.index, header.first_sequence);
-            self.find(match place {
-                Some(place) => finding.at(segment, place.offset),
+                Finding::damage("record", message).batch(header.index, header.first_sequence);
+            self.find(match location {
+                Some(location) => finding.at(segment, location.offset),
                 None => finding,
             });
         }
         let is_committed = batch.header.index <= self.committed_index;
-        if is_committed && place.is_none_or(|place| !place.behind_break) {
+        if is_committed && location.is_none_or(|location| !location.after_break) {
             self.replay(batch);
         }
         Ok(())
@@ -183,18 +186,19 @@ impl Check {
         }
     }
 
-    /// Decides what the breaks mean, which is known only at the end: nothing after a torn tail was acknowledged.
-    fn conclude(&mut self, verdict: &Verdict) {
-        for finding in &verdict.findings {
+    /// Classifies the breaks. That is possible only at the end, because nothing after a torn tail
+    /// was acknowledged.
+    fn conclude(&mut self, log_end: &LogEnd) {
+        for finding in &log_end.findings {
             self.find(finding.clone());
         }
-        let refused = matches!(verdict.outcome, Outcome::Damaged | Outcome::NewerFormat);
+        let refused = matches!(log_end.outcome, Outcome::Damaged | Outcome::NewerFormat);
         for found in std::mem::take(&mut self.breaks) {
-            // Before a running node's durable position nothing changes any more. Without its log buffer, the end may
-            // still change.
-            let torn = match verdict.outcome {
+            // A running node's log is immutable before its durable position. Without its log buffer
+            // that position is unknown, and the tail may still change.
+            let torn = match log_end.outcome {
                 Outcome::Live => !self.durable_known && found.resumed.is_none(),
-                _ => !refused && found.tail.index >= verdict.judged_from.index,
+                _ => !refused && found.tail.index >= log_end.recovery_start.index,
             };
             let finding = describe(&found, torn);
             self.find(finding);
@@ -206,47 +210,46 @@ impl Check {
         self.findings.iter().filter(damage).count() as u64 + self.findings_dropped
     }
 
-    fn result(&self, verdict: &Verdict) -> Result<(), Fatal> {
-        if verdict.outcome == Outcome::NewerFormat {
-            let what = "the journal is of a newer format: use the build that wrote it";
-            return Err(Fatal::new(ExitCode::NewerFormat, what));
+    fn result(&self, log_end: &LogEnd) -> Result<(), Fatal> {
+        if log_end.outcome == Outcome::NewerFormat {
+            let message = "the journal has a newer format: use the binary that wrote it";
+            return Err(Fatal::new(ExitCode::NewerFormat, message));
         }
         if self.diverged {
-            let what =
-                "replay disagrees with a digest in the log: do not trade on it, keep it, report it";
-            return Err(Fatal::new(ExitCode::Diverged, what));
+            let message = "the replay diverges from a digest in the log: do not trade on this journal; keep it and report a bug";
+            return Err(Fatal::new(ExitCode::Diverged, message));
         }
         match self.damage_count() {
             0 => Ok(()),
             count => {
-                let what = format!("{count} findings of damage");
-                Err(Fatal::new(ExitCode::CheckFailed, what))
+                let message = format!("the journal is damaged: {count} findings");
+                Err(Fatal::new(ExitCode::CheckFailed, message))
             }
         }
     }
 
     fn print(
         &self,
-        opened: &Opened,
-        verdict: &Verdict,
+        opened: &OpenedJournal,
+        log_end: &LogEnd,
         json: bool,
         out: &mut impl Write,
     ) -> Result<(), Failure> {
         let elapsed = self.progress.finish();
         if json {
-            let object = self.to_json(opened, verdict, elapsed.as_nanos() as u64);
+            let object = self.to_json(opened, log_end, elapsed.as_nanos() as u64);
             writeln!(out, "{object}")?;
             return Ok(());
         }
         row(out, "journal", opened.folder.display())?;
-        row(out, "outcome", verdict.outcome.meaning())?;
+        row(out, "outcome", log_end.outcome.meaning())?;
         row(out, "segments", self.segments)?;
         row(
             out,
             "batches",
-            format!("{} (last index {})", self.batches, verdict.tail.index),
+            format!("{} (last index {})", self.batches, log_end.tail.index),
         )?;
-        let last = verdict.tail.next_sequence - 1;
+        let last = log_end.tail.next_sequence - 1;
         row(
             out,
             "records",
@@ -256,10 +259,10 @@ impl Check {
             let compared = replayer.digests_compared;
             row(out, "digests compared", compared)?;
         }
-        row(out, "snapshots", self.proofs.snapshots)?;
-        let seals: u64 = self.proofs.seals.iter().map(|s| s.seal_count).sum();
+        row(out, "snapshots", self.integrity.snapshots)?;
+        let seals: u64 = self.integrity.seals.iter().map(|s| s.seal_count).sum();
         row(out, "seals", seals)?;
-        for seal in self.proofs.last_seals() {
+        for seal in self.integrity.last_seals() {
             row(out, "last seal", seal)?;
         }
         let speed = per_second(self.bytes, elapsed) >> 20;
@@ -274,21 +277,21 @@ impl Check {
         Ok(())
     }
 
-    fn to_json(&self, opened: &Opened, verdict: &Verdict, elapsed_ns: u64) -> Value {
+    fn to_json(&self, opened: &OpenedJournal, log_end: &LogEnd, elapsed_ns: u64) -> Value {
         json!({
             "journal": opened.folder.display().to_string(),
-            "outcome": verdict.outcome.name(),
+            "outcome": log_end.outcome.name(),
             "segments": self.segments,
             "batches": self.batches,
             "records": self.records,
             "bytes": self.bytes,
-            "last_index": verdict.tail.index,
-            "committed_index": verdict.committed_index,
-            "last_sequence": verdict.tail.next_sequence - 1,
+            "last_index": log_end.tail.index,
+            "committed_index": log_end.committed_index,
+            "last_sequence": log_end.tail.next_sequence - 1,
             "digests_compared": self.replayer.as_ref().map(|r| r.digests_compared),
             "digests_too_old": self.replayer.as_ref().map(|r| r.digests_too_old),
-            "snapshots": self.proofs.snapshots,
-            "seals": self.proofs.to_json(),
+            "snapshots": self.integrity.snapshots,
+            "seals": self.integrity.to_json(),
             "damage": self.damage_count(),
             "findings": self.findings.iter().map(Finding::to_json).collect::<Vec<_>>(),
             "findings_dropped": self.findings_dropped,
@@ -301,11 +304,11 @@ impl Visitor for Check {
     fn segment(&mut self, file: &SegmentFile) -> Result<(), Failure> {
         self.segments += 1;
         if file.length != file.expected_length {
-            let what = format!(
+            let message = format!(
                 "the file is {} bytes long instead of {}",
                 file.length, file.expected_length
             );
-            let finding = Finding::damage("segment_length", what).row("R12");
+            let finding = Finding::damage("segment_length", message).row("R12");
             self.find(finding.at(file.number, file.length.min(file.expected_length)));
         }
         let expected = self.meta.segment_header(file.number);
@@ -323,17 +326,17 @@ impl Visitor for Check {
                     expected.data_length,
                 );
                 if !ours {
-                    let what = format!(
-                        "its header block is of segment {} of journal {}",
+                    let message = format!(
+                        "its header block belongs to segment {} of journal {}",
                         header.number, header.journal_id
                     );
-                    let finding = Finding::damage("segment_foreign", what).row("R20");
+                    let finding = Finding::damage("segment_foreign", message).row("R20");
                     self.find(finding.at(file.number, 0));
                 }
             }
             Err(error) => {
-                let what = format!("header block: {error}");
-                let finding = Finding::damage("segment_header", what).row("R11");
+                let message = format!("header block: {error}");
+                let finding = Finding::damage("segment_header", message).row("R11");
                 self.find(finding.at(file.number, 0));
             }
         }
@@ -347,36 +350,41 @@ impl Visitor for Check {
     }
 
     fn missing(&mut self, from: u64, to: u64) -> Result<(), Failure> {
-        let what = match to - from {
-            1 => format!("segment {from} is not there, though later ones are"),
+        let message = match to - from {
+            1 => format!("segment {from} is missing, but later ones exist"),
             _ => format!(
-                "segments {from} to {} are not there, though later ones are",
+                "segments {from} to {} are missing, but later ones exist",
                 to - 1
             ),
         };
         self.find(
-            Finding::damage("segment_missing", what)
+            Finding::damage("segment_missing", message)
                 .row("R10")
                 .segment(from),
         );
         Ok(())
     }
 
-    fn batch(&mut self, batch: &BatchView<'_>, place: &Place) -> Result<(), Failure> {
-        self.examine(batch, place.segment, Some(place))
+    fn batch(&mut self, batch: &BatchView<'_>, location: &Location) -> Result<(), Failure> {
+        self.examine(batch, location.segment, Some(location))
     }
 
-    fn not_zero(&mut self, place: &Place, tail: &LogTail, padding: bool) -> Result<(), Failure> {
-        let (kind, what) = if padding {
+    fn not_zero(
+        &mut self,
+        location: &Location,
+        tail: &LogTail,
+        padding: bool,
+    ) -> Result<(), Failure> {
+        let (kind, message) = if padding {
             ("padding", "padding after the batch's records is not zero")
         } else {
             ("gap", "the gap before the next segment is not zero")
         };
-        let finding = Finding::note(kind, what).row("R19");
+        let finding = Finding::note(kind, message).row("R19");
         let index = tail.index + u64::from(padding);
         self.find(
             finding
-                .at(place.segment, place.offset)
+                .at(location.segment, location.offset)
                 .batch(index, tail.next_sequence),
         );
         Ok(())
@@ -394,33 +402,33 @@ impl Visitor for Check {
 
 /// Describes a part of the log without valid batches in order.
 fn describe(found: &Break, torn: bool) -> Finding {
-    let mut what = match found.reason {
+    let mut message = match found.reason {
         EndReason::Zeros => {
             "zeros where the next batch should be, and other bytes after them".to_owned()
         }
         reason => reason.to_string(),
     };
     if found.stale_batches > 0 {
-        what += &format!("; {} whole batches of an older log", found.stale_batches);
+        message += &format!("; {} complete batches of an older log", found.stale_batches);
     }
-    what += &match found.resumed {
+    message += &match found.resumed {
         Some(header) => format!(
-            "; goes on with batch {}, sequence {}",
+            "; resumes with batch {}, sequence {}",
             header.index, header.first_sequence
         ),
         None => "; there is no valid batch after it".to_owned(),
     };
     let finding = if torn {
-        Finding::note("remains", what)
+        Finding::note("remains", message)
     } else {
-        Finding::damage("broken", what)
+        Finding::damage("broken", message)
     };
     finding
         .at(found.segment, found.offset.max(BLOCK_LENGTH))
         .batch(found.tail.index + 1, found.tail.next_sequence)
 }
 
-/// Describes what is wrong with the form of a batch's records. `None` if nothing is.
+/// Describes a framing error in a batch's records, if there is one.
 fn malformed(batch: &BatchView<'_>) -> Option<String> {
     let header = &batch.header;
     if BatchKind::from_u8(header.kind).is_none() {

@@ -3,9 +3,9 @@
 //! It trusts only checksums. After damage it continues at the next valid batch, so that one bad byte does not hide the
 //! rest. It does not decide whether the damage is an incomplete last write.
 
-use super::ahead::{ReadAhead, Whole};
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use super::output::Failure;
+use super::read_ahead::{ReadAhead, VerifiedOffsets};
 use lockstep_journal::batch::{BATCH_MAGIC, OrderError};
 use lockstep_journal::folder::JournalMeta;
 use lockstep_journal::reader::EndReason;
@@ -17,22 +17,22 @@ use lockstep_journal::{
 };
 use lockstep_pipeline::journal::storage_code;
 
-/// The place of a batch.
+/// The location of a batch on disk.
 #[derive(Clone, Copy, Debug)]
-pub struct Place {
+pub struct Location {
     pub segment: u64,
     /// Offset in the segment's file, in bytes.
     pub offset: u64,
     /// True if the log has a break before it, so that recovery would not reach it.
-    pub behind_break: bool,
+    pub after_break: bool,
 }
 
-impl Place {
-    /// The place of a batch that is in no segment.
-    pub const NOWHERE: Self = Self {
+impl Location {
+    /// Placeholder for a batch that is only in the log buffer.
+    pub const IN_LOG_BUFFER: Self = Self {
         segment: 0,
         offset: 0,
-        behind_break: false,
+        after_break: false,
     };
 }
 
@@ -74,9 +74,15 @@ pub trait Visitor {
     fn missing(&mut self, _from: u64, _to: u64) -> Result<(), Failure> {
         Ok(())
     }
-    fn batch(&mut self, batch: &BatchView<'_>, place: &Place) -> Result<(), Failure>;
-    /// Bytes are not zero although they are not part of the log: after a batch's records, or before the next segment.
-    fn not_zero(&mut self, _place: &Place, _tail: &LogTail, _padding: bool) -> Result<(), Failure> {
+    fn batch(&mut self, batch: &BatchView<'_>, location: &Location) -> Result<(), Failure>;
+    /// Reports non-zero bytes outside the log: in a batch's padding, or in the gap before the next
+    /// segment.
+    fn not_zero(
+        &mut self,
+        _place: &Location,
+        _tail: &LogTail,
+        _padding: bool,
+    ) -> Result<(), Failure> {
         Ok(())
     }
     fn broken(&mut self, _: &Break) -> Result<(), Failure> {
@@ -94,14 +100,14 @@ pub struct WalkEnd {
     /// The end of the last batch that it read.
     pub tail: LogTail,
     /// Where the log on disk ends for recovery: at the first break, or at the end.
-    pub sound_tail: LogTail,
+    pub intact_tail: LogTail,
 }
 
 /// Walks from the first segment, or from `first_segment`, ignoring what is before it.
 ///
 /// Nothing from `until` on is read. This is the limit of what a running node has made durable.
 pub fn walk(
-    opened: &Opened,
+    opened: &OpenedJournal,
     first_segment: Option<u64>,
     until: Option<LogPosition>,
     visitor: &mut impl Visitor,
@@ -116,7 +122,7 @@ pub fn walk(
         first_break: None,
         adopt: first_segment.is_some(),
         ahead: ReadAhead::start(opened, first_segment.unwrap_or(0)),
-        whole: Whole::new(),
+        verified: VerifiedOffsets::new(),
     };
     let mut expected = first_segment.unwrap_or(0);
     let first = expected;
@@ -134,7 +140,7 @@ pub fn walk(
     walk.close(None, visitor)?;
     Ok(WalkEnd {
         tail: walk.tail,
-        sound_tail: walk.first_break.unwrap_or(walk.tail),
+        intact_tail: walk.first_break.unwrap_or(walk.tail),
     })
 }
 
@@ -145,15 +151,15 @@ struct Walk<'a, S> {
     meta: &'a JournalMeta,
     until: LogPosition,
     tail: LogTail,
-    /// The present break, if no complete batch has followed yet.
+    /// The current break, if no complete batch has followed yet.
     open: Option<Break>,
     /// The end of the log before the first break.
     first_break: Option<LogTail>,
-    /// True if the next complete batch is accepted, whatever is before it.
+    /// True if the next complete batch is accepted regardless of its predecessor.
     adopt: bool,
-    /// Verifies the following segments in advance, and has the result for the present one.
+    /// Verifies later segments in advance. The next field is its result for the current segment.
     ahead: Option<ReadAhead>,
-    whole: Whole,
+    verified: VerifiedOffsets,
 }
 
 /// What is at an offset.
@@ -172,10 +178,10 @@ impl<S: Storage> Walk<'_, S> {
         if first >= self.until {
             return Ok(());
         }
-        self.whole = self
+        self.verified = self
             .ahead
             .as_ref()
-            .map_or_else(Whole::new, |ahead| ahead.take(number));
+            .map_or_else(VerifiedOffsets::new, |ahead| ahead.take(number));
         let mapped = self.map(number)?;
         let bytes = mapped.as_deref().unwrap_or_default();
         visitor.segment(&SegmentFile {
@@ -212,14 +218,14 @@ impl<S: Storage> Walk<'_, S> {
         while at < data.len() && first.plus(at as u64) < self.until && visitor.wants_more() {
             let position = first.plus(at as u64);
             let rest = &data[at..];
-            let place = Place {
+            let location = Location {
                 segment: number,
                 offset: BLOCK_LENGTH + at as u64,
-                behind_break: self.first_break.is_some(),
+                after_break: self.first_break.is_some(),
             };
-            match self.look(rest, position, at) {
+            match self.probe(rest, position, at) {
                 Found::Batch(batch) => {
-                    self.take(&batch, place, visitor)?;
+                    self.take(&batch, location, visitor)?;
                     at += batch.bytes().len();
                     used = at;
                 }
@@ -227,11 +233,11 @@ impl<S: Storage> Walk<'_, S> {
                 Found::Other(_)
                     if at != 0 && self.open.is_none() && self.continues_at(number + 1)? =>
                 {
-                    visitor.not_zero(&place, &self.tail, false)?;
+                    visitor.not_zero(&location, &self.tail, false)?;
                     break;
                 }
                 Found::Other(reason) => {
-                    self.break_at(place, reason);
+                    self.break_at(location, reason);
                     at += self.skip(rest, position, reason);
                 }
             }
@@ -242,23 +248,23 @@ impl<S: Storage> Walk<'_, S> {
     fn take(
         &mut self,
         batch: &BatchView<'_>,
-        place: Place,
+        location: Location,
         visitor: &mut impl Visitor,
     ) -> Result<(), Failure> {
         self.adopt = false;
         self.close(Some(batch.header), visitor)?;
         let padding = &batch.bytes()[BATCH_HEADER_LENGTH + batch.header.body_length as usize..];
         if padding.iter().any(|byte| *byte != 0) {
-            visitor.not_zero(&place, &self.tail, true)?;
+            visitor.not_zero(&location, &self.tail, true)?;
         }
-        visitor.batch(batch, &place)?;
+        visitor.batch(batch, &location)?;
         self.tail = LogTail::after(&batch.header, batch.position);
         Ok(())
     }
 
     /// Reads the batch at the beginning of `rest`, which is `at` bytes into the segment's data, if it is the next one.
     /// Both checksums are verified, here or in advance.
-    fn look<'b>(&self, rest: &'b [u8], position: LogPosition, at: usize) -> Found<'b> {
+    fn probe<'b>(&self, rest: &'b [u8], position: LogPosition, at: usize) -> Found<'b> {
         let header_end = position.plus(BATCH_HEADER_LENGTH as u64);
         let end = BatchHeader::decode(rest).map_or(header_end, |h| position.plus(h.length()));
         if end > self.until {
@@ -274,7 +280,7 @@ impl<S: Storage> Walk<'_, S> {
             };
         }
         let unit = (at / BATCH_ALIGNMENT as usize) as u32;
-        let view = if self.whole.binary_search(&unit).is_ok() {
+        let view = if self.verified.binary_search(&unit).is_ok() {
             BatchView::verified_before(rest, position)
         } else {
             BatchView::verified(rest, position)
@@ -313,12 +319,12 @@ impl<S: Storage> Walk<'_, S> {
         }))
     }
 
-    fn break_at(&mut self, place: Place, reason: EndReason) {
+    fn break_at(&mut self, location: Location, reason: EndReason) {
         if self.open.is_none() {
             self.first_break.get_or_insert(self.tail);
             self.open = Some(Break {
-                segment: place.segment,
-                offset: place.offset,
+                segment: location.segment,
+                offset: location.offset,
                 tail: self.tail,
                 reason,
                 stale_batches: 0,
@@ -329,12 +335,12 @@ impl<S: Storage> Walk<'_, S> {
 
     /// Handles a missing segment: the walk continues at the next complete batch.
     fn jump(&mut self, segment: u64) {
-        let place = Place {
+        let location = Location {
             segment,
             offset: 0,
-            behind_break: true,
+            after_break: true,
         };
-        self.break_at(place, EndReason::NoSegment);
+        self.break_at(location, EndReason::NoSegment);
     }
 
     fn close(
@@ -352,7 +358,7 @@ impl<S: Storage> Walk<'_, S> {
     /// complete batch of this log, otherwise everything.
     fn skip(&mut self, rest: &[u8], position: LogPosition, reason: EndReason) -> usize {
         let step = BATCH_ALIGNMENT as usize;
-        // Now that the break is known, this batch may be acceptable.
+        // With the break recorded, this batch may now be acceptable.
         if let EndReason::DoesNotFollow(order) = reason
             && let Ok(header) = BatchHeader::decode(rest)
         {
@@ -365,11 +371,11 @@ impl<S: Storage> Walk<'_, S> {
             return header.length() as usize;
         }
         let mut candidates = (step..rest.len()).step_by(step);
-        let whole = |at: &usize| {
+        let verified = |at: &usize| {
             rest[*at..].starts_with(&BATCH_MAGIC)
                 && BatchView::verified(&rest[*at..], position.plus(*at as u64)).is_ok()
         };
-        candidates.find(whole).unwrap_or(rest.len())
+        candidates.find(verified).unwrap_or(rest.len())
     }
 }
 

@@ -1,6 +1,7 @@
-//! The proof after a crash: compares what the clients remember with an independent replay of the journal.
+//! The audit after a crash: compares the clients' records with an independent replay of the
+//! journal.
 //!
-//! The replay uses the same state machine as the node, but nothing else of it: it reads the segments from the first
+//! The replay shares only the state machine with the node, and reads the segments from the first
 //! batch. Every comparison reports how much it compared.
 
 use crate::child::WithDeadline;
@@ -19,7 +20,7 @@ use std::path::Path;
 use std::process::Command;
 use thiserror::Error;
 
-/// A difference that a proof has found.
+/// A discrepancy that an audit found.
 #[derive(Debug, Error)]
 pub enum AuditError {
     #[error("the journal cannot be replayed: {0}")]
@@ -38,7 +39,7 @@ pub enum AuditError {
     },
     #[error("session T{session}: {what}")]
     Session { session: u32, what: String },
-    #[error("only {compared} {what} were compared, at least {least} are needed for a proof")]
+    #[error("only {compared} {what} were compared, but the audit requires at least {least}")]
     TooFew {
         what: &'static str,
         compared: u64,
@@ -46,7 +47,7 @@ pub enum AuditError {
     },
 }
 
-/// Where a replay ended.
+/// The result of a replay.
 #[derive(Debug)]
 pub struct Replayed {
     pub machine: StateMachine,
@@ -77,7 +78,7 @@ pub fn replay(journal: &Path) -> Result<Replayed, AuditError> {
     replay_until(journal, u64::MAX)
 }
 
-/// The same up to and including the batch with this index.
+/// Like [`replay`], but stops after the batch at `index`.
 pub fn replay_until(journal: &Path, index: u64) -> Result<Replayed, AuditError> {
     let failed = |error: &dyn std::fmt::Display| AuditError::Replay(error.to_string());
     let storage = DirectStorage::open(journal).map_err(|e| failed(&e))?;
@@ -151,16 +152,16 @@ pub struct Compared {
     pub messages: u64,
 }
 
-/// Side, price and open shares by UserRefNum and order reference.
+/// Side, price and open quantity by UserRefNum and order reference.
 type Open = BTreeMap<(u32, u64), (Side, Price, u32)>;
 
-/// Checks that the state has exactly what the clients were told: every open order with its terms, and every session's
-/// next number. Call it only when every request is answered.
+/// Checks that the state matches what the clients received: every open order with its terms, and
+/// every session's next message number. No request may be outstanding.
 pub fn compare_sessions(flow: &Flow, machine: &StateMachine) -> Result<Compared, AuditError> {
     compare_traders(1, flow.traders().traders(), machine)
 }
 
-/// Compares the records of any traders with the state. The first of them has session `first`.
+/// Compares the traders' records with the state. The first trader has session `first`.
 pub fn compare_traders(
     first: u32,
     traders: &[Trader],
@@ -172,11 +173,11 @@ pub fn compare_traders(
         let Some(view) = machine.session(SessionId(session)) else {
             return wrong("is not in the state".to_owned());
         };
-        let next = trader.memory().next_number();
+        let next = trader.history().next_number();
         if view.next_outbound.0 != next {
             let state = view.next_outbound.0;
             return wrong(format!(
-                "heard messages up to {next}, the state is at {state}"
+                "expects message {next} next, but the state has {state}"
             ));
         }
         let client: Open = trader
@@ -207,12 +208,12 @@ pub fn compare_traders(
         let last = machine.last_user_ref(SessionId(session), 0);
         if last >= trader.next_user_ref() {
             return wrong(format!(
-                "UserRefNum {last} was used, the client did not get so far"
+                "the state has UserRefNum {last}, which the client never sent"
             ));
         }
         compared.sessions += 1;
         compared.open_orders += client.len() as u64;
-        compared.messages += trader.memory().count();
+        compared.messages += trader.history().count();
     }
     Ok(compared)
 }
@@ -226,7 +227,7 @@ fn difference(client: &Open, state: &Open) -> String {
         .iter()
         .find(|(id, terms)| client.get(id) != Some(terms));
     format!(
-        "{} open orders at the client, {} in the state; the client knows {lost:?}, the state has {added:?}",
+        "{} open orders at the client, {} in the state; the client has {lost:?}, the state has {added:?}",
         client.len(),
         state.len()
     )

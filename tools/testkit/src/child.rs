@@ -137,7 +137,8 @@ impl Drop for Running {
     }
 }
 
-/// A process group would be simpler, but Ctrl-C would not reach it.
+/// Kills a process and its descendants. A process group would be simpler, but Ctrl-C would not
+/// reach it.
 fn kill_tree(process: u32) {
     // A stopped process neither starts nor reaps children, so their ids stay valid.
     let _ = signals::freeze(process);
@@ -205,7 +206,7 @@ mod tests {
 
     /// Story: a test waited 17 minutes for a shell whose command never ended.
     #[test]
-    fn a_command_that_hangs_is_killed_with_its_children_and_reported_with_its_output() {
+    fn timeout_kills_descendants_and_reports_output() {
         let mut shell = Command::new("sh");
         shell.args(["-c", "sleep 3600 & echo started $((6 * 7)); wait"]);
         let mut running = shell.start().unwrap();

@@ -1,4 +1,4 @@
-//! Runs a group of venues on this machine, for the demo and for tests: one process for each node, in folders side by side.
+//! Runs a cluster on this host, for the demo and for tests: one process and one directory per node.
 
 use crate::venue::{self, Ended, VenueDir, VenueError, VenueOptions, VenueProcess};
 use lockstep_runtime::counters::{CounterId, read_counter};
@@ -9,19 +9,19 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-/// Threads of a node that shares the machine's cores with others and with the clients.
+/// Thread layout for a node that shares the host's cores with its peers and the clients.
 pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"consensus\", \"journal\"]\n\n\
     [[thread]]\nidle = \"park\"\nagents = [\"gateway\", \"sequencer\", \"engine\", \"stream\"]";
 
-/// Bytes of the group's key.
+/// Length of the cluster key.
 const KEY_BYTES: usize = 32;
 
-/// One node: its folder, where clients connect, and its process.
+/// One node: its directory, client address and process.
 #[derive(Debug)]
 pub struct ClusterNode {
     pub folder: VenueDir,
     pub clients: SocketAddr,
-    /// `None`: it is down.
+    /// `None` while the node is down.
     pub process: Option<VenueProcess>,
 }
 
@@ -32,7 +32,7 @@ impl ClusterNode {
     }
 }
 
-/// A member as the nodes' configurations name it.
+/// An entry of `cluster.members` in the nodes' configurations.
 #[derive(Clone, Copy, Debug)]
 struct Member {
     node: usize,
@@ -40,23 +40,23 @@ struct Member {
     clients: SocketAddr,
 }
 
-/// The nodes of a group, numbered from 1 in their order here.
+/// The nodes of a cluster, numbered from 1.
 #[derive(Debug)]
 pub struct Cluster {
     binary: PathBuf,
-    /// The nodes' folders are in it.
+    /// The parent of the nodes' directories.
     path: PathBuf,
-    /// For all nodes, apart from addresses.
+    /// Shared by all nodes, except for the addresses.
     plan: VenueOptions,
-    /// Further lines of the section `cluster`.
+    /// Additional lines for `[cluster]`.
     cluster: String,
     members: Vec<Member>,
     pub nodes: Vec<ClusterNode>,
 }
 
 impl Cluster {
-    /// Makes the nodes' folders in the existing folder `path`, with a key and a journal each. `plan` counts for all, apart
-    /// from addresses. `cluster`: further lines of that section.
+    /// Creates the cluster key and a formatted directory for each node in the existing directory
+    /// `path`. `cluster` holds additional lines for `[cluster]`.
     pub fn create(
         binary: &Path,
         path: &Path,
@@ -88,8 +88,8 @@ impl Cluster {
         Ok(group)
     }
 
-    /// Makes a new machine for node `node`, in whose configuration it has the place of the node at `lost`. Returns its
-    /// place in [`Self::nodes`].
+    /// Creates node `node` with a configuration in which it replaces the member at index `lost`.
+    /// Returns its index in [`Self::nodes`].
     pub fn create_replacement(&mut self, lost: usize, node: usize) -> Result<usize, VenueError> {
         let addresses = free_addresses(2)?;
         self.members[lost] = Member {
@@ -101,7 +101,7 @@ impl Cluster {
         Ok(self.nodes.len() - 1)
     }
 
-    /// Makes a new machine for a further node. Returns its place in [`Self::nodes`].
+    /// Creates an additional node. Returns its index in [`Self::nodes`].
     pub fn create_additional(&mut self, node: usize) -> Result<usize, VenueError> {
         let addresses = free_addresses(2)?;
         let member = Member {
@@ -109,7 +109,7 @@ impl Cluster {
             link: addresses[0],
             clients: addresses[1],
         };
-        // Nodes that are gone for good need no place in its file.
+        // Its configuration omits the nodes that are down.
         let nodes = &self.nodes;
         let is_up = |member: &Member| {
             let mut nodes = nodes.iter();
@@ -121,7 +121,7 @@ impl Cluster {
         Ok(self.nodes.len() - 1)
     }
 
-    /// Makes the folder of a node, with an empty journal.
+    /// Creates a node's directory, with an empty journal.
     fn format(&mut self, this: Member) -> Result<(), VenueError> {
         let member = |member: &Member| {
             let Member {
@@ -171,7 +171,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// SIGKILL, in the middle of whatever the node does.
+    /// Sends SIGKILL.
     pub fn kill(&mut self, at: usize) -> Result<(), VenueError> {
         match self.nodes[at].process.take() {
             Some(process) => process.kill().map(drop),
@@ -179,7 +179,7 @@ impl Cluster {
         }
     }
 
-    /// SIGTERM, and waits for the clean stop.
+    /// Sends SIGTERM and waits for a clean shutdown.
     pub fn stop(&mut self, at: usize) -> Result<Option<Ended>, VenueError> {
         self.nodes[at]
             .process
@@ -188,7 +188,7 @@ impl Cluster {
             .transpose()
     }
 
-    /// Where clients can connect: the addresses of the nodes that run.
+    /// The client addresses of the running nodes.
     pub fn addresses(&self) -> Vec<SocketAddr> {
         let running = self.nodes.iter().filter(|node| node.process.is_some());
         running.map(|node| node.clients).collect()
@@ -199,7 +199,7 @@ impl Cluster {
         self.nodes.iter().position(|node| node.clients == address)
     }
 
-    /// Waits until all nodes that run have applied the same number of batches. Call it when no client sends any more.
+    /// Waits until all running nodes have the same applied index. The clients must be idle.
     pub fn await_converged(&self, timeout: Duration) -> Result<(), VenueError> {
         let running = || self.nodes.iter().filter(|node| node.process.is_some());
         let applied = |node: &ClusterNode| node.counter(CounterId::AppliedIndex);
@@ -213,7 +213,7 @@ impl Cluster {
             if Instant::now() >= until {
                 let log = running().filter_map(|node| node.process.as_ref());
                 return Err(VenueError::Timeout {
-                    what: "come to one state",
+                    what: "converge",
                     timeout,
                     log: format!(
                         "{now:?}\n{}",
@@ -227,8 +227,8 @@ impl Cluster {
     }
 }
 
-/// Ports that the system finds free now, all different. They are on a random loopback address: on 127.0.0.1 any other process, or an
-/// outgoing connection, could take one before its node listens, or while the node is down.
+/// Returns distinct free ports on a random loopback address. On 127.0.0.1, another process or an
+/// outgoing connection could take a port before its node listens, or while the node is down.
 pub fn free_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
     let [a, b, c, ..] = RandomState::new().hash_one(()).to_le_bytes();
     let host = Ipv4Addr::new(127, a.clamp(1, 254), b, c.clamp(1, 254));

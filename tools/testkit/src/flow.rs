@@ -1,9 +1,9 @@
-//! Trades the flow model over several sessions of a venue, with exact records of every trade.
+//! Sends the model's order flow to a venue over several sessions, and records every trade.
 //!
-//! The model ([`crate::model`]) says what happens next, but the venue's answers say which orders are open. They
-//! can differ after a crash, a lost connection or an order of another session. Then the answers count: an order that is
-//! gone is not cancelled, and a session with too many orders cancels some. Every request must go through the traders,
-//! which remember it.
+//! The model ([`crate::model`]) chooses the next event, but the venue's responses determine which
+//! orders are open. The two can diverge after a crash, a disconnect or another session's order. The
+//! responses take precedence: an order that no longer exists is not cancelled, and a session with
+//! too many orders cancels some. Every request must go through the traders, which record it.
 
 use crate::model::options::{FlowOptions, SymbolOptions};
 use crate::model::{Flow as Model, FlowAction, FlowEvent};
@@ -21,26 +21,26 @@ use thiserror::Error;
 
 use crate::venue::{VenueDir, VenueOptions};
 
-/// Highest number of unanswered requests of one session.
+/// Maximum number of outstanding requests per session.
 const WINDOW: usize = 64;
-/// Highest number of open orders of one session. Above it the flow cancels some.
+/// Maximum number of open orders per session. At the limit, the flow cancels instead of entering.
 const OPEN_ORDERS_MAX: usize = 400;
-/// Highest number of requests sent before the answers are read.
+/// Maximum number of requests sent before responses are read.
 const BURST_MAX: usize = 64;
-/// Events in each second of the model's own time.
+/// Events per second of model time.
 const EVENTS_PER_S: u64 = 10_000;
 /// Price of the first symbol, and the difference from one symbol to the next, in 1/10,000.
 const PRICE: u64 = 1_000_000;
 const PRICE_STEP: u64 = 750_000;
-/// Longest sleep while there is nothing to do.
+/// Maximum sleep when idle.
 const WAIT_MAX: Duration = Duration::from_millis(1);
 
 /// Why a flow ended.
 #[derive(Debug, Error)]
 pub enum FlowError {
-    #[error("the venue sent a message which contradicts earlier ones: {0}")]
+    #[error("the venue sent a message that contradicts earlier ones: {0}")]
     Venue(#[from] TraderError),
-    #[error("a request could not be made: {0}")]
+    #[error("cannot send a request: {0}")]
     Request(#[from] RequestError),
     #[error(transparent)]
     Net(#[from] NetError),
@@ -83,17 +83,17 @@ impl OpenOrders {
     }
 
     fn remove(&mut self, user_ref: u32) {
-        let Some(place) = self.indices.remove(&user_ref) else {
+        let Some(index) = self.indices.remove(&user_ref) else {
             return;
         };
-        self.user_refs.swap_remove(place);
-        if let Some(moved) = self.user_refs.get(place) {
-            self.indices.insert(*moved, place);
+        self.user_refs.swap_remove(index);
+        if let Some(moved) = self.user_refs.get(index) {
+            self.indices.insert(*moved, index);
         }
     }
 }
 
-/// The answer to a new order: accepted or rejected.
+/// The response to a new order: accepted or rejected.
 #[derive(Clone, Copy, Debug)]
 pub struct Response {
     pub sent: Instant,
@@ -101,18 +101,18 @@ pub struct Response {
     pub is_rejected: bool,
 }
 
-/// Measures how long the answers to new orders take.
+/// Measures the response time of new orders.
 #[derive(Debug, Default)]
 struct Timer {
-    /// By trader and number of the order.
+    /// Keyed by trader and UserRefNum.
     sent: HashMap<(usize, u32), Instant>,
-    answers: Vec<Response>,
+    responses: Vec<Response>,
 }
 
 impl Timer {
-    fn answered(&mut self, trader: usize, id: OrderId, is_rejected: bool) {
+    fn record_response(&mut self, trader: usize, id: OrderId, is_rejected: bool) {
         if let Some(sent) = self.sent.remove(&(trader, id.user_ref)) {
-            self.answers.push(Response {
+            self.responses.push(Response {
                 sent,
                 took: sent.elapsed(),
                 is_rejected,
@@ -128,7 +128,7 @@ struct Market {
     /// The model's next event.
     next: FlowEvent,
     symbols: Vec<[u8; 8]>,
-    /// By slot of the model: number of the order; 0 = it was not sent.
+    /// The UserRefNum of the order in each model slot; 0 if it was not sent.
     user_refs: Vec<u32>,
     random: Random,
     open: Vec<OpenOrders>,
@@ -136,7 +136,7 @@ struct Market {
     /// First trade whose sides contradict each other.
     mismatch: Option<(u64, &'static str)>,
     requests: u64,
-    /// `None`: nobody wants to know.
+    /// `None` until the first call of `Flow::take_responses`.
     timer: Option<Timer>,
 }
 
@@ -147,9 +147,9 @@ pub struct Totals {
     /// Number of accepted and replaced orders.
     pub orders: u64,
     pub trades: u64,
-    /// Number of messages that the venue has numbered.
+    /// Number of sequenced messages.
     pub acknowledgements: u64,
-    /// Number of messages that were received again and were the same.
+    /// Number of retransmitted messages that matched the original.
     pub verified: u64,
     pub resent: u64,
     pub unanswered: u64,
@@ -194,9 +194,10 @@ impl Flow {
         self.stop = stop;
     }
 
-    /// The answers to new orders since the last call, in their order. Before the first call nothing is measured.
+    /// Returns the responses to new orders since the last call, in order. The first call starts the
+    /// measurement.
     pub fn take_responses(&mut self) -> Vec<Response> {
-        std::mem::take(&mut self.market.timer.get_or_insert_default().answers)
+        std::mem::take(&mut self.market.timer.get_or_insert_default().responses)
     }
 
     pub fn traders(&self) -> &Traders<AnyDriver> {
@@ -211,7 +212,7 @@ impl Flow {
         for trader in self.traders.traders() {
             let tally = trader.orders().tally();
             sums.orders += tally.accepted + tally.replaced;
-            sums.acknowledgements += trader.memory().count();
+            sums.acknowledgements += trader.history().count();
             sums.verified += trader.verified_count();
             sums.resent += trader.resent_count();
         }
@@ -220,7 +221,8 @@ impl Flow {
         sums
     }
 
-    /// Connects all traders. Waits until each has received what it missed and has sent its unanswered requests again.
+    /// Connects all traders, and waits until each has caught up and resent its outstanding
+    /// requests.
     pub fn connect(
         &mut self,
         address: std::net::SocketAddr,
@@ -234,8 +236,8 @@ impl Flow {
         )
     }
 
-    /// Trades for a limited time with a limited number of requests a second. `each` is called between bursts and ends
-    /// the load by returning false. Returns early if every connection is gone.
+    /// Trades for `duration` at `per_s` requests per second. `each` is called between bursts and
+    /// stops the load by returning false. Returns early if all connections are lost.
     pub fn trade(
         &mut self,
         duration: Duration,
@@ -243,15 +245,15 @@ impl Flow {
         each: &mut dyn FnMut(&Totals) -> bool,
     ) -> Result<(), FlowError> {
         let begun = Instant::now();
-        let mut look = begun;
+        let mut last_check = begun;
         let from_ns = self.market.next.at_ns;
         while begun.elapsed() < duration && !self.traders.are_down() {
             // The model's time runs at the requested rate.
             let elapsed = begun.elapsed().as_nanos() * u128::from(per_s) / u128::from(EVENTS_PER_S);
             let due_ns = from_ns.saturating_add(u64::try_from(elapsed).unwrap_or(u64::MAX));
             let work = self.market.send(&mut self.traders, due_ns)? + self.poll()?;
-            if look.elapsed() >= Duration::from_millis(5) {
-                look = Instant::now();
+            if last_check.elapsed() >= Duration::from_millis(5) {
+                last_check = Instant::now();
                 if !each(&self.totals()) {
                     return Ok(());
                 }
@@ -263,27 +265,23 @@ impl Flow {
         Ok(())
     }
 
-    /// After the venue was killed, receives what still arrives until every connection is gone.
+    /// After the venue was killed, drains the connections until all are closed.
     pub fn wait_down(&mut self, timeout: Duration) -> Result<(), FlowError> {
-        self.wait(
-            "connections to a dead venue live on",
-            timeout,
-            Traders::are_down,
-        )
+        self.wait("connections are still open", timeout, Traders::are_down)
     }
 
-    /// Waits until every request is answered.
+    /// Waits until every request has a response.
     pub fn settle(&mut self, timeout: Duration) -> Result<(), FlowError> {
         let until = Instant::now() + timeout;
         for trader in 0..self.traders.traders().len() {
             self.settle_one(trader, until)?;
         }
-        self.wait("requests are unanswered", timeout, |traders| {
+        self.wait("requests are still outstanding", timeout, |traders| {
             traders.unanswered_count() == 0
         })
     }
 
-    /// If the send buffer is full, because a busy host has not taken a burst yet, this waits. It is no error.
+    /// Retries while the send buffer is full, which is normal after a burst on a busy host.
     fn settle_one(&mut self, trader: usize, until: Instant) -> Result<(), FlowError> {
         loop {
             match self.traders.settle(trader) {
@@ -297,8 +295,8 @@ impl Flow {
         }
     }
 
-    /// Connects again from message 1 on and reads the whole day. Returns how many messages were the same as before. If
-    /// one differs, is missing or comes twice, this is an error.
+    /// Reconnects from message 1 and rereads the whole day. Returns the number of messages
+    /// verified. Fails if a message differs, is missing or is duplicated.
     pub fn reread_streams(
         &mut self,
         address: std::net::SocketAddr,
@@ -309,16 +307,20 @@ impl Flow {
         self.wait_down(timeout)?;
         self.traders.rewind();
         self.connect(address, timeout)?;
-        self.wait("the day was not told again", timeout, |traders| {
-            let heard: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
-            heard - before.verified >= before.acknowledgements
-        })?;
+        self.wait(
+            "the streams were not fully retransmitted",
+            timeout,
+            |traders| {
+                let received: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
+                received - before.verified >= before.acknowledgements
+            },
+        )?;
         self.settle(timeout)?;
         Ok(self.totals().verified - before.verified)
     }
 
-    /// Connects all sessions to the node of a group that leads. Clients do not know which one it is: they ask one after the
-    /// other, and are told at once. Returns the leader's address when every session has caught up there.
+    /// Connects all sessions to the leader by trying each node in turn; followers reject a login
+    /// immediately. Returns the leader's address once every session has caught up.
     pub fn find_leader(
         &mut self,
         addresses: &[std::net::SocketAddr],
@@ -334,7 +336,7 @@ impl Flow {
                 }
                 if Instant::now() >= until {
                     return Err(FlowError::Timeout {
-                        what: "no node of the group leads",
+                        what: "the cluster has no leader",
                         timeout,
                         state: self.state(),
                     });
@@ -344,7 +346,8 @@ impl Flow {
                 }
                 let has_joined = |trader: &Trader| trader.phase() != Phase::Down;
                 if self.traders.traders().iter().any(has_joined) {
-                    // It leads: whoever came a moment too early tries again.
+                    // This node is the leader: retry the sessions that connected just before its
+                    // election.
                     self.traders.connect(*address)?;
                 }
             }
@@ -363,15 +366,15 @@ impl Flow {
 
     /// Waits until every session is logged in and has received everything that it missed.
     pub fn wait_ready(&mut self, timeout: Duration) -> Result<(), FlowError> {
-        let what = "not all sessions came back";
+        let what = "not all sessions reconnected";
         self.wait(what, timeout, |traders| traders.are_ready())
     }
 
-    /// Breaks one trader's connection, like a network failure; `connect` restores it. Waits until the connection is
-    /// gone, because until then the trader counts as ready and would not be connected again.
+    /// Drops one trader's connection, like a network failure; `connect` restores it. Waits for the
+    /// close, because until then the trader counts as ready and would not be reconnected.
     pub fn cut(&mut self, trader: usize, timeout: Duration) -> Result<(), FlowError> {
         self.traders.cut_one(trader);
-        let what = "a connection lives on that was cut";
+        let what = "a dropped connection is still open";
         self.wait(what, timeout, |traders| traders.is_down(trader))
     }
 
@@ -391,15 +394,15 @@ impl Flow {
         self.wait_down(timeout)
     }
 
-    /// Checks that every reported match has one buyer and one seller with the same shares and price. Returns the number
-    /// of matches. Call it only when every request is answered.
+    /// Checks that every reported match has one buyer and one seller with the same quantity and
+    /// price. Returns the number of matches. No request may be outstanding.
     pub fn check_trades(&self) -> Result<u64, FlowError> {
         if let Some((number, what)) = self.market.mismatch {
             return Err(FlowError::Trade { number, what });
         }
         for (&number, trade) in &self.market.trades {
             if (trade.buys, trade.sells) != (1, 1) {
-                let what = "was not told to exactly one buyer and one seller";
+                let what = "was not reported to exactly one buyer and one seller";
                 return Err(FlowError::Trade { number, what });
             }
         }
@@ -443,12 +446,12 @@ impl Flow {
         let mut text = String::new();
         for (i, trader) in self.traders.traders().iter().enumerate() {
             text += &format!(
-                "{}T{}: {:?}, {} unanswered, {} heard, {} heard again, last end {:?}",
+                "{}T{}: {:?}, {} outstanding, {} received, {} verified, last disconnect {:?}",
                 if i == 0 { "" } else { "; " },
                 i + 1,
                 trader.phase(),
                 trader.outbox().len(),
-                trader.memory().count(),
+                trader.history().count(),
                 trader.verified_count(),
                 trader.last_end(),
             );
@@ -485,7 +488,7 @@ impl Market {
         })
     }
 
-    /// Sends the events that are due; fewer if sessions have too many unanswered requests.
+    /// Sends the events that are due, until a session has too many outstanding requests.
     fn send(&mut self, traders: &mut Traders<AnyDriver>, due_ns: u64) -> Result<usize, FlowError> {
         let mut sent = 0;
         while self.next.at_ns <= due_ns && sent < BURST_MAX {
@@ -563,7 +566,7 @@ impl Market {
                 slot, price, open, ..
             } => {
                 let user_ref = self.user_refs[slot.0 as usize];
-                // While a request for the order is unanswered, nobody knows how much of it has executed.
+                // While a request for the order is outstanding, its executed quantity is unknown.
                 let State::Open(order) = state(traders, trader, user_ref) else {
                     return Ok(0);
                 };
@@ -590,8 +593,10 @@ impl Market {
     fn observe(&mut self, trader: usize, change: &Change) {
         if let Some(timer) = &mut self.timer {
             match change {
-                Change::Opened { id, .. } => timer.answered(trader, *id, false),
-                Change::Refused { id, reason } => timer.answered(trader, *id, reason.is_some()),
+                Change::Opened { id, .. } => timer.record_response(trader, *id, false),
+                Change::Refused { id, reason } => {
+                    timer.record_response(trader, *id, reason.is_some())
+                }
                 _ => {}
             }
         }
@@ -645,9 +650,9 @@ impl Market {
             Side::Sell => trade.sells += 1,
         }
         let what = if (trade.quantity, trade.price) != (quantity, price) {
-            "buyer and seller were told different shares or prices"
+            "buyer and seller received different quantities or prices"
         } else if trade.buys > 1 || trade.sells > 1 {
-            "was told twice to one side"
+            "was reported twice to one side"
         } else {
             return;
         };
@@ -655,7 +660,7 @@ impl Market {
     }
 }
 
-/// The state of an order according to the venue's answers.
+/// The state of an order according to the venue's responses.
 enum State {
     InFlight,
     Open(Order),

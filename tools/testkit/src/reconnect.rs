@@ -1,8 +1,9 @@
-//! Clients of a group which come back by themselves, for measuring how long they wait when the leader changes.
+//! Cluster clients that reconnect automatically, for measuring failover time.
 //!
-//! Each session sends one order after another. If its connection ends, it tries the nodes in turn until one accepts its
-//! login, and pauses only after it has tried all. If an order has no answer for [`TIMEOUT_NS`], or a login for
-//! [`LOGIN_TIMEOUT_NS`], it leaves this node, and avoids it until it trades again.
+//! Each session has one order outstanding. After a disconnect it tries the nodes round-robin until
+//! one accepts its login, and pauses only after trying all. If an order gets no response within
+//! [`TIMEOUT_NS`], or a login within [`LOGIN_TIMEOUT_NS`], it disconnects and avoids that node
+//! until it trades again.
 
 use crate::venue::VenueDir;
 use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, encode_enter, symbol};
@@ -15,15 +16,15 @@ use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 use thiserror::Error;
 
-/// Time without an answer to an order after which a client leaves a node.
+/// A client disconnects if an order gets no response within this time.
 pub const TIMEOUT_NS: u64 = 50_000_000;
-/// The same for a login. It may wait until a leader is elected.
+/// The login timeout. It is longer because a login may wait for an election.
 pub const LOGIN_TIMEOUT_NS: u64 = 250_000_000;
-/// With more sessions, each is more patient.
+/// Above this number of sessions, the timeouts grow proportionally.
 const SESSIONS_FEW: u64 = 100;
-/// A node that did not answer is avoided at most for this time.
+/// Maximum time for which an unresponsive node is avoided.
 const AVOID_NS: u64 = 1_000_000_000;
-/// Longest sleep while there is nothing to do.
+/// Maximum sleep when idle.
 const WAIT_MAX: Duration = Duration::from_micros(500);
 
 #[derive(Debug, Error)]
@@ -46,14 +47,14 @@ pub enum ReconnectError {
 struct Session {
     /// The node to which it is connected, or connects next.
     at: usize,
-    is_in: bool,
+    is_logged_in: bool,
     user_ref: u32,
-    /// Since when it waits for the answer to a login or an order.
-    asked_ns: Option<u64>,
+    /// When the outstanding login or order was sent.
+    sent_ns: Option<u64>,
     /// When it connects, or sends its next order.
     due_ns: u64,
     /// When the first order on this connection was acknowledged.
-    answered_ns: Option<u64>,
+    first_ack_ns: Option<u64>,
     /// Until when it avoids each node.
     avoids_ns: Vec<u64>,
     /// Nodes that it has tried since the last pause.
@@ -65,17 +66,18 @@ struct Sessions {
     all: Vec<Session>,
     /// When a connection first ended since [`ReconnectingClients::begin`].
     lost_ns: Option<u64>,
-    /// When any session got an acknowledgement last, and the time between that of the old leader and the first one of the next.
+    /// The time of the latest acknowledgement to any session, and the gap between the old leader's
+    /// last and the new leader's first.
     acknowledged_ns: u64,
     gap_ns: Option<u64>,
     now_ns: u64,
     /// The pause when no node has accepted the login.
     retry_ns: u64,
-    /// Time between an answer and the next order.
+    /// Time between a response and the next order.
     pace_ns: u64,
 }
 
-/// See the module.
+/// A set of sessions that trade continuously and follow the leader.
 #[allow(missing_debug_implementations)]
 pub struct ReconnectingClients {
     client: Client<AnyDriver>,
@@ -85,7 +87,7 @@ pub struct ReconnectingClients {
 }
 
 impl ReconnectingClients {
-    /// One client for each session of `folder`. `nodes`: where clients connect.
+    /// Creates one client for each session of the venue. `nodes` are the client addresses.
     pub fn new(folder: &VenueDir, nodes: Vec<SocketAddr>) -> Result<Self, ReconnectError> {
         let count = folder.plan.sessions;
         let limits = Limits {
@@ -101,11 +103,11 @@ impl ReconnectingClients {
         }
         let one = |session: u32| Session {
             at: session as usize % nodes.len(),
-            is_in: false,
+            is_logged_in: false,
             user_ref: 0,
-            asked_ns: None,
+            sent_ns: None,
             due_ns: 0,
-            answered_ns: None,
+            first_ack_ns: None,
             avoids_ns: vec![0; nodes.len()],
             tried: 0,
         };
@@ -115,7 +117,7 @@ impl ReconnectingClients {
             acknowledged_ns: 0,
             gap_ns: None,
             now_ns: 0,
-            // Many clients that try without a pause would take the processor from the nodes.
+            // Without a pause, many retrying clients would starve the nodes of CPU time.
             retry_ns: u64::from(count).max(20) * 50_000,
             pace_ns: u64::from(count).max(2) * 500_000,
         };
@@ -128,7 +130,8 @@ impl ReconnectingClients {
         })
     }
 
-    /// Clients connect here from now on. They trade at the first of these nodes, if they trade.
+    /// Replaces the client addresses. Sessions that are connected must be at the first of these
+    /// nodes.
     pub fn set_nodes(&mut self, nodes: Vec<SocketAddr>) {
         for one in &mut self.sessions.all {
             one.at = 0;
@@ -137,7 +140,7 @@ impl ReconnectingClients {
         self.nodes = nodes;
     }
 
-    /// The clock of [`Self::answered_ns`].
+    /// The clock of [`Self::first_ack_ns`].
     pub fn now_ns(&self) -> u64 {
         self.client.now_ns()
     }
@@ -147,19 +150,19 @@ impl ReconnectingClients {
         Duration::from_nanos(self.sessions.retry_ns)
     }
 
-    /// Begins to measure, and returns the time.
+    /// Starts a measurement and returns the current time.
     pub fn begin(&mut self) -> u64 {
         (self.sessions.lost_ns, self.sessions.gap_ns) = (None, None);
         self.client.now_ns()
     }
 
-    /// The time without acknowledgements since then, for all sessions together: from the last one of the old leader to the first
-    /// one of the next.
+    /// The time from the old leader's last acknowledgement to the new leader's first, over all
+    /// sessions, since [`Self::begin`].
     pub fn gap_ns(&self) -> Option<u64> {
         self.sessions.gap_ns
     }
 
-    /// When a session first lost its connection since then.
+    /// When a session first lost its connection since [`Self::begin`].
     pub fn lost_ns(&self) -> Option<u64> {
         self.sessions.lost_ns
     }
@@ -168,25 +171,25 @@ impl ReconnectingClients {
     pub fn leader(&self) -> Option<usize> {
         let all = &self.sessions.all;
         let first = all.first()?;
-        let is_there = |one: &Session| one.at == first.at && one.answered_ns.is_some();
+        let is_there = |one: &Session| one.at == first.at && one.first_ack_ns.is_some();
         all.iter().all(is_there).then_some(first.at)
     }
 
-    /// For each session, when it got the first acknowledgement on its present connection.
-    pub fn answered_ns(&self) -> impl Iterator<Item = u64> {
-        self.sessions.all.iter().filter_map(|one| one.answered_ns)
+    /// For each session, the time of the first acknowledgement on its current connection.
+    pub fn first_ack_ns(&self) -> impl Iterator<Item = u64> {
+        self.sessions.all.iter().filter_map(|one| one.first_ack_ns)
     }
 
     /// Trades for a while.
     pub fn trade(&mut self, time: Duration) -> Result<(), ReconnectError> {
         let until = Instant::now() + time;
         while Instant::now() < until {
-            self.turn()?;
+            self.poll()?;
         }
         Ok(())
     }
 
-    /// Trades until all sessions do so at one node, which is not `except`.
+    /// Trades until all sessions trade at one node other than `except`.
     pub fn await_leader(
         &mut self,
         what: &'static str,
@@ -200,7 +203,7 @@ impl ReconnectingClients {
             }
             if Instant::now() >= until {
                 let is_missing =
-                    |one: &&Session| one.answered_ns.is_none() || Some(one.at) == except;
+                    |one: &&Session| one.first_ack_ns.is_none() || Some(one.at) == except;
                 let all = &self.sessions.all;
                 return Err(ReconnectError::Timeout {
                     what,
@@ -209,12 +212,12 @@ impl ReconnectingClients {
                     timeout,
                 });
             }
-            self.turn()?;
+            self.poll()?;
         }
     }
 
     /// One duty cycle.
-    fn turn(&mut self) -> Result<(), ReconnectError> {
+    fn poll(&mut self) -> Result<(), ReconnectError> {
         let now_ns = self.client.now_ns();
         self.sessions.now_ns = now_ns;
         for session in 0..self.sessions.all.len() {
@@ -228,23 +231,23 @@ impl ReconnectingClients {
     }
 
     fn act(&mut self, session: usize, now_ns: u64) -> Result<(), ReconnectError> {
-        // Many sessions have to wait for each other.
+        // With many sessions, requests queue behind each other.
         let all = (self.sessions.all.len() as u64).max(SESSIONS_FEW);
         let one = &mut self.sessions.all[session];
-        if let Some(asked_ns) = one.asked_ns {
-            let patience_ns = match one.is_in {
+        if let Some(sent_ns) = one.sent_ns {
+            let patience_ns = match one.is_logged_in {
                 true => TIMEOUT_NS,
                 false => LOGIN_TIMEOUT_NS,
             };
-            if now_ns.saturating_sub(asked_ns) > patience_ns * all / SESSIONS_FEW {
+            if now_ns.saturating_sub(sent_ns) > patience_ns * all / SESSIONS_FEW {
                 one.avoids_ns[one.at] = now_ns + AVOID_NS;
-                one.asked_ns = None;
+                one.sent_ns = None;
                 one.due_ns = u64::MAX;
                 self.client.cut(session);
             }
         } else if now_ns >= one.due_ns {
-            one.asked_ns = Some(now_ns);
-            if one.is_in {
+            one.sent_ns = Some(now_ns);
+            if one.is_logged_in {
                 one.user_ref += 1;
                 let order = LimitOrder {
                     user_ref: one.user_ref,
@@ -256,7 +259,7 @@ impl ReconnectingClients {
                 };
                 let mut message = [0; REQUEST_LENGTH_MAX];
                 let length = encode_enter(&order, &mut message);
-                // If it is not sent, there is no answer, and the session leaves the node.
+                // If the send fails, the request times out and the session disconnects.
                 let _ = self.client.send(session, &message[..length], now_ns);
             } else {
                 self.client.connect(session, self.nodes[one.at])?;
@@ -267,8 +270,8 @@ impl ReconnectingClients {
 }
 
 impl Session {
-    /// Chooses the next node, not one that did not answer lately if there is another.
-    fn go_on(&mut self, now_ns: u64) {
+    /// Chooses the next node, skipping recently unresponsive ones if possible.
+    fn next_node(&mut self, now_ns: u64) {
         let nodes = self.avoids_ns.len();
         let next = (1..=nodes).map(|after| (self.at + after) % nodes);
         let mut next = next.filter(|at| self.avoids_ns[*at] <= now_ns);
@@ -279,45 +282,45 @@ impl Session {
 impl Listener for Sessions {
     fn logged_in(&mut self, session: usize, _: StreamNumber) {
         let one = &mut self.all[session];
-        (one.is_in, one.asked_ns, one.due_ns, one.tried) = (true, None, 0, 0);
+        (one.is_logged_in, one.sent_ns, one.due_ns, one.tried) = (true, None, 0, 0);
         one.avoids_ns.fill(0);
     }
 
-    fn answer(&mut self, session: usize, _: StreamNumber, payload: &[u8], now_ns: u64) {
+    fn response(&mut self, session: usize, _: StreamNumber, payload: &[u8], now_ns: u64) {
         let one = &mut self.all[session];
-        // Messages of earlier orders come again after a login.
+        // After a login, the messages for earlier orders are retransmitted.
         let is_mine = match Outbound::parse(payload) {
             Ok(Outbound::Accepted(accepted)) => accepted.user_ref_num() == one.user_ref,
             _ => false,
         };
-        if is_mine && one.asked_ns.is_some() {
-            if one.answered_ns.is_none() {
-                one.answered_ns = Some(now_ns);
+        if is_mine && one.sent_ns.is_some() {
+            if one.first_ack_ns.is_none() {
+                one.first_ack_ns = Some(now_ns);
                 if self.lost_ns.is_some() {
                     let gap_ns = now_ns.saturating_sub(self.acknowledged_ns);
                     self.gap_ns.get_or_insert(gap_ns);
                 }
             }
             self.acknowledged_ns = now_ns;
-            (one.asked_ns, one.due_ns) = (None, now_ns + self.pace_ns);
+            (one.sent_ns, one.due_ns) = (None, now_ns + self.pace_ns);
         }
     }
 
     fn ended(&mut self, session: usize, why: SessionEnd) {
         let one = &mut self.all[session];
         if matches!(why, SessionEnd::EndOfSession | SessionEnd::Truncated { .. }) {
-            // This node leads, and has another trading session.
-            (one.is_in, one.asked_ns, one.answered_ns, one.due_ns) = (false, None, None, 0);
+            // This node is the leader, but has a different trading session.
+            (one.is_logged_in, one.sent_ns, one.first_ack_ns, one.due_ns) = (false, None, None, 0);
             return;
         }
-        if one.is_in {
+        if one.is_logged_in {
             self.lost_ns.get_or_insert(self.now_ns);
         }
         one.tried += 1;
         let has_tried_all = one.tried.is_multiple_of(one.avoids_ns.len());
         let pause_ns = if has_tried_all { self.retry_ns } else { 0 };
-        (one.is_in, one.asked_ns, one.answered_ns) = (false, None, None);
+        (one.is_logged_in, one.sent_ns, one.first_ack_ns) = (false, None, None);
         one.due_ns = self.now_ns + pause_ns;
-        one.go_on(self.now_ns);
+        one.next_node(self.now_ns);
     }
 }

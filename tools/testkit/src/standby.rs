@@ -1,4 +1,4 @@
-//! An operator who looks after the standby of a group, for the demo and the bench.
+//! Operator procedures for a cluster's standby, for the demo and the benches.
 
 use crate::cluster::Cluster;
 use crate::venue::VenueError;
@@ -20,7 +20,7 @@ pub enum StandbyError {
     Venue(#[from] VenueError),
     #[error(transparent)]
     Admin(#[from] ClientError),
-    #[error("{what} did not come within {} s", TIMEOUT.as_secs())]
+    #[error("timed out after {} s waiting for {what}", TIMEOUT.as_secs())]
     Timeout { what: &'static str },
 }
 
@@ -29,7 +29,8 @@ pub fn operator(group: &Cluster, at: usize) -> Result<AdminClient, StandbyError>
     Ok(AdminClient::connect(&socket)?)
 }
 
-/// Brings a new node into the group. Returns its place in [`Cluster::nodes`] when it has the whole log.
+/// Adds a new node to the cluster and waits until it has caught up. Returns its index in
+/// [`Cluster::nodes`].
 pub fn add(
     group: &mut Cluster,
     leader: usize,
@@ -68,19 +69,19 @@ fn step_until(
     let until = Instant::now() + TIMEOUT;
     while Instant::now() < until {
         let node = Some(number as u64);
-        let asked = Command::AddNode(AddNode { node, standby });
-        let view: MembershipChange = operator.ask(asked, None)?;
+        let command = Command::AddNode(AddNode { node, standby });
+        let view: MembershipChange = operator.ask(command, None)?;
         if view.state == state {
             return Ok(());
         }
         std::thread::sleep(PAUSE);
     }
     Err(StandbyError::Timeout {
-        what: "a new node's place in the group",
+        what: "the membership change",
     })
 }
 
-/// Waits until another node has applied what the leader has. Nobody may trade meanwhile.
+/// Waits until node `other` has the leader's applied index. The clients must be idle.
 pub fn await_caught_up(group: &Cluster, leader: usize, other: usize) -> Result<(), StandbyError> {
     let applied = |at: usize| group.nodes[at].counter(CounterId::AppliedIndex);
     let until = Instant::now() + TIMEOUT;
@@ -94,7 +95,7 @@ pub fn await_caught_up(group: &Cluster, leader: usize, other: usize) -> Result<(
     Ok(())
 }
 
-/// Moves the cluster to the site of standby `to`, as soon as it has the whole log.
+/// Switches the cluster to the site of standby `to` once it has caught up.
 pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, StandbyError> {
     let until = Instant::now() + TIMEOUT;
     loop {
@@ -104,19 +105,19 @@ pub fn switch(operator: &mut AdminClient, to: u64) -> Result<SwitchView, Standby
             {
                 std::thread::sleep(PAUSE);
             }
-            answer => return Ok(answer?),
+            response => return Ok(response?),
         }
     }
 }
 
-/// Demands that the node goes on alone. `None`: it has not noticed yet that the others are gone.
+/// Force-promotes the node. Returns `None` if it has not yet detected the loss of the leader.
 pub fn promote(operator: &mut AdminClient) -> Result<Option<PromotionView>, StandbyError> {
-    let asked = Command::PromoteNode(PromoteNode {
+    let command = Command::PromoteNode(PromoteNode {
         fenced_by: "their processes were killed".to_owned(),
         accept_loss: AcceptedLoss::Unknown,
         ..PromoteNode::default()
     });
-    match operator.ask(asked, None) {
+    match operator.ask(command, None) {
         Ok(view) => Ok(Some(view)),
         Err(ClientError::Problem(problem)) if problem.message.contains("leads the group") => {
             Ok(None)

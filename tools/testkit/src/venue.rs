@@ -1,6 +1,6 @@
 //! Runs a venue as a child process, with its own folder, for the demo and for tests.
 //!
-//! The child is always ended when the guard is dropped, by its own id. No other process ever gets a signal.
+//! Dropping the guard kills the child by its process id. No other process is ever signalled.
 
 use crate::child::WithDeadline;
 use lockstep_api::config::{HashCost, hash_password};
@@ -21,9 +21,9 @@ use thiserror::Error;
 pub const ONE_THREAD: &str = "[[thread]]\nidle = \"park\"\n\
     agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
 
-/// Longest time for a start, including recovery.
+/// Timeout for start-up, including recovery.
 pub const START_MAX: Duration = Duration::from_secs(60);
-/// Longest time for a clean stop.
+/// Timeout for a clean shutdown.
 pub const STOP_MAX: Duration = Duration::from_secs(30);
 /// Number of lines of standard output that are kept, from the end.
 const LINES_MAX: usize = 4096;
@@ -42,7 +42,7 @@ pub enum VenueError {
     },
     #[error("password: {0}")]
     Password(String),
-    #[error("the venue ended with {status} before it listened; its log ends:\n{log}")]
+    #[error("the venue exited with {status} before it listened; its log ends:\n{log}")]
     Ended { status: ExitStatus, log: String },
     #[error("`lockstep format` failed with {status}:\n{log}")]
     Format { status: ExitStatus, log: String },
@@ -65,7 +65,7 @@ pub struct VenueOptions {
     pub symbols: Vec<String>,
     /// More lines for `[journal]`, then other tables: layout, day.
     pub more: String,
-    /// A start fills the tables for all orders and price levels.
+    /// Start-up prefaults the tables for all orders and price levels.
     pub open_orders_max: u32,
     pub price_levels_max: u32,
     /// More lines for `[capacity]`.
@@ -78,7 +78,7 @@ pub struct VenueOptions {
     pub listen: String,
     /// Path of the log buffer, instead of the file `log-buffer` in the folder.
     pub log_buffer: Option<PathBuf>,
-    /// True if the node chooses the place of the log buffer.
+    /// Whether the node chooses the path of the log buffer.
     pub default_log_buffer: bool,
     /// Hash cost of the password, which is the same for all sessions.
     pub hash_cost: HashCost,
@@ -173,7 +173,7 @@ impl VenueDir {
         log_buffer.unwrap_or_else(|| self.path.join("log-buffer"))
     }
 
-    /// Writes the configuration for the present `plan`.
+    /// Writes the configuration for the current options.
     pub fn write_config(&self) -> Result<(), VenueError> {
         fs::write(self.config(), self.text()).map_err(file_error(&self.config(), "write"))
     }
@@ -352,7 +352,7 @@ impl VenueProcess {
         let log = folder.log();
         let file = OpenOptions::new().create(true).append(true).open(&log);
         let file = file.map_err(file_error(&log, "open"))?;
-        let log_from = file.metadata().map_err(file_error(&log, "look at"))?.len();
+        let log_from = file.metadata().map_err(file_error(&log, "stat"))?.len();
         let mut child = command
             .args(["serve", "--end-with-parent", "--config"])
             .arg(folder.config())
@@ -412,7 +412,7 @@ impl VenueProcess {
         Ok(self.child.kill()?)
     }
 
-    /// Stops all its threads where they are, until [`Self::thaw`]. Its connections stay open.
+    /// Suspends the process until [`Self::thaw`]. Its connections stay open.
     pub fn freeze(&self) -> Result<(), VenueError> {
         Ok(signals::freeze(self.child.id())?)
     }
@@ -421,19 +421,19 @@ impl VenueProcess {
         Ok(signals::thaw(self.child.id())?)
     }
 
-    /// Kills the child with SIGKILL and waits for its end.
+    /// Kills the child with SIGKILL and waits for it to exit.
     pub fn kill(mut self) -> Result<Ended, VenueError> {
         self.child.kill()?;
         self.wait_end(STOP_MAX)
     }
 
-    /// Stops the child with SIGTERM and waits for its clean stop.
+    /// Sends SIGTERM and waits for a clean shutdown.
     pub fn stop(mut self) -> Result<Ended, VenueError> {
         signals::terminate(self.child.id())?;
         self.wait_end(STOP_MAX)
     }
 
-    /// Waits until the child ends by itself.
+    /// Waits until the child exits on its own.
     pub fn ended(mut self, timeout: Duration) -> Result<Ended, VenueError> {
         self.wait_end(timeout)
     }
@@ -449,11 +449,11 @@ impl VenueProcess {
                 break status;
             }
             if Instant::now() >= until {
-                return Err(self.timed_out("end", timeout));
+                return Err(self.timed_out("exit", timeout));
             }
             std::thread::sleep(Duration::from_millis(2));
         };
-        // The pipe ends with the process. After that all lines are there.
+        // The pipe closes when the process exits, so the output is complete after the join.
         if let Some(reader) = self.reader.take() {
             let _ = reader.join();
         }
@@ -497,7 +497,7 @@ pub fn listening(line: &str) -> Option<(SocketAddr, String)> {
     Some((address.parse().ok()?, driver.to_owned()))
 }
 
-/// Creates the journal that a folder's configuration names, with the program's command `format`.
+/// Runs `binary format` to create the venue's journal.
 pub fn format(binary: &Path, folder: &VenueDir) -> Result<(), VenueError> {
     let output = Command::new(binary)
         .args(["format", "--config"])

@@ -105,7 +105,7 @@ fn crate_dependencies_follow_the_architecture() {
     }
     assert!(
         arrows >= 10,
-        "only {arrows} arrows read: the test no longer sees the manifests"
+        "only {arrows} dependencies were found: the test no longer parses the manifests"
     );
 }
 
@@ -188,23 +188,23 @@ fn every_dependency_has_its_reason() {
     }
 }
 
-/// Cargo does not discover test files in these folders by itself. A new file which is not named in any test program
-/// would never run.
+/// Cargo does not discover test files in crates with `autotests = false`. A file that no test
+/// binary includes would never run.
 #[test]
-fn every_file_of_tests_belongs_to_a_program() {
+fn every_test_file_belongs_to_a_test_binary() {
     let mut files = 0;
     for (folder, ..) in members() {
         let manifest = manifest(folder);
-        let looks = manifest["package"].get("autotests");
-        if looks.and_then(|looks| looks.as_bool()) != Some(false) {
+        let autotests = manifest["package"].get("autotests");
+        if autotests.and_then(|autotests| autotests.as_bool()) != Some(false) {
             continue;
         }
         let tests = root().join(folder).join("tests");
-        let programs = manifest["test"].as_array().unwrap().iter();
-        let programs: Vec<_> = programs
-            .map(|program| program["path"].as_str().unwrap())
+        let binaries = manifest["test"].as_array().unwrap().iter();
+        let binaries: Vec<_> = binaries
+            .map(|binary| binary["path"].as_str().unwrap())
             .collect();
-        let texts = programs
+        let texts = binaries
             .iter()
             .map(|path| std::fs::read_to_string(root().join(folder).join(path)));
         let texts: String = texts.map(|text| text.unwrap()).collect();
@@ -213,10 +213,10 @@ fn every_file_of_tests_belongs_to_a_program() {
             let Some(module) = name.strip_suffix(".rs") else {
                 continue;
             };
-            let is_program = programs.contains(&format!("tests/{name}").as_str());
+            let is_binary = binaries.contains(&format!("tests/{name}").as_str());
             assert!(
-                is_program || texts.contains(&format!("mod {module};")),
-                "{folder}/tests/{name} is in no test program: add it to tests/main.rs"
+                is_binary || texts.contains(&format!("mod {module};")),
+                "{folder}/tests/{name} is in no test binary: add it to tests/main.rs"
             );
             files += 1;
         }
@@ -306,7 +306,7 @@ fn the_core_is_pure() {
         let root_file = &files[&Path::new(folder).join("src/lib.rs")];
         for attribute in ["#![no_std]", "#![forbid(unsafe_code)]"] {
             let is_set = root_file.lines().any(|line| line == attribute);
-            assert!(is_set, "{folder} lacks {attribute}");
+            assert!(is_set, "{folder} does not set {attribute}");
         }
         for (path, text) in &files {
             let links_std = text.contains("extern crate std");
@@ -395,7 +395,10 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
     for (folder, ..) in members() {
         let manifest = manifest(folder);
         let inherits = manifest.get("lints").and_then(|it| it.get("workspace"));
-        assert!(inherits.is_some(), "{folder} lacks the workspace's lints");
+        assert!(
+            inherits.is_some(),
+            "{folder} does not inherit the workspace's lints"
+        );
         for (path, text) in sources(folder) {
             let mut code = text.lines().filter(|l| !l.trim_start().starts_with("//"));
             if !code.any(|line| forms.iter().any(|form| line.contains(form))) {
@@ -409,7 +412,7 @@ fn unsafe_code_is_only_in_named_leaf_modules() {
                 || is_test(&path) && text.contains("#[allow(unsafe_code");
             assert!(
                 named,
-                "{} has unsafe code but does not say so at its top",
+                "{} has unsafe code but no #![allow(unsafe_code)]",
                 path.display()
             );
         }
@@ -435,7 +438,7 @@ fn the_binary_is_static() {
         assert_ne!(
             u32_at(header),
             PT_INTERP,
-            "the binary asks for a dynamic loader"
+            "the binary needs a dynamic loader"
         );
         if u32_at(header) == PT_DYNAMIC {
             let (offset, length) = (u64_at(header + 8), u64_at(header + 32));

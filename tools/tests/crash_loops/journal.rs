@@ -7,7 +7,7 @@ use serde_json::Value;
 
 /// What the journal tools report about a journal.
 #[derive(Clone, PartialEq, Eq, Debug, Default)]
-pub struct Asked {
+pub struct JournalReport {
     pub hash: String,
     pub sequence: u64,
     /// Number of snapshots. Each one was loaded successfully.
@@ -37,7 +37,7 @@ fn tool(folder: &VenueDir, command: &str, more: &[&str]) -> Result<Value, String
 }
 
 /// Verifies the journal (all checksums and the hash chain) and replays it (all state digests).
-pub fn ask(folder: &VenueDir) -> Result<Asked, String> {
+pub fn check_journal(folder: &VenueDir) -> Result<JournalReport, String> {
     let verified = tool(folder, "verify", &[])?;
     let replayed = tool(folder, "replay", &["--show=sessions"])?;
     if verified["damage"] != 0 || verified["last_sequence"] != replayed["sequence"] {
@@ -48,7 +48,7 @@ pub fn ask(folder: &VenueDir) -> Result<Asked, String> {
     let next_numbers = sessions
         .iter()
         .map(|s| Ok((number(&s["session"])? as u32, number(&s["next_outbound"])?)));
-    Ok(Asked {
+    Ok(JournalReport {
         hash: replayed["state_hash"]
             .as_str()
             .unwrap_or_default()
@@ -59,28 +59,29 @@ pub fn ask(folder: &VenueDir) -> Result<Asked, String> {
     })
 }
 
-/// Compares what the clients received with the journal. Returns a description of the first message which a client
+/// Compares what the clients received with the journal. Returns a description of the first message that a client
 /// received and the journal does not contain, or `None`.
-pub fn missing(flow: &Flow, asked: &Asked) -> Option<String> {
+pub fn missing(flow: &Flow, report: &JournalReport) -> Option<String> {
     let traders = (1..).zip(flow.traders().traders());
     traders
-        .filter(|(_, trader)| trader.memory().count() > 0)
+        .filter(|(_, trader)| trader.history().count() > 0)
         .find_map(|(session, trader)| {
-            let heard = trader.memory().next_number();
-            let known = asked.next_numbers.iter().find(|(id, _)| *id == session);
+            let received = trader.history().next_number();
+            let known = report.next_numbers.iter().find(|(id, _)| *id == session);
             let known = known.map_or(0, |(_, next)| *next);
-            (known < heard).then(|| {
+            (known < received).then(|| {
                 format!(
-                    "session T{session} was told up to {heard}, the journal knows up to {known}"
+                    "session T{session} expects message {received} next, but the journal has {known}"
                 )
             })
         })
 }
 
-/// Cuts off the last third of the log. This simulates a venue that acknowledges a request before it writes it.
-pub fn lose_the_end(folder: &VenueDir, last_sequence: u64) {
+/// Truncates the last third of the log. This simulates a venue that acknowledges a request before
+/// it writes it.
+pub fn truncate_last_third(folder: &VenueDir, last_sequence: u64) {
     let listing = |sequence: u64| -> u64 {
-        // Cuts at the start of the batch which contains this sequence.
+        // Cuts at the start of the batch that contains this sequence.
         let refused = tool(
             folder,
             "repair",
@@ -93,7 +94,7 @@ pub fn lose_the_end(folder: &VenueDir, last_sequence: u64) {
                 let begin = begin.and_then(|rest| rest.split(' ').next());
                 begin
                     .and_then(|text| text.parse().ok())
-                    .expect("a refusal that says where")
+                    .expect("an error that names the batch boundary")
             }
         }
     };

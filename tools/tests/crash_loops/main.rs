@@ -1,8 +1,9 @@
-//! Kills a venue again and again, at any moment, and checks its clients and its journal each time.
+//! Kills a venue repeatedly at random moments, and checks its clients and its journal each time.
 //!
-//! `tests/processes/crash.rs` checks one long history at its end. Here the journal is checked after every kill, before
-//! the restart: it verifies, it replays, and it has everything that any client was told. The venue is killed under
-//! load, while clients receive missed messages, during a start and during a clean stop; sometimes it stops cleanly.
+//! `tests/processes/crash.rs` checks one long history at its end. Here the journal is checked after
+//! every kill, before the restart: it verifies, it replays, and it has every message that a client
+//! received. The venue is killed under load, while clients catch up, during start-up and during
+//! shutdown; sometimes it shuts down cleanly.
 //!
 //! `LOCKSTEP_CYCLES` sets the number of runs (default few). `LOCKSTEP_SEED` repeats a run; the seed is printed.
 
@@ -13,9 +14,9 @@ mod common;
 mod journal;
 
 use audit::{compare_hashes, compare_sessions, replay};
-use common::{Fixture, PATIENCE, TWO_THREADS, binary, from_environment, plan, stop_in_order};
+use common::{Fixture, PATIENCE, TWO_THREADS, binary, from_environment, plan, stop_cleanly};
 use flow::{Flow, FlowError};
-use journal::{Asked, ask, missing};
+use journal::{JournalReport, check_journal, missing};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::random::Random;
 use lockstep_testkit::{audit, flow, venue};
@@ -23,13 +24,13 @@ use std::time::{Duration, Instant};
 use venue::{VenueOptions, VenueProcess};
 
 const RATE_PER_S: u64 = 8_000;
-/// Number of runs on one journal. Then the whole journal is checked and a new one begins. This limits how much a start
-/// must replay.
-const LIVES_PER_JOURNAL: u64 = 40;
+/// Number of runs on one journal, which limits how much start-up must replay. Then the journal is
+/// audited and a new one begins.
+const RUNS_PER_JOURNAL: u64 = 40;
 
 /// How a run of the venue ends.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-enum Death {
+enum Termination {
     /// SIGKILL under load.
     Load,
     /// SIGKILL while sessions log in and receive the messages they missed.
@@ -42,17 +43,18 @@ enum Death {
     CleanStop,
 }
 
-/// Returns each kind of end once, in order, and then random ones by weight: mostly SIGKILL under load.
-fn death(cycle: u64, moments: &mut Random) -> Death {
-    const ALL: [Death; 5] = [
-        Death::Load,
-        Death::Start,
-        Death::CleanStop,
-        Death::Login,
-        Death::Stop,
+/// Returns each kind of termination once, in order, and then random ones by weight: mostly SIGKILL
+/// under load.
+fn termination(cycle: u64, moments: &mut Random) -> Termination {
+    const ALL: [Termination; 5] = [
+        Termination::Load,
+        Termination::Start,
+        Termination::CleanStop,
+        Termination::Login,
+        Termination::Stop,
     ];
     match usize::try_from(cycle).ok().and_then(|c| ALL.get(c)) {
-        Some(death) => *death,
+        Some(termination) => *termination,
         None => ALL[moments.weighted(&[50, 15, 10, 10, 15])],
     }
 }
@@ -62,7 +64,7 @@ struct Loop {
     fixture: Fixture,
     flow: Flow,
     moments: Random,
-    last: Asked,
+    last: JournalReport,
     in_doubt: u64,
 }
 
@@ -74,7 +76,7 @@ impl Loop {
             fixture,
             flow,
             moments: Random::new(seed),
-            last: Asked::default(),
+            last: JournalReport::default(),
             in_doubt: 0,
         }
     }
@@ -84,36 +86,40 @@ impl Loop {
     }
 
     /// Runs the venue once, ends it, and checks the journal.
-    fn live(&mut self, death: Death) {
-        let node = match death {
-            Death::Start => self.killed_in_start(),
-            Death::Login => self.killed_in_login(),
-            Death::Load => self.killed_under_load(),
-            Death::Stop => self.killed_in_stop(),
-            Death::CleanStop => Some(self.clean_stop()),
+    fn run_once(&mut self, termination: Termination) {
+        let node = match termination {
+            Termination::Start => self.killed_in_start(),
+            Termination::Login => self.killed_in_login(),
+            Termination::Load => self.killed_under_load(),
+            Termination::Stop => self.killed_in_stop(),
+            Termination::CleanStop => Some(self.clean_stop()),
         };
         self.in_doubt += self.flow.totals().unanswered;
-        let asked = ask(&self.fixture.folder).expect("the journal of a dead venue is whole");
+        let report = check_journal(&self.fixture.folder).expect("an intact journal");
         assert!(
-            asked.sequence >= self.last.sequence,
-            "the log went back: {asked:?} after {:?}",
+            report.sequence >= self.last.sequence,
+            "the log went back: {report:?} after {:?}",
             self.last
         );
         if let Some(node) = node {
-            assert_eq!(node, (asked.hash.clone(), asked.sequence), "{death:?}");
+            assert_eq!(
+                node,
+                (report.hash.clone(), report.sequence),
+                "{termination:?}"
+            );
         }
-        if let Some(what) = missing(&self.flow, &asked) {
-            panic!("{death:?}: {what}");
+        if let Some(what) = missing(&self.flow, &report) {
+            panic!("{termination:?}: {what}");
         }
-        self.last = asked;
+        self.last = report;
     }
 
-    /// Kills the venue during its start, before it listens. The clients do not notice this run.
+    /// Kills the venue during start-up, before it listens. No client connects in this run.
     fn killed_in_start(&mut self) -> Option<(String, u64)> {
         let folder = &self.fixture.folder;
         let venue = VenueProcess::spawn(binary(), folder, &[]).expect("a process");
         std::thread::sleep(self.draw_ms(80));
-        venue.kill().expect("an end");
+        venue.kill().expect("an exit");
         None
     }
 
@@ -125,14 +131,14 @@ impl Loop {
             Ok(()) | Err(FlowError::Timeout { .. }) => {}
             Err(error) => panic!("{error}"),
         }
-        venue.kill().expect("an end");
+        venue.kill().expect("an exit");
         self.wait_down();
         None
     }
 
     fn killed_under_load(&mut self) -> Option<(String, u64)> {
         let venue = self.trading();
-        venue.kill().expect("an end");
+        venue.kill().expect("an exit");
         self.wait_down();
         None
     }
@@ -141,14 +147,14 @@ impl Loop {
         let venue = self.trading();
         lockstep_runtime::signals::terminate(venue.id()).expect("a signal");
         std::thread::sleep(self.draw_ms(40));
-        // The venue may have ended before the kill. Then this was a clean stop.
-        let ended = venue.kill().expect("an end");
+        // The venue may have exited before the kill, in which case this was a clean shutdown.
+        let ended = venue.kill().expect("an exit");
         self.wait_down();
         ended.state()
     }
 
-    /// With a snapshot thread it also goes on until there is a snapshot, so that the next starts can begin after one:
-    /// on a busy machine all lives were over before the first was written.
+    /// With a snapshot thread, trading continues until a snapshot exists, so that later runs can
+    /// start from it. On a busy host, all runs once ended before the first snapshot was written.
     fn clean_stop(&mut self) -> (String, u64) {
         let venue = self.trading();
         let fixture = &self.fixture;
@@ -156,9 +162,9 @@ impl Loop {
             let traded = self.flow.trade(PATIENCE, RATE_PER_S, &mut |_| {
                 fixture.counter(CounterId::SnapshotIndex) == 0
             });
-            traded.expect("the venue tells nothing that cannot be");
+            traded.expect("consistent responses");
         }
-        let ended = stop_in_order(venue);
+        let ended = stop_cleanly(venue);
         self.wait_down();
         ended.state().expect("a state")
     }
@@ -174,7 +180,7 @@ impl Loop {
             .trade(PATIENCE, RATE_PER_S, &mut |sums| {
                 begun.elapsed() < at_most || sums.acknowledgements == before
             })
-            .expect("the venue tells nothing that cannot be");
+            .expect("consistent responses");
         venue
     }
 
@@ -184,27 +190,27 @@ impl Loop {
             .expect("connections end with the process");
     }
 
-    /// Checks the whole journal: each client receives the whole day again and compares every message, and the state
-    /// hash is the same everywhere.
-    fn prove(mut self) {
+    /// Audits the whole journal: each client rereads the whole day and compares every message, and
+    /// all state hashes match.
+    fn audit(mut self) {
         let venue = self.fixture.start();
         let flow = &mut self.flow;
         flow.connect(venue.address, PATIENCE).expect("sessions");
-        flow.settle(PATIENCE).expect("answers");
-        let remembered = flow.totals().acknowledgements;
+        flow.settle(PATIENCE).expect("responses");
+        let recorded = flow.totals().acknowledgements;
         let same = flow.reread_streams(venue.address, PATIENCE);
-        let same = same.expect("the same day again");
-        assert!(same >= remembered, "{same} of {remembered} were told again");
-        let trades = flow.check_trades().expect("trades fit");
-        flow.log_out(PATIENCE).expect("closed");
-        let ended = stop_in_order(venue);
-        let replayed = replay(&self.fixture.folder.journal()).expect("whole");
-        compare_hashes(ended.state(), &replayed).expect("one state");
+        let same = same.expect("identical streams");
+        assert!(same >= recorded, "{same} of {recorded} were retransmitted");
+        let trades = flow.check_trades().expect("consistent trades");
+        flow.log_out(PATIENCE).expect("logout");
+        let ended = stop_cleanly(venue);
+        let replayed = replay(&self.fixture.folder.journal()).expect("an intact journal");
+        compare_hashes(ended.state(), &replayed).expect("equal states");
         let compared = compare_sessions(&self.flow, &replayed.machine);
-        let compared = compared.expect("the clients' state");
-        assert!(remembered > 500 && trades > 20, "{remembered} {trades}");
+        let compared = compared.expect("matching client records");
+        assert!(recorded > 500 && trades > 20, "{recorded} {trades}");
         println!(
-            "{compared:?}, {trades} trades, {} resent, {} in doubt over all deaths",
+            "{compared:?}, {trades} trades, {} resent, {} in doubt over all runs",
             self.flow.totals().resent,
             self.in_doubt
         );
@@ -225,25 +231,25 @@ fn run(plan: &VenueOptions) -> u64 {
     let mut choices = Random::new(seed);
     let (mut done, mut snapshots) = (0, 0);
     while done < cycles {
-        let mut lives = Loop::new(plan.clone(), seed + done);
-        for _ in 0..LIVES_PER_JOURNAL.min(cycles - done) {
-            lives.live(death(done, &mut choices));
+        let mut crash_loop = Loop::new(plan.clone(), seed + done);
+        for _ in 0..RUNS_PER_JOURNAL.min(cycles - done) {
+            crash_loop.run_once(termination(done, &mut choices));
             done += 1;
         }
-        snapshots = snapshots.max(lives.last.snapshots);
-        lives.prove();
+        snapshots = snapshots.max(crash_loop.last.snapshots);
+        crash_loop.audit();
     }
     snapshots
 }
 
 #[test]
-fn lives_under_durable() {
+fn crash_loop_with_durable_policy() {
     run(&plan());
 }
 
 #[test]
-fn lives_under_local() {
-    // Snapshots are so frequent that some kills interrupt the writing of one, and that some starts begin at a snapshot.
+fn crash_loop_with_local_policy() {
+    // Snapshots are so frequent that some kills interrupt one and some runs start from one.
     let more = format!(
         "{TWO_THREADS}\n[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]\n\
          [snapshot]\nevery_records = 700\n"
@@ -254,25 +260,24 @@ fn lives_under_local() {
         ..plan()
     };
     let snapshots = run(&plan);
-    assert!(snapshots > 0, "no start could begin behind a snapshot");
+    assert!(snapshots > 0, "no run could start from a snapshot");
 }
 
-/// Shows that this test can fail: if the journal loses messages which clients received, the check of the journal finds
-/// it before the restart, and so do the clients after it.
+/// Shows that the checks can fail: if the journal loses messages that clients received, the journal
+/// check detects it before the restart, and the clients detect it afterwards.
 #[test]
-fn a_journal_that_lost_its_end_is_found_out() {
-    let mut lives = Loop::new(plan(), 5);
-    lives.live(Death::Load);
-    let (asked, folder) = (lives.last.clone(), &lives.fixture.folder);
-    assert_eq!(missing(&lives.flow, &asked), None);
-    journal::lose_the_end(folder, asked.sequence);
-    let shorter = ask(folder).expect("whole in itself");
-    assert!(shorter.sequence < asked.sequence);
-    assert!(missing(&lives.flow, &shorter).is_some());
-    let venue = lives.fixture.start();
-    let found = lives.flow.connect(venue.address, Duration::from_secs(2));
-    assert!(
-        found.is_err(),
-        "a client went on with a stream that has lost its end"
-    );
+fn truncated_journal_is_detected() {
+    let mut crash_loop = Loop::new(plan(), 5);
+    crash_loop.run_once(Termination::Load);
+    let (report, folder) = (crash_loop.last.clone(), &crash_loop.fixture.folder);
+    assert_eq!(missing(&crash_loop.flow, &report), None);
+    journal::truncate_last_third(folder, report.sequence);
+    let shorter = check_journal(folder).expect("a valid shorter journal");
+    assert!(shorter.sequence < report.sequence);
+    assert!(missing(&crash_loop.flow, &shorter).is_some());
+    let venue = crash_loop.fixture.start();
+    let found = crash_loop
+        .flow
+        .connect(venue.address, Duration::from_secs(2));
+    assert!(found.is_err(), "a client accepted a truncated stream");
 }

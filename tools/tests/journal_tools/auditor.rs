@@ -1,11 +1,11 @@
-//! The exported tables which an auditor needs: firms, users, logins, rejects, operators' commands and broken trades.
+//! The exported tables that an auditor needs: firms, users, logins, rejects, operators' commands and broken trades.
 
 use crate::common::{
     Command, command, define_instrument, enter, login, open_day, operator, risk_bounds, small_venue,
 };
 use crate::export::csv;
 use crate::feed_book::put;
-use crate::fixture::{Made, memory_folder};
+use crate::fixture::{ClosedJournal, memory_folder};
 use crate::itch_reader::{Reader, messages};
 use lockstep_bench::replay::builder::{BuildOptions, JournalBuilder, Records};
 use lockstep_record::PartTag;
@@ -16,7 +16,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use tempfile::TempDir;
 
-fn journal(batches: &[Vec<Command>]) -> Made {
+fn journal(batches: &[Vec<Command>]) -> ClosedJournal {
     let directory = memory_folder();
     let options = BuildOptions {
         folder: directory.path().join("journal"),
@@ -35,7 +35,7 @@ fn journal(batches: &[Vec<Command>]) -> Made {
         builder.append(kind, &records, &mut NullSink).unwrap();
     }
     let machine = builder.stop().unwrap();
-    Made { directory, machine }
+    ClosedJournal { directory, machine }
 }
 
 fn break_trade(match_number: u64) -> Command {
@@ -57,11 +57,11 @@ fn rows(folder: &Path, table: &str) -> Vec<BTreeMap<String, String>> {
     lines[1..].iter().map(row).collect()
 }
 
-/// Story: an auditor asked which members made the trades of a day, which trades were still valid, who had broken the
-/// others, and which requests were refused. The exported tables had only session numbers and order references, and a
-/// broken trade looked like any other.
+/// Story: an auditor asked which firms made the trades of a day, which trades were still valid, who
+/// had broken the rest, and which requests were rejected. The exported tables had only session
+/// numbers and order references, and broken trades were not marked.
 #[test]
-fn the_tables_say_who_did_what_and_which_trades_were_broken() {
+fn tables_identify_firms_operators_and_broken_trades() {
     let trade = |number| {
         vec![
             command(1, 1, enter(number, b'B', 10, 100_000)),
@@ -73,7 +73,7 @@ fn the_tables_say_who_did_what_and_which_trades_were_broken() {
     let refused = define_instrument(1, b"BBBB    ", 1, 1)
         .option(PartTag::OPERATOR, "bert")
         .option(PartTag::OPERATOR_REQUEST, 9u64.to_le_bytes());
-    let made = journal(&[
+    let fixture = journal(&[
         begin,
         trade(1),
         trade(2),
@@ -83,8 +83,8 @@ fn the_tables_say_who_did_what_and_which_trades_were_broken() {
     ]);
     let folder = TempDir::new().unwrap();
     let out = folder.path().to_str().unwrap();
-    let ran = made.run(&["export", "{dir}", "--format", "csv", "--out", out]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    let output = fixture.run(&["export", "{dir}", "--format", "csv", "--out", out]);
+    assert_eq!(output.code, 0, "{}", output.err);
     let rows = |table| rows(folder.path(), table);
 
     let trades = rows("trades");
@@ -113,7 +113,7 @@ fn the_tables_say_who_did_what_and_which_trades_were_broken() {
         of.map(|row| {
             (
                 row["command"].clone(),
-                row["what"].clone(),
+                row["arguments"].clone(),
                 row["outcome"].clone(),
             )
         })
@@ -138,7 +138,7 @@ fn the_tables_say_who_did_what_and_which_trades_were_broken() {
         (&reject["user"][..], &reject["price"][..]),
         ("CAROL", "0.0007")
     );
-    assert_eq!(reject["why"], "InvalidPrice");
+    assert_eq!(reject["reason_name"], "InvalidPrice");
     let logins = rows("logins");
     let last = logins.last().unwrap();
     assert_eq!((&last["event"][..], &last["user"][..]), ("refused", "EVE"));
@@ -150,10 +150,10 @@ fn the_tables_say_who_did_what_and_which_trades_were_broken() {
     let instruments = rows("instruments");
     assert_eq!(instruments[0]["symbol"], "AAAA");
 
-    let ran = made.run(&[
+    let output = fixture.run(&[
         "export", "{dir}", "--format", "itch", "--day", "20250101", "--out", out,
     ]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    assert_eq!(output.code, 0, "{}", output.err);
     let reader = Reader::read(&messages(&folder.path().join("20250101.itch")).0);
     assert_eq!(reader.broken, [1]);
     assert!(reader.matches.contains(&1));

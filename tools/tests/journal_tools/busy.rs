@@ -1,9 +1,9 @@
-//! Generates a busy trading day, with everything that changes what the market sees, and a second day which begins with
-//! orders of the first.
+//! Generates a busy trading day with every kind of event that affects market data, and a second day
+//! that begins with orders from the first.
 //!
 //! The flow has hidden and reserve orders, prevented self-trades, reductions, modifications, expiries and halts.
 
-use super::fixture::{Making, begin};
+use super::fixture::{OpenJournal, begin};
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{
@@ -57,20 +57,25 @@ impl Busy {
         });
     }
 
-    fn append(&mut self, making: &mut Making, sink: &mut dyn EventSink) {
-        let builder = &mut making.builder;
+    fn append(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
+        let builder = &mut open_journal.builder;
         builder
             .append(BatchKind::Commands, &self.records, sink)
             .unwrap();
         self.records.clear();
     }
 
-    pub fn batches(&mut self, making: &mut Making, count: u32, sink: &mut dyn EventSink) {
+    pub fn batches(
+        &mut self,
+        open_journal: &mut OpenJournal,
+        count: u32,
+        sink: &mut dyn EventSink,
+    ) {
         for _ in 0..count {
             for _ in 0..1 + self.random.below(20) {
                 self.command();
             }
-            self.append(making, sink);
+            self.append(open_journal, sink);
         }
     }
 
@@ -190,7 +195,7 @@ impl Busy {
     }
 
     /// Recovers with possible data loss, and logs all sessions in again.
-    pub fn start_timeline(&mut self, making: &mut Making, sink: &mut dyn EventSink) {
+    pub fn start_timeline(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
         let start = StartTimeline {
             first_reference: 1 << 50,
             first_match: 1 << 50,
@@ -198,25 +203,25 @@ impl Busy {
             _reserved: 0,
         };
         self.put(Source::default(), &start, &[]);
-        making.builder.next_term_with(&self.records).unwrap();
+        open_journal.builder.next_term_with(&self.records).unwrap();
         self.records.clear();
-        self.log_in(making, sink);
+        self.log_in(open_journal, sink);
     }
 
     /// Ends the day and opens the next one, with all sessions logged in again.
-    pub fn next_day(&mut self, making: &mut Making, sink: &mut dyn EventSink) {
-        self.next_session(making, *b"  20260103", sink);
+    pub fn next_day(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
+        self.next_session(open_journal, *b"  20260103", sink);
     }
 
     /// Ends the session and opens another one on the second day.
     pub fn next_session(
         &mut self,
-        making: &mut Making,
+        open_journal: &mut OpenJournal,
         session_name: [u8; 10],
         sink: &mut dyn EventSink,
     ) {
         self.put(Source::default(), &DayClose { _reserved: 0 }, &[]);
-        self.append(making, sink);
+        self.append(open_journal, sink);
         let day = DayOpen {
             // The log's clock has not reached this midnight yet. Only the date must be later.
             midnight: MIDNIGHT_NS,
@@ -225,10 +230,10 @@ impl Busy {
             _reserved: [0; 10],
         };
         self.put(Source::default(), &day, &[]);
-        self.log_in(making, sink);
+        self.log_in(open_journal, sink);
     }
 
-    fn log_in(&mut self, making: &mut Making, sink: &mut dyn EventSink) {
+    fn log_in(&mut self, open_journal: &mut OpenJournal, sink: &mut dyn EventSink) {
         for session in 1..=SESSIONS {
             let mut user = *b"FLOW00";
             user[5] += session as u8;
@@ -243,17 +248,17 @@ impl Busy {
             };
             self.put(self.source(session), &login, &[]);
         }
-        self.append(making, sink);
+        self.append(open_journal, sink);
         self.epoch += 1;
     }
 }
 
 /// Generates one and a half days and returns the journal while it is still open.
-pub fn two_days(seed: u64, sink: &mut dyn EventSink) -> Making {
-    let mut making = begin(sink);
+pub fn two_days(seed: u64, sink: &mut dyn EventSink) -> OpenJournal {
+    let mut open_journal = begin(sink);
     let mut busy = Busy::new(seed);
-    busy.batches(&mut making, 60, sink);
-    busy.next_day(&mut making, sink);
-    busy.batches(&mut making, 60, sink);
-    making
+    busy.batches(&mut open_journal, 60, sink);
+    busy.next_day(&mut open_journal, sink);
+    busy.batches(&mut open_journal, 60, sink);
+    open_journal
 }

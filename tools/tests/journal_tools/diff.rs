@@ -1,48 +1,50 @@
 //! `journal diff`: finds the first difference between two journals, by header field, record and byte.
 
-use crate::fixture::{Lies, Made, copy, forge, killed, stopped};
+use crate::fixture::{BatchLocation, ClosedJournal, copy, forge, killed, stopped};
 use lockstep_journal::{BATCH_HEADER_LENGTH, BatchHeader};
 use lockstep_record::RECORD_HEADER_LENGTH;
 use lockstep_record::command::EnterOrder;
 use serde_json::Value;
 
 /// Returns a journal and a copy in which one batch is changed. The changed batch always begins with an order.
-fn changed(change: impl FnOnce(&mut BatchHeader, &mut [u8])) -> (Made, Made, Lies) {
-    let made = stopped();
-    let other = copy(&made);
-    let batches = made.batches();
-    let busy = |lies: &&Lies| {
-        let file = std::fs::read(made.segment(lies.segment)).unwrap();
-        let record = &file[lies.offset as usize + BATCH_HEADER_LENGTH..];
+fn changed(
+    change: impl FnOnce(&mut BatchHeader, &mut [u8]),
+) -> (ClosedJournal, ClosedJournal, BatchLocation) {
+    let fixture = stopped();
+    let other = copy(&fixture);
+    let batches = fixture.batches();
+    let busy = |at: &&BatchLocation| {
+        let file = std::fs::read(fixture.segment(at.segment)).unwrap();
+        let record = &file[at.offset as usize + BATCH_HEADER_LENGTH..];
         let enter = RECORD_HEADER_LENGTH + size_of::<EnterOrder>();
         let begins_with_order = record[..4] == (enter as u32).to_le_bytes();
-        lies.header.record_count > 3 && lies.header.index > 10 && begins_with_order
+        at.header.record_count > 3 && at.header.index > 10 && begins_with_order
     };
     let at = *batches.iter().find(busy).unwrap();
     other.patch(at.segment, |file| forge(file, at, change));
-    (made, other, at)
+    (fixture, other, at)
 }
 
-fn diff(a: &Made, b: &Made, more: &[&str]) -> (i32, Value) {
+fn diff(a: &ClosedJournal, b: &ClosedJournal, more: &[&str]) -> (i32, Value) {
     let other = b.directory.path().to_str().unwrap();
     let mut arguments = vec!["diff", "{dir}", other, "--json"];
     arguments.extend(more);
-    let (code, seen) = a.json(&arguments);
-    (code, seen["difference"].clone())
+    let (code, report) = a.json(&arguments);
+    (code, report["difference"].clone())
 }
 
 #[test]
-fn the_same_journal_is_the_same() {
-    let made = stopped();
-    let other = copy(&made);
-    assert_eq!(diff(&made, &other, &[]), (0, Value::Null));
-    let ran = made.run(&["diff", "{dir}", "{dir}"]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
-    let all = format!("{} batches", made.batches().len());
+fn identical_journals_have_no_difference() {
+    let fixture = stopped();
+    let other = copy(&fixture);
+    assert_eq!(diff(&fixture, &other, &[]), (0, Value::Null));
+    let output = fixture.run(&["diff", "{dir}", "{dir}"]);
+    assert_eq!(output.code, 0, "{}", output.err);
+    let all = format!("{} batches", fixture.batches().len());
     assert!(
-        ran.out.contains(&all) && ran.out.contains("none"),
+        output.out.contains(&all) && output.out.contains("none"),
         "{}",
-        ran.out
+        output.out
     );
 }
 
@@ -50,8 +52,8 @@ fn the_same_journal_is_the_same() {
 #[test]
 fn a_changed_record_is_named_to_the_byte() {
     let quantity = 24 + 20;
-    let (made, other, at) = changed(|_, body| body[quantity] ^= 1);
-    let (code, found) = diff(&made, &other, &[]);
+    let (fixture, other, at) = changed(|_, body| body[quantity] ^= 1);
+    let (code, found) = diff(&fixture, &other, &[]);
     assert_eq!(code, 1);
     assert_eq!(found["kind"], "record");
     assert_eq!(found["sequence"], at.header.first_sequence);
@@ -60,22 +62,22 @@ fn a_changed_record_is_named_to_the_byte() {
     assert_eq!(found["fields"].as_array().unwrap().len(), 1, "{found}");
     assert_eq!(found["a"]["segment"], at.segment);
     assert_eq!(found["b"]["offset"], at.offset);
-    let applied = diff(&made, &other, &["--applied"]);
+    let applied = diff(&fixture, &other, &["--applied"]);
     assert_eq!(applied, (1, found));
 }
 
 #[test]
 fn a_changed_header_field_is_named() {
-    let (made, other, at) = changed(|header, _| header.timestamp += 1);
-    let (code, found) = diff(&made, &other, &[]);
+    let (fixture, other, at) = changed(|header, _| header.timestamp += 1);
+    let (code, found) = diff(&fixture, &other, &[]);
     assert_eq!((code, &found["field"]), (1, &"timestamp".into()));
     assert_eq!(found["index"], at.header.index);
-    let (made, other, at) = changed(|header, _| header.digest ^= 1);
-    let (code, found) = diff(&made, &other, &[]);
+    let (fixture, other, at) = changed(|header, _| header.digest ^= 1);
+    let (code, found) = diff(&fixture, &other, &[]);
     assert_eq!((code, &found["field"]), (1, &"digest".into()));
     assert_eq!(found["index"], at.header.index);
-    // The changed batch breaks the hash chain, so the copy ends there in both ways of comparison.
-    let (code, found) = diff(&made, &other, &["--applied"]);
+    // The changed batch breaks the hash chain, so the copy ends there in both comparison modes.
+    let (code, found) = diff(&fixture, &other, &["--applied"]);
     assert_eq!((code, &found["kind"]), (1, &"ends".into()));
     assert_eq!(found["index"], at.header.index + 1);
     assert_eq!(found["outcome"], "damaged");

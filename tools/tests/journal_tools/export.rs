@@ -1,9 +1,9 @@
-//! `journal export`: writes tables of what clients received, and an ITCH file which gives the same order book as the
-//! venue's.
+//! `journal export`: tables of what clients received, and an ITCH file that reproduces the venue's
+//! order book.
 
 use crate::busy::{Busy, FIRST_DAY, SECOND_DAY, two_days};
 use crate::feed_book::displayed;
-use crate::fixture::{Made, begin, stopped};
+use crate::fixture::{ClosedJournal, begin, stopped};
 use crate::itch_reader::{Reader, Side, messages};
 use lockstep_record::event::{Control, Delivery, Event, EventSink, NullSink};
 use parquet::file::reader::{FileReader, SerializedFileReader};
@@ -14,7 +14,7 @@ use std::fs::{self, File};
 use std::path::{Path, PathBuf};
 use tempfile::TempDir;
 
-fn export(made: &Made, folder: &Path, more: &[&str]) -> Value {
+fn export(fixture: &ClosedJournal, folder: &Path, more: &[&str]) -> Value {
     let mut arguments = vec![
         "export",
         "{dir}",
@@ -23,15 +23,15 @@ fn export(made: &Made, folder: &Path, more: &[&str]) -> Value {
         folder.to_str().unwrap(),
     ];
     arguments.extend(more);
-    let (code, seen) = made.json(&arguments);
-    assert_eq!(code, 0, "{seen}");
-    seen
+    let (code, report) = fixture.json(&arguments);
+    assert_eq!(code, 0, "{report}");
+    report
 }
 
 /// Returns the displayed order book after a replay.
-fn book(made: &Made, until: u64) -> Value {
+fn book(fixture: &ClosedJournal, until: u64) -> Value {
     let until = until.to_string();
-    let (code, seen) = made.json(&[
+    let (code, report) = fixture.json(&[
         "replay",
         "{dir}",
         "--json",
@@ -40,31 +40,31 @@ fn book(made: &Made, until: u64) -> Value {
         &until,
     ]);
     assert_eq!(code, 0);
-    seen["books"].clone()
+    report["books"].clone()
 }
 
 /// At many points of two busy days, a reader of the ITCH file has the same displayed order book as the venue, price
 /// level by price level.
 #[test]
-fn the_feed_s_book_is_the_venue_s() {
-    let made = two_days(7, &mut NullSink).stop();
-    let last = made.machine.last_sequence().0;
+fn itch_book_matches_venue_book() {
+    let fixture = two_days(7, &mut NullSink).stop();
+    let last = fixture.machine.last_sequence().0;
     let mut levels = 0;
     let mut kinds: BTreeMap<char, u64> = BTreeMap::new();
     for until in (60..=last).step_by((last / 24) as usize).chain([last]) {
         let folder = TempDir::new().unwrap();
         let text = until.to_string();
-        let seen = export(
-            &made,
+        let report = export(
+            &fixture,
             folder.path(),
             &["--format", "itch", "--until", &text],
         );
-        let path = PathBuf::from(seen["files"][0]["path"].as_str().unwrap());
+        let path = PathBuf::from(report["files"][0]["path"].as_str().unwrap());
         let (messages, ended) = messages(&path);
-        assert_eq!(seen["files"][0]["count"], messages.len());
-        assert_eq!(seen["complete"], ended);
+        assert_eq!(report["files"][0]["count"], messages.len());
+        assert_eq!(report["complete"], ended);
         let reader = Reader::read(&messages);
-        for instrument in book(&made, until).as_array().unwrap() {
+        for instrument in book(&fixture, until).as_array().unwrap() {
             let locate = instrument["instrument"].as_u64().unwrap();
             for (name, letter) in [("bids", b'B'), ("asks", b'S')] {
                 let venue = instrument[name].as_array().unwrap().iter();
@@ -101,51 +101,55 @@ fn the_feed_s_book_is_the_venue_s() {
 }
 
 #[test]
-fn a_day_is_chosen_and_a_whole_one_is_ended() {
-    let made = two_days(8, &mut NullSink).stop();
+fn day_is_selectable_and_complete_day_has_end_marker() {
+    let fixture = two_days(8, &mut NullSink).stop();
     let folder = TempDir::new().unwrap();
     let day = FIRST_DAY.to_string();
-    let seen = export(&made, folder.path(), &["--format", "itch", "--day", &day]);
+    let report = export(
+        &fixture,
+        folder.path(),
+        &["--format", "itch", "--day", &day],
+    );
     assert_eq!(
-        (&seen["day"], &seen["complete"]),
+        (&report["day"], &report["complete"]),
         (&FIRST_DAY.into(), &true.into())
     );
     let (messages, ended) = messages(&folder.path().join("20260102.itch"));
     let reader = Reader::read(&messages);
     assert!(ended);
     assert_eq!(reader.events, b"OSQMEC");
-    // Orders which stay in the book after the day are not in the feed of that day, either.
-    let seen = export(&made, folder.path(), &["--format", "itch"]);
+    // Orders that stay in the book after the day are not in the feed of that day, either.
+    let report = export(&fixture, folder.path(), &["--format", "itch"]);
     assert_eq!(
-        (&seen["day"], &seen["complete"]),
+        (&report["day"], &report["complete"]),
         (&SECOND_DAY.into(), &false.into())
     );
     let (second, ended) = crate::itch_reader::messages(&folder.path().join("20260103.itch"));
     assert!(!ended && second.len() > 100);
     let absent = TempDir::new().unwrap();
     let out = absent.path().to_str().unwrap();
-    let ran = made.run(&[
+    let output = fixture.run(&[
         "export", "{dir}", "--format", "itch", "--day", "20250101", "--out", out,
     ]);
-    assert_eq!(ran.code, 1, "{}", ran.err);
+    assert_eq!(output.code, 1, "{}", output.err);
     assert_eq!(fs::read_dir(absent.path()).unwrap().count(), 0);
 }
 
-/// Story: a day was closed by mistake and opened again. Its export contained only what happened after the second
-/// opening, and did not say that the rest was missing.
+/// Story: a day was closed by mistake and reopened. Its export contained only the second session,
+/// without a warning.
 #[test]
-fn a_day_that_was_opened_again_is_exported_whole() {
-    let mut making = begin(&mut NullSink);
+fn reopened_day_is_exported_completely() {
+    let mut open_journal = begin(&mut NullSink);
     let mut busy = Busy::new(11);
-    busy.next_day(&mut making, &mut NullSink);
-    busy.batches(&mut making, 20, &mut NullSink);
-    busy.next_session(&mut making, *b" 20260103B", &mut NullSink);
-    busy.batches(&mut making, 20, &mut NullSink);
-    let made = making.stop();
+    busy.next_day(&mut open_journal, &mut NullSink);
+    busy.batches(&mut open_journal, 20, &mut NullSink);
+    busy.next_session(&mut open_journal, *b" 20260103B", &mut NullSink);
+    busy.batches(&mut open_journal, 20, &mut NullSink);
+    let fixture = open_journal.stop();
     let names = |more: &[&str]| {
         let folder = TempDir::new().unwrap();
         export(
-            &made,
+            &fixture,
             folder.path(),
             &[&["--format", "itch"], more].concat(),
         );
@@ -171,18 +175,18 @@ fn a_day_that_was_opened_again_is_exported_whole() {
 /// Story: the file of the session after a recovery added the live orders by client session, so they were not in priority order.
 #[test]
 fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
-    let mut making = begin(&mut NullSink);
+    let mut open_journal = begin(&mut NullSink);
     let mut busy = Busy::new(11);
-    busy.next_day(&mut making, &mut NullSink);
-    busy.batches(&mut making, 20, &mut NullSink);
-    busy.start_timeline(&mut making, &mut NullSink);
-    let at_fork = displayed(&making.builder.machine);
-    busy.batches(&mut making, 20, &mut NullSink);
-    let made = making.stop();
-    let name = String::from_utf8(made.machine.day().session_name.to_vec()).unwrap();
+    busy.next_day(&mut open_journal, &mut NullSink);
+    busy.batches(&mut open_journal, 20, &mut NullSink);
+    busy.start_timeline(&mut open_journal, &mut NullSink);
+    let at_fork = displayed(&open_journal.builder.machine);
+    busy.batches(&mut open_journal, 20, &mut NullSink);
+    let fixture = open_journal.stop();
+    let name = String::from_utf8(fixture.machine.day().session_name.to_vec()).unwrap();
     for (day, has_old) in [("20260103", true), (&name[..], false)] {
         let folder = TempDir::new().unwrap();
-        export(&made, folder.path(), &["--format", "itch", "--day", day]);
+        export(&fixture, folder.path(), &["--format", "itch", "--day", day]);
         let old = folder.path().join("20260103.itch");
         assert_eq!(old.exists(), has_old);
         if has_old {
@@ -200,25 +204,25 @@ fn the_session_after_a_fork_has_a_file_that_begins_with_the_whole_book() {
             "{references:?}"
         );
         let whole = Reader::read(&new);
-        assert!(whole.volume > 0 && whole.book() == displayed(&made.machine));
+        assert!(whole.volume > 0 && whole.book() == displayed(&fixture.machine));
     }
 }
 
 /// Counts the messages to sessions as they are sent.
 #[derive(Default)]
-struct Told {
+struct Delivered {
     orders: u64,
     executions: u64,
-    shares: u64,
+    total_quantity: u64,
     matches: BTreeMap<u64, (u64, u64)>,
 }
 
-impl EventSink for Told {
+impl EventSink for Delivered {
     fn deliver(&mut self, _: &Delivery, event: Event<'_>) {
         self.orders += u64::from(!matches!(event, Event::System(_)));
         if let Event::Executed(e) = &event {
             self.executions += 1;
-            self.shares += u64::from(e.quantity);
+            self.total_quantity += u64::from(e.quantity);
             let trade = (e.price.0, e.quantity.into());
             let before = self.matches.insert(e.match_number.0, trade);
             assert!(before.is_none_or(|before| before == trade));
@@ -266,32 +270,35 @@ fn printed(field: &Field) -> String {
 
 #[test]
 fn tables_contain_the_messages_to_clients() {
-    let mut told = Told::default();
-    let made = two_days(9, &mut told).stop();
+    let mut delivered = Delivered::default();
+    let fixture = two_days(9, &mut delivered).stop();
     let folder = TempDir::new().unwrap();
-    let seen = export(&made, folder.path(), &["--format", "csv"]);
-    export(&made, folder.path(), &["--format", "parquet"]);
-    assert_eq!(seen["matches_with_one_side"], 0);
+    let report = export(&fixture, folder.path(), &["--format", "csv"]);
+    export(&fixture, folder.path(), &["--format", "parquet"]);
+    assert_eq!(report["matches_with_one_side"], 0);
     let count = |name: &str| csv(&folder.path().join(format!("{name}.csv"))).len() as u64 - 1;
-    assert!(told.executions > 200, "a flow without trades proves little");
-    assert_eq!(count("executions"), told.executions);
-    assert_eq!(count("trades"), told.matches.len() as u64);
-    assert_eq!(count("orders"), told.orders);
+    assert!(
+        delivered.executions > 200,
+        "a flow without trades proves little"
+    );
+    assert_eq!(count("executions"), delivered.executions);
+    assert_eq!(count("trades"), delivered.matches.len() as u64);
+    assert_eq!(count("orders"), delivered.orders);
     let trades = csv(&folder.path().join("trades.csv"));
-    let place = |name: &str| trades[0].iter().position(|n| n == name).unwrap();
-    let batches = made.batches();
+    let column = |name: &str| trades[0].iter().position(|n| n == name).unwrap();
+    let batches = fixture.batches();
     for trade in &trades[1..] {
-        let index: usize = trade[place("index")].parse().unwrap();
+        let index: usize = trade[column("index")].parse().unwrap();
         let position = batches[index - 1].header.position;
-        assert_eq!(trade[place("position")], position.to_string());
-        let number: u64 = trade[place("match_number")].parse().unwrap();
-        let (price, quantity) = told.matches[&number];
-        assert_eq!(trade[place("quantity")], quantity.to_string());
+        assert_eq!(trade[column("position")], position.to_string());
+        let number: u64 = trade[column("match_number")].parse().unwrap();
+        let (price, quantity) = delivered.matches[&number];
+        assert_eq!(trade[column("quantity")], quantity.to_string());
         assert_eq!(
-            trade[place("price")],
+            trade[column("price")],
             format!("{}.{:04}", price / 10_000, price % 10_000)
         );
-        assert!(["B", "S"].contains(&trade[place("aggressor")].as_str()));
+        assert!(["B", "S"].contains(&trade[column("aggressor")].as_str()));
     }
     for name in [
         "orders",
@@ -337,21 +344,22 @@ fn compare(path: &Path) {
 }
 
 #[test]
-fn nothing_is_overwritten_and_only_what_was_asked_for_is_written() {
-    let made = stopped();
+fn writes_only_requested_tables_and_never_overwrites() {
+    let fixture = stopped();
     let folder = TempDir::new().unwrap();
     let out = folder.path().to_str().unwrap();
     let arguments = [
         "export", "{dir}", "--format", "csv", "--table", "trades", "--out", out,
     ];
-    assert_eq!(made.run(&arguments).code, 0);
+    assert_eq!(fixture.run(&arguments).code, 0);
     let names: Vec<_> = fs::read_dir(folder.path()).unwrap().collect();
     assert_eq!(names.len(), 1);
-    let again = made.run(&arguments);
+    let again = fixture.run(&arguments);
     assert_eq!(again.code, 2);
     assert!(again.err.contains("not overwritten"), "{}", again.err);
     assert_eq!(
-        made.run(&["export", "{dir}", "--format", "csv", "--out"])
+        fixture
+            .run(&["export", "{dir}", "--format", "csv", "--out"])
             .code,
         2
     );

@@ -1,15 +1,16 @@
 //! A reader of a day's ITCH file has the same order book as the venue displayed, at the end of every batch.
 //!
-//! Story: a reserve order in an auction executed 40 shares, but the file had shown only 10. An order for the closing
-//! auction crossed the file's book all day. A day with a very large market order got no file at all. The only test
-//! which compared order books had neither auctions nor such orders. This test uses the random flow of the differential
-//! tests, which has every type of order, state and command.
+//! Story: an iceberg order in an auction executed a quantity of 40, but the file had shown only 10.
+//! An order for the closing auction crossed the file's book all day. A day with a very large market
+//! order got no file at all. The only test that compared order books had neither auctions nor such
+//! orders. This test uses the random flow of the differential tests, which has every type of order,
+//! state and command.
 
 use crate::common::flow::{Mix, Step, step};
 use crate::common::oracle::Oracle;
 use crate::common::oracle::fault::Fault;
 use crate::common::{Command, Request, small_venue};
-use crate::fixture::{Made, memory_folder};
+use crate::fixture::{ClosedJournal, memory_folder};
 use crate::itch_reader::{Message, Reader, messages};
 use lockstep_bench::replay::builder::{BEGIN_NS, BuildOptions, JournalBuilder, Records};
 use lockstep_core::StateMachine;
@@ -25,10 +26,10 @@ use tempfile::TempDir;
 const STREAM_LENGTH: usize = 600;
 const STREAMS: usize = 12;
 
-/// Shares by instrument, side and price.
+/// Quantity by instrument, side and price.
 pub type Book = BTreeMap<(u64, u8, u64), u64>;
 
-/// What the market saw after a batch.
+/// The displayed market after a batch.
 struct Moment {
     date: u32,
     /// Nanoseconds since midnight of the day.
@@ -41,7 +42,7 @@ struct Moment {
 #[derive(Default)]
 struct Volumes {
     date: u32,
-    /// Shares traded in continuous trading and in auctions, by date.
+    /// Volume of continuous trading and of auctions, by date.
     traded: BTreeMap<u32, u64>,
     crossed: BTreeMap<u32, u64>,
 }
@@ -80,7 +81,7 @@ pub fn displayed(machine: &StateMachine) -> Book {
     book
 }
 
-/// The times of the flow begin at 0, those of the log do not.
+/// Appends the command, shifting its times from the flow's clock, which starts at 0, to the log's.
 pub fn put(command: &Command, records: &mut Records) {
     let mut command = command.clone();
     if let Request::DayOpen(day) = &mut command.request {
@@ -104,7 +105,7 @@ pub fn put(command: &Command, records: &mut Records) {
 }
 
 /// Writes the flow to a journal, and returns it with the displayed order book after each batch.
-fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (Made, Vec<Moment>, Volumes) {
+fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (ClosedJournal, Vec<Moment>, Volumes) {
     let directory = memory_folder();
     let options = BuildOptions {
         folder: directory.path().join("journal"),
@@ -155,30 +156,30 @@ fn play(steps: &[Step], sizes: &[usize], mix: Mix) -> (Made, Vec<Moment>, Volume
         });
     }
     let machine = builder.stop().unwrap();
-    (Made { directory, machine }, moments, volumes)
+    (ClosedJournal { directory, machine }, moments, volumes)
 }
 
 /// Reads a day's file message by message and compares at the end of each batch. Returns the levels compared.
 fn compare(messages: &[Message], moments: &[&Moment], reader: &mut Reader) -> usize {
     let (mut rest, mut levels) = (messages.iter().peekable(), 0);
     for moment in moments {
-        let mut news = Vec::new();
+        let mut kinds_read = Vec::new();
         while let Some(message) = rest.next_if(|message| message.number(5, 6) <= moment.time_ns) {
-            news.push(char::from(message.kind()));
+            kinds_read.push(char::from(message.kind()));
             reader.take(message);
         }
-        let place = format!(
-            "day {} at {} ns, after {news:?}",
+        let context = format!(
+            "day {} at {} ns, after {kinds_read:?}",
             moment.date, moment.time_ns
         );
-        assert_eq!(reader.book(), moment.book, "{place}");
+        assert_eq!(reader.book(), moment.book, "{context}");
         for (instrument, state) in &moment.states {
             let letter = match state {
                 b'T' => b'T',
                 b'H' | b'C' => b'H',
                 _ => b'Q',
             };
-            assert_eq!(reader.states.get(instrument), Some(&letter), "{place}");
+            assert_eq!(reader.states.get(instrument), Some(&letter), "{context}");
         }
         levels += moment.book.len();
     }
@@ -200,15 +201,15 @@ fn check(mix: Mix, seed: &[u8; 32]) {
     let (mut levels, mut kinds) = (0, BTreeMap::new());
     for _ in 0..STREAMS {
         let (steps, sizes) = streams.new_tree(&mut runner).unwrap().current();
-        let (made, moments, volumes) = play(&steps, &sizes, mix);
+        let (fixture, moments, volumes) = play(&steps, &sizes, mix);
         let dates: std::collections::BTreeSet<u32> = moments.iter().map(|m| m.date).collect();
         for date in dates {
             let (folder, day) = (TempDir::new().unwrap(), date.to_string());
             let out = folder.path().to_str().unwrap();
-            let ran = made.run(&[
+            let output = fixture.run(&[
                 "export", "{dir}", "--format", "itch", "--day", &day, "--out", out,
             ]);
-            assert_eq!(ran.code, 0, "{}", ran.err);
+            assert_eq!(output.code, 0, "{}", output.err);
             let (messages, _) = messages(&folder.path().join(format!("{day}.itch")));
             let of_day: Vec<&Moment> = moments.iter().filter(|m| m.date == date).collect();
             let mut reader = Reader::default();

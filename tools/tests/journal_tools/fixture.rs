@@ -19,15 +19,15 @@ use tempfile::TempDir;
 
 pub const SEGMENT_DATA_LENGTH: u64 = 64 << 10;
 
-/// A data directory with an open journal, and the builder which writes it.
-pub struct Making {
+/// A data directory with an open journal, and the builder that writes it.
+pub struct OpenJournal {
     pub directory: TempDir,
     pub builder: JournalBuilder,
     pub flow: Flow,
 }
 
 /// A data directory with a closed journal.
-pub struct Made {
+pub struct ClosedJournal {
     pub directory: TempDir,
     pub machine: StateMachine,
 }
@@ -37,11 +37,11 @@ pub fn memory_folder() -> TempDir {
     tempfile::tempdir_in("/dev/shm").unwrap_or_else(|_| tempfile::tempdir().unwrap())
 }
 
-pub fn begin(sink: &mut dyn EventSink) -> Making {
+pub fn begin(sink: &mut dyn EventSink) -> OpenJournal {
     begin_with(SEGMENT_DATA_LENGTH, sink)
 }
 
-pub fn begin_with(segment_data_length: u64, sink: &mut dyn EventSink) -> Making {
+pub fn begin_with(segment_data_length: u64, sink: &mut dyn EventSink) -> OpenJournal {
     let directory = memory_folder();
     let options = BuildOptions {
         folder: directory.path().join("journal"),
@@ -58,73 +58,74 @@ pub fn begin_with(segment_data_length: u64, sink: &mut dyn EventSink) -> Making 
         open_orders_max: 1 << 12,
     });
     flow.open(&mut builder, sink).unwrap();
-    Making {
+    OpenJournal {
         directory,
         builder,
         flow,
     }
 }
 
-impl Making {
+impl OpenJournal {
     pub fn batches(&mut self, count: u64, sink: &mut dyn EventSink) {
         for _ in 0..count {
             self.flow.batch(&mut self.builder, 400, sink).unwrap();
         }
     }
 
-    pub fn stop(self) -> Made {
+    pub fn stop(self) -> ClosedJournal {
         let machine = self.builder.stop().unwrap();
-        Made::released(self.directory, machine)
+        ClosedJournal::released(self.directory, machine)
     }
 
-    pub fn kill(self) -> Made {
+    pub fn kill(self) -> ClosedJournal {
         let machine = self.builder.kill();
-        Made::released(self.directory, machine)
+        ClosedJournal::released(self.directory, machine)
     }
 }
 
 /// Some segments of a busy day, after a clean stop.
-pub fn stopped() -> Made {
-    let mut making = begin(&mut NullSink);
-    making.batches(60, &mut NullSink);
-    making.stop()
+pub fn stopped() -> ClosedJournal {
+    let mut open_journal = begin(&mut NullSink);
+    open_journal.batches(60, &mut NullSink);
+    open_journal.stop()
 }
 
 /// Some segments of a busy day, after a kill. All batches are in segments.
-pub fn killed() -> Made {
-    let mut making = begin(&mut NullSink);
-    making.batches(60, &mut NullSink);
-    making.builder.drain().unwrap();
-    making.kill()
+pub fn killed() -> ClosedJournal {
+    let mut open_journal = begin(&mut NullSink);
+    open_journal.batches(60, &mut NullSink);
+    open_journal.builder.drain().unwrap();
+    open_journal.kill()
 }
 
 /// Copies the journal, without its log buffer.
-pub fn copy(made: &Made) -> Made {
+pub fn copy(fixture: &ClosedJournal) -> ClosedJournal {
     let directory = memory_folder();
     let journal = directory.path().join("journal");
     fs::create_dir(&journal).unwrap();
-    for entry in fs::read_dir(made.journal()).unwrap() {
+    for entry in fs::read_dir(fixture.journal()).unwrap() {
         let entry = entry.unwrap();
         fs::copy(entry.path(), journal.join(entry.file_name())).unwrap();
     }
-    Made {
+    ClosedJournal {
         directory,
         machine: StateMachine::new(lockstep_core::Capacity::default()),
     }
 }
 
-/// The position of a batch in its segment.
+/// A batch's header and its location in a segment.
 #[derive(Clone, Copy, Debug)]
-pub struct Lies {
+pub struct BatchLocation {
     pub header: BatchHeader,
     pub segment: u64,
     /// Offset in the segment's file.
     pub offset: u64,
 }
 
-impl Made {
-    /// Waits until the journal's lock is free. A process which another test starts at this moment has a copy of the
-    /// open file until it executes its program. Without the wait, the tools would report that the journal is in use.
+impl ClosedJournal {
+    /// Waits until the journal's lock is released. A child that another test forks at this moment
+    /// holds a copy of the descriptor until it calls exec. Without the wait, the tools would report
+    /// that the journal is in use.
     fn released(directory: TempDir, machine: StateMachine) -> Self {
         let lock = fs::metadata(directory.path().join("journal/journal.lock")).unwrap();
         let (process, inode) = (std::process::id().to_string(), format!(":{}", lock.ino()));
@@ -162,12 +163,12 @@ impl Made {
     }
 
     /// Returns the position of every batch in the segments.
-    pub fn batches(&self) -> Vec<Lies> {
+    pub fn batches(&self) -> Vec<BatchLocation> {
         let storage = DirectStorage::open(&self.journal()).unwrap();
         let mut reader = JournalReader::new(storage, &self.meta(), ReadOptions::ALL);
         let mut batches = Vec::new();
         while let Some(batch) = reader.next_batch().unwrap() {
-            batches.push(Lies {
+            batches.push(BatchLocation {
                 header: batch.header,
                 segment: batch.position.segment(SEGMENT_DATA_LENGTH),
                 offset: BLOCK_LENGTH + batch.position.offset_in_segment(SEGMENT_DATA_LENGTH),
@@ -183,20 +184,20 @@ impl Made {
 
     /// Runs `lockstep journal` with these arguments. `{dir}` and `{log}` stand for the data directory and its log
     /// buffer.
-    pub fn run(&self, arguments: &[&str]) -> Ran {
+    pub fn run(&self, arguments: &[&str]) -> ToolOutput {
         run_on(self.directory.path(), arguments)
     }
 
     pub fn json(&self, arguments: &[&str]) -> (i32, Value) {
-        let ran = self.run(arguments);
-        let value = serde_json::from_str(&ran.out)
-            .unwrap_or_else(|error| panic!("{error}: {} {}", ran.out, ran.err));
-        (ran.code, value)
+        let output = self.run(arguments);
+        let value = serde_json::from_str(&output.out)
+            .unwrap_or_else(|error| panic!("{error}: {} {}", output.out, output.err));
+        (output.code, value)
     }
 }
 
-/// Changes a batch and calculates its checksums again, like a node with a software fault would write it.
-pub fn forge(file: &mut [u8], at: Lies, change: impl FnOnce(&mut BatchHeader, &mut [u8])) {
+/// Changes a batch and recomputes its checksums, as a node with a software bug would write it.
+pub fn forge(file: &mut [u8], at: BatchLocation, change: impl FnOnce(&mut BatchHeader, &mut [u8])) {
     let begin = at.offset as usize;
     let mut header = at.header;
     let body_begin = begin + BATCH_HEADER_LENGTH;
@@ -212,20 +213,20 @@ pub fn patch(path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
     fs::write(path, bytes).unwrap();
 }
 
-pub struct Ran {
+pub struct ToolOutput {
     pub code: i32,
     pub out: String,
     pub err: String,
 }
 
-pub fn run_on(directory: &Path, arguments: &[&str]) -> Ran {
+pub fn run_on(directory: &Path, arguments: &[&str]) -> ToolOutput {
     let mut all = vec!["journal"];
     all.extend(arguments);
     run_tool(directory, &all)
 }
 
 /// Runs any command of the binary.
-pub fn run_tool(directory: &Path, arguments: &[&str]) -> Ran {
+pub fn run_tool(directory: &Path, arguments: &[&str]) -> ToolOutput {
     let log_buffer = directory.join("log-buffer");
     let arguments = arguments.iter().map(|argument| match *argument {
         "{dir}" => directory.as_os_str().to_owned(),
@@ -236,8 +237,8 @@ pub fn run_tool(directory: &Path, arguments: &[&str]) -> Ran {
         .args(arguments)
         .output_in_time()
         .unwrap();
-    Ran {
-        // No test expects -1, so an end by a signal always fails the test.
+    ToolOutput {
+        // No test expects -1, so termination by a signal always fails the test.
         code: output.status.code().unwrap_or(-1),
         out: String::from_utf8(output.stdout).unwrap(),
         err: String::from_utf8(output.stderr).unwrap(),

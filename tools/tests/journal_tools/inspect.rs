@@ -1,6 +1,6 @@
 //! `journal inspect`: identity, segments, records and filters.
 
-use crate::fixture::{Made, begin, fingerprint, run_on, stopped};
+use crate::fixture::{ClosedJournal, begin, fingerprint, run_on, stopped};
 use lockstep_record::event::NullSink;
 use lockstep_testkit::child::Running;
 use serde_json::Value;
@@ -9,30 +9,30 @@ use std::process::{Command, Stdio};
 
 #[test]
 fn a_stopped_journal_is_described_and_not_touched() {
-    let made = stopped();
-    let before = fingerprint(&made.journal());
-    let (code, seen) = made.json(&["inspect", "{dir}", "--json"]);
+    let fixture = stopped();
+    let before = fingerprint(&fixture.journal());
+    let (code, report) = fixture.json(&["inspect", "{dir}", "--json"]);
     assert_eq!(code, 0);
-    let meta = made.meta();
-    assert_eq!(seen["journal_id"], meta.journal_id.to_string());
-    assert_eq!(seen["cluster_id"], meta.cluster_id.to_string());
-    assert_eq!(seen["outcome"], "clean_stop");
-    assert_eq!(seen["holder"], Value::Null);
-    assert_eq!(seen["last_sequence"], made.machine.last_sequence().0);
-    assert_eq!(seen["last_index"], made.machine.last_index().0);
+    let meta = fixture.meta();
+    assert_eq!(report["journal_id"], meta.journal_id.to_string());
+    assert_eq!(report["cluster_id"], meta.cluster_id.to_string());
+    assert_eq!(report["outcome"], "clean_stop");
+    assert_eq!(report["holder"], Value::Null);
+    assert_eq!(report["last_sequence"], fixture.machine.last_sequence().0);
+    assert_eq!(report["last_index"], fixture.machine.last_index().0);
     for name in ["commit_index", "stopped_index"] {
-        let index = &seen["hard_state"][name];
-        assert_eq!(index, made.machine.last_index().0, "{name}");
+        let index = &report["hard_state"][name];
+        assert_eq!(index, fixture.machine.last_index().0, "{name}");
     }
-    let batches = made.batches();
-    assert_eq!(seen["batches"], batches.len());
-    let used: Vec<&Value> = seen["segments"]
+    let batches = fixture.batches();
+    assert_eq!(report["batches"], batches.len());
+    let used: Vec<&Value> = report["segments"]
         .as_array()
         .unwrap()
         .iter()
         .filter(|segment| segment["batches"] != 0)
         .collect();
-    assert!(used.len() >= 3, "several segments: {seen}");
+    assert!(used.len() >= 3, "several segments: {report}");
     for pair in used.windows(2) {
         let next = pair[0]["last_index"].as_u64().unwrap() + 1;
         assert_eq!(pair[1]["first_index"], next);
@@ -40,28 +40,28 @@ fn a_stopped_journal_is_described_and_not_touched() {
         let first_position = pair[1]["number"].as_u64().unwrap() * data_length;
         assert_eq!(pair[1]["first_position"], first_position);
     }
-    let of_kinds = seen["kinds"].as_object().unwrap().values();
+    let of_kinds = report["kinds"].as_object().unwrap().values();
     let total: u64 = of_kinds.map(|count| count.as_u64().unwrap()).sum();
-    assert_eq!(seen["records"], total);
+    assert_eq!(report["records"], total);
     // The journal folder itself is accepted, too, and the text output has the same facts.
-    let nested = made.journal();
+    let nested = fixture.journal();
     let text = run_on(
-        made.directory.path(),
+        fixture.directory.path(),
         &["inspect", nested.to_str().unwrap()],
     );
     assert_eq!(text.code, 0, "{}", text.err);
     assert!(text.out.contains(&meta.journal_id.to_string()));
-    let stopped = format!("complete up to batch {}", made.machine.last_index().0);
+    let stopped = format!("complete up to batch {}", fixture.machine.last_index().0);
     assert!(text.out.contains(&stopped), "{}", text.out);
     assert_eq!(fingerprint(&nested), before);
 }
 
-fn records(made: &Made, filter: &[&str]) -> Vec<Value> {
+fn records(fixture: &ClosedJournal, filter: &[&str]) -> Vec<Value> {
     let mut arguments = vec!["inspect", "{dir}", "--show=records", "--json"];
     arguments.extend(filter);
-    let ran = made.run(&arguments);
-    assert_eq!(ran.code, 0, "{}", ran.err);
-    let lines = ran.out.lines();
+    let output = fixture.run(&arguments);
+    assert_eq!(output.code, 0, "{}", output.err);
+    let lines = output.out.lines();
     lines
         .map(|line| serde_json::from_str(line).unwrap())
         .collect()
@@ -69,10 +69,10 @@ fn records(made: &Made, filter: &[&str]) -> Vec<Value> {
 
 #[test]
 fn records_are_shown_whole_and_filtered() {
-    let made = stopped();
-    let all = records(&made, &[]);
-    assert_eq!(all.len() as u64, made.machine.last_sequence().0);
-    let batches = made.batches();
+    let fixture = stopped();
+    let all = records(&fixture, &[]);
+    assert_eq!(all.len() as u64, fixture.machine.last_sequence().0);
+    let batches = fixture.batches();
     for (at, record) in all.iter().enumerate() {
         assert_eq!(record["sequence"], at + 1);
         let batch = &batches[record["index"].as_u64().unwrap() as usize - 1];
@@ -84,9 +84,9 @@ fn records_are_shown_whole_and_filtered() {
         let expected: Vec<&Value> = all.iter().filter(|record| keep(record)).collect();
         assert!(
             !expected.is_empty() && expected.len() < all.len(),
-            "{filter:?} says nothing"
+            "{filter:?} selects all records or none"
         );
-        let found = records(&made, filter);
+        let found = records(&fixture, filter);
         assert!(found.iter().eq(expected), "{filter:?}");
     };
     let sequence = |record: &Value| record["sequence"].as_u64().unwrap();
@@ -98,11 +98,11 @@ fn records_are_shown_whole_and_filtered() {
     let user = &all.iter().find(is_definition).unwrap()["fields"]["user"];
     let user = user.as_str().unwrap();
     expect(&["--session", user], &|r| r["session"] == 3);
-    let of_order = records(&made, &["--order", "3:1"]);
+    let of_order = records(&fixture, &["--order", "3:1"]);
     expect(&["--order", &format!("{user}:1")], &|r| {
         of_order.contains(r)
     });
-    let unknown = made.run(&["inspect", "{dir}", "--session", "NOBODY"]);
+    let unknown = fixture.run(&["inspect", "{dir}", "--session", "NOBODY"]);
     assert!(unknown.code == 1 && unknown.err.contains("NOBODY"));
     expect(&["--session", "0"], &|r| r["session"] == 0);
     expect(&["--kind", "cancel_order", "--kind", "login"], &|r| {
@@ -123,7 +123,7 @@ fn records_are_shown_whole_and_filtered() {
         of_symbol.contains(&sequence(r)) && sequence(r) >= 2000
     });
     // The text output has the same number of lines, and each begins with its sequence.
-    let text = made.run(&["inspect", "{dir}", "--show=records", "--from", "500"]);
+    let text = fixture.run(&["inspect", "{dir}", "--show=records", "--from", "500"]);
     let first = text.out.lines().next().unwrap();
     assert_eq!(first.split_whitespace().next(), Some("500"));
     assert_eq!(text.out.lines().count(), all.len() - 499);
@@ -153,42 +153,42 @@ fn about(all: &[Value], symbol: &str) -> HashSet<u64> {
 }
 
 #[test]
-fn a_live_journal_is_seen_up_to_what_is_published() {
-    let mut making = begin(&mut NullSink);
-    making.batches(30, &mut NullSink);
-    making.builder.drain().unwrap();
-    making.batches(5, &mut NullSink);
-    let machine = &making.builder.machine;
-    let before = fingerprint(making.builder.folder());
-    let directory = making.directory.path();
-    let ran = run_on(
+fn live_journal_is_read_up_to_published_index() {
+    let mut open_journal = begin(&mut NullSink);
+    open_journal.batches(30, &mut NullSink);
+    open_journal.builder.drain().unwrap();
+    open_journal.batches(5, &mut NullSink);
+    let machine = &open_journal.builder.machine;
+    let before = fingerprint(open_journal.builder.folder());
+    let directory = open_journal.directory.path();
+    let output = run_on(
         directory,
         &["inspect", "{dir}", "--json", "--log-buffer", "{log}"],
     );
-    assert_eq!(ran.code, 0, "{}", ran.err);
-    let seen: Value = serde_json::from_str(&ran.out).unwrap();
-    assert_eq!(seen["holder"], std::process::id());
-    assert_eq!(seen["outcome"], "live");
-    assert_eq!(seen["last_sequence"], machine.last_sequence().0);
-    assert_eq!(seen["log_buffer_batches"], 5);
+    assert_eq!(output.code, 0, "{}", output.err);
+    let report: Value = serde_json::from_str(&output.out).unwrap();
+    assert_eq!(report["holder"], std::process::id());
+    assert_eq!(report["outcome"], "live");
+    assert_eq!(report["last_sequence"], machine.last_sequence().0);
+    assert_eq!(report["log_buffer_batches"], 5);
     assert_eq!(
-        seen["log_buffer"]["published_index"],
+        report["log_buffer"]["published_index"],
         machine.last_index().0
     );
-    assert_eq!(seen["log_buffer"]["process"], std::process::id());
-    assert_eq!(seen["records"], machine.last_sequence().0);
-    assert_eq!(fingerprint(making.builder.folder()), before);
+    assert_eq!(report["log_buffer"]["process"], std::process::id());
+    assert_eq!(report["records"], machine.last_sequence().0);
+    assert_eq!(fingerprint(open_journal.builder.folder()), before);
     // The node can continue to write afterwards.
-    making.batches(5, &mut NullSink);
-    making.builder.drain().unwrap();
-    let made = making.stop();
-    assert_eq!(made.run(&["verify", "{dir}"]).code, 0);
+    open_journal.batches(5, &mut NullSink);
+    open_journal.builder.drain().unwrap();
+    let fixture = open_journal.stop();
+    assert_eq!(fixture.run(&["verify", "{dir}"]).code, 0);
 }
 
-/// A reader which closes the pipe early, as in `lockstep journal inspect … | head`, is not an error.
+/// A reader that closes the pipe early, as in `lockstep journal inspect … | head`, is not an error.
 #[test]
-fn a_reader_that_has_seen_enough_is_no_failure() {
-    let made = stopped();
+fn closed_pipe_is_not_an_error() {
+    let fixture = stopped();
     let mut head = Command::new("head");
     head.args(["-c", "100"]).stdout(Stdio::piped());
     let (reader, writer) = std::io::pipe().unwrap();
@@ -198,7 +198,7 @@ fn a_reader_that_has_seen_enough_is_no_failure() {
     let mut child = Running::spawn(
         Command::new(env!("CARGO_BIN_EXE_lockstep"))
             .args(["journal", "inspect", "--show=records"])
-            .arg(made.directory.path())
+            .arg(fixture.directory.path())
             .stdout(writer)
             .stderr(Stdio::piped()),
     )
@@ -215,14 +215,14 @@ fn a_reader_that_has_seen_enough_is_no_failure() {
 }
 
 #[test]
-fn a_command_line_that_means_nothing_is_refused() {
-    let made = stopped();
+fn invalid_filters_are_usage_errors() {
+    let fixture = stopped();
     for wrong in [
         ["inspect", "{dir}", "--kind", "entre_order"],
         ["inspect", "{dir}", "--symbol", "TOOLONGSYMBOL"],
         ["inspect", "{dir}", "--from-time", "yesterday"],
     ] {
-        let ran = made.run(&wrong);
-        assert_eq!(ran.code, 2, "{wrong:?}: {}", ran.err);
+        let output = fixture.run(&wrong);
+        assert_eq!(output.code, 2, "{wrong:?}: {}", output.err);
     }
 }

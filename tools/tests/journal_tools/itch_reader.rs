@@ -1,8 +1,8 @@
 //! A small reader of ITCH files, written from the specification only. It builds the order book and uses none of the
 //! venue's code.
 //!
-//! It fails if the file is inconsistent: an unknown order, an order which is added twice, or more shares removed than
-//! were displayed.
+//! It panics if the file is inconsistent: an unknown order, an order that is added twice, or a
+//! reduction by more than the displayed quantity.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::fs;
@@ -49,7 +49,7 @@ pub fn messages(path: &Path) -> (Vec<Message>, bool) {
     while !rest.is_empty() {
         let length = usize::from(u16::from_be_bytes([rest[0], rest[1]]));
         if length == 0 {
-            assert_eq!(rest.len(), 2, "bytes behind the end");
+            assert_eq!(rest.len(), 2, "bytes after the end marker");
             return (found, true);
         }
         let message = Message {
@@ -68,21 +68,21 @@ pub fn messages(path: &Path) -> (Vec<Message>, bool) {
     (found, false)
 }
 
-/// Shares by price on one side of the book.
+/// Quantity by price on one side of the book.
 pub type Side = BTreeMap<u64, u64>;
 
 /// The state that a reader of the feed builds up.
 #[derive(Default)]
 pub struct Reader {
-    /// From order reference to locate code, side, shares and price.
+    /// Maps an order reference to locate code, side, quantity and price.
     orders: HashMap<u64, (u64, u8, u64, u64)>,
     /// Trading state by locate code.
     pub states: HashMap<u64, u8>,
     pub events: Vec<u8>,
     pub kinds: BTreeMap<char, u64>,
-    /// Shares of printable trades, without auctions.
+    /// Volume of printable trades, excluding auctions.
     pub volume: u64,
-    /// Shares traded in auctions.
+    /// Volume of auctions.
     pub crossed: u64,
     /// Match numbers of all trades and of broken trades.
     pub matches: HashSet<u64>,
@@ -110,7 +110,7 @@ impl Reader {
             b'H' => drop(self.states.insert(locate, m.bytes[19])),
             b'A' => {
                 let order = (locate, m.bytes[19], m.number(20, 4), m.number(32, 4));
-                assert!(order.2 > 0, "an order without shares");
+                assert!(order.2 > 0, "an order with quantity 0");
                 assert!(
                     self.orders.insert(reference, order).is_none(),
                     "{reference} added twice"
@@ -143,12 +143,12 @@ impl Reader {
         }
     }
 
-    fn take_away(&mut self, reference: u64, shares: u64) {
+    fn take_away(&mut self, reference: u64, quantity: u64) {
         let order = self.orders.get_mut(&reference).expect("a known order");
         order.2 = order
             .2
-            .checked_sub(shares)
-            .expect("no more shares than it has");
+            .checked_sub(quantity)
+            .expect("at most the open quantity");
         if order.2 == 0 {
             self.orders.remove(&reference);
         }
@@ -159,20 +159,20 @@ impl Reader {
         self.kinds.values().sum::<u64>() as usize
     }
 
-    /// Returns the shares by locate code, side and price.
+    /// Returns the quantity by locate code, side and price.
     pub fn book(&self) -> BTreeMap<(u64, u8, u64), u64> {
         let mut book = BTreeMap::new();
-        for (locate, side, shares, price) in self.orders.values() {
-            *book.entry((*locate, *side, *price)).or_default() += shares;
+        for (locate, side, quantity, price) in self.orders.values() {
+            *book.entry((*locate, *side, *price)).or_default() += quantity;
         }
         book
     }
 
     pub fn side(&self, locate: u64, wanted: u8) -> Side {
         let mut side = Side::new();
-        for (of, letter, shares, price) in self.orders.values() {
+        for (of, letter, quantity, price) in self.orders.values() {
             if (*of, *letter) == (locate, wanted) {
-                *side.entry(*price).or_default() += shares;
+                *side.entry(*price).or_default() += quantity;
             }
         }
         side

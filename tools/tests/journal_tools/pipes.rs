@@ -1,7 +1,7 @@
 //! Commands whose reader closes the pipe early, and commands whose output device is full.
 //!
-//! Story: `lockstep doctor | head -3` ended with a panic and a backtrace. And an answer which was printed to a full
-//! disk was lost, with exit code 0.
+//! Story: `lockstep doctor | head -3` ended with a panic and a backtrace. And output written to a
+//! full disk was lost, with exit code 0.
 
 use crate::fixture::stopped;
 use lockstep_testkit::child::{Running, WithDeadline};
@@ -35,21 +35,21 @@ fn run(directory: &str, arguments: &[&str], stdout: Stdio) -> Output {
 }
 
 #[test]
-fn a_reader_that_has_seen_enough_ends_every_command_quietly() {
-    let made = stopped();
-    let directory = made.directory.path().to_str().unwrap();
+fn closed_pipe_ends_every_command_quietly() {
+    let fixture = stopped();
+    let directory = fixture.directory.path().to_str().unwrap();
     for arguments in COMMANDS {
         let (reader, writer) = std::io::pipe().unwrap();
         drop(reader);
-        let ran = run(directory, arguments, writer.into());
-        let err = String::from_utf8_lossy(&ran.stderr);
-        // `doctor` may have found problems on this machine; then its exit code says so.
+        let output = run(directory, arguments, writer.into());
+        let err = String::from_utf8_lossy(&output.stderr);
+        // `doctor` exits with 1 if it finds problems on this host.
         let expected = if arguments[0] == "doctor" {
             0..=1
         } else {
             0..=0
         };
-        let code = ran.status.code().unwrap_or(-1);
+        let code = output.status.code().unwrap_or(-1);
         assert!(expected.contains(&code), "{arguments:?}: {code} {err}");
         assert!(
             !err.contains("panic") && !err.contains("pipe"),
@@ -59,14 +59,14 @@ fn a_reader_that_has_seen_enough_ends_every_command_quietly() {
 }
 
 #[test]
-fn an_answer_that_cannot_be_written_is_an_error() {
-    let made = stopped();
-    let directory = made.directory.path().to_str().unwrap();
+fn unwritable_output_is_an_error() {
+    let fixture = stopped();
+    let directory = fixture.directory.path().to_str().unwrap();
     for arguments in COMMANDS.iter().filter(|a| !a.contains(&"--help")) {
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
-        let ran = run(directory, arguments, full.into());
-        let err = String::from_utf8_lossy(&ran.stderr);
-        assert_eq!(ran.status.code(), Some(14), "{arguments:?}: {err}");
+        let output = run(directory, arguments, full.into());
+        let err = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(14), "{arguments:?}: {err}");
         assert!(
             err.contains("cannot write standard output"),
             "{arguments:?}: {err}"
@@ -74,23 +74,23 @@ fn an_answer_that_cannot_be_written_is_an_error() {
     }
 }
 
-/// Story: the disk became full during an export. The incomplete file had its final name, and was taken for a complete
-/// one. Now no file is left, and the message names the file. In this test, a limit on the size of files replaces the
-/// full disk.
+/// Story: the disk filled up during an export. The incomplete file had its final name and was
+/// mistaken for a complete one. Now no file is left, and the error names the file. A file size
+/// limit stands in for the full disk.
 #[test]
-fn an_export_without_room_leaves_no_file() {
-    let made = stopped();
+fn failed_export_leaves_no_file() {
+    let fixture = stopped();
     for format in ["csv", "parquet", "itch"] {
         let folder = TempDir::new().unwrap();
         let script = "trap '' XFSZ; ulimit -f 8; exec \"$0\" \"$@\"";
-        let ran = Command::new("sh")
+        let output = Command::new("sh")
             .args(["-c", script, env!("CARGO_BIN_EXE_lockstep")])
             .args(["journal", "export", "--format", format, "--out"])
-            .args([folder.path(), made.directory.path()])
+            .args([folder.path(), fixture.directory.path()])
             .output_in_time()
             .unwrap();
-        let err = String::from_utf8_lossy(&ran.stderr);
-        assert_eq!(ran.status.code(), Some(15), "{format}: {err}");
+        let err = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(15), "{format}: {err}");
         assert!(err.contains(".partial: File too large"), "{format}: {err}");
         let left: Vec<_> = fs::read_dir(folder.path()).unwrap().collect();
         assert!(left.is_empty(), "{format}: {left:?}");

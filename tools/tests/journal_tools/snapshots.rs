@@ -2,7 +2,7 @@
 //! removed.
 
 use crate::busy::{Busy, SECOND_DAY};
-use crate::fixture::{Lies, Made, begin, fingerprint, run_tool};
+use crate::fixture::{BatchLocation, ClosedJournal, begin, fingerprint, run_tool};
 use lockstep_record::event::NullSink;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -10,25 +10,25 @@ use std::fs;
 use std::path::Path;
 use tempfile::TempDir;
 
-/// Exit code of the tools if the answer lacks records which were trimmed.
+/// Exit code of the tools if trimmed records are missing from the result.
 const INCOMPLETE: i32 = 27;
 
 fn tool(directory: &Path, arguments: &[&str]) -> (i32, Value) {
-    let ran = run_tool(directory, arguments);
-    let value = serde_json::from_str(&ran.out);
+    let output = run_tool(directory, arguments);
+    let value = serde_json::from_str(&output.out);
     (
-        ran.code,
-        value.unwrap_or_else(|error| panic!("{error}: {} {}", ran.out, ran.err)),
+        output.code,
+        value.unwrap_or_else(|error| panic!("{error}: {} {}", output.out, output.err)),
     )
 }
 
 /// Two days in several segments, with one snapshot taken during the first day, while the log was written, and one at
 /// the end.
-fn two_snapshots() -> Made {
-    let mut making = begin(&mut NullSink);
+fn two_snapshots() -> ClosedJournal {
+    let mut open_journal = begin(&mut NullSink);
     let mut busy = Busy::new(21);
-    busy.batches(&mut making, 120, &mut NullSink);
-    making.builder.drain().unwrap();
+    busy.batches(&mut open_journal, 120, &mut NullSink);
+    open_journal.builder.drain().unwrap();
     let arguments = [
         "snapshot",
         "take",
@@ -37,59 +37,59 @@ fn two_snapshots() -> Made {
         "--log-buffer",
         "{log}",
     ];
-    let (code, seen) = tool(making.directory.path(), &arguments);
+    let (code, report) = tool(open_journal.directory.path(), &arguments);
     assert_eq!(code, 0);
-    let machine = &making.builder.machine;
+    let machine = &open_journal.builder.machine;
     assert_eq!(
-        seen["taken"]["state_hash"],
+        report["taken"]["state_hash"],
         hex::encode(machine.state_hash())
     );
-    assert_eq!(seen["taken"]["sequence"], machine.last_sequence().0);
-    busy.next_day(&mut making, &mut NullSink);
-    busy.batches(&mut making, 120, &mut NullSink);
-    let made = making.stop();
-    let (code, seen) = tool(
-        made.directory.path(),
+    assert_eq!(report["taken"]["sequence"], machine.last_sequence().0);
+    busy.next_day(&mut open_journal, &mut NullSink);
+    busy.batches(&mut open_journal, 120, &mut NullSink);
+    let fixture = open_journal.stop();
+    let (code, report) = tool(
+        fixture.directory.path(),
         &["snapshot", "take", "{dir}", "--json"],
     );
     assert_eq!(code, 0);
     assert_eq!(
-        seen["taken"]["state_hash"],
-        hex::encode(made.machine.state_hash())
+        report["taken"]["state_hash"],
+        hex::encode(fixture.machine.state_hash())
     );
     // There is no newer state to take a snapshot of.
-    let (code, seen) = tool(
-        made.directory.path(),
+    let (code, report) = tool(
+        fixture.directory.path(),
         &["snapshot", "take", "{dir}", "--json"],
     );
-    assert_eq!((code, &seen["taken"]), (0, &Value::Null));
-    made
+    assert_eq!((code, &report["taken"]), (0, &Value::Null));
+    fixture
 }
 
-fn snapshot_indices(made: &Made) -> Vec<u64> {
-    let (code, seen) = tool(
-        made.directory.path(),
+fn snapshot_indices(fixture: &ClosedJournal) -> Vec<u64> {
+    let (code, report) = tool(
+        fixture.directory.path(),
         &["snapshot", "list", "{dir}", "--json"],
     );
     assert_eq!(code, 0);
-    let rows = seen["snapshots"].as_array().unwrap().iter();
+    let rows = report["snapshots"].as_array().unwrap().iter();
     rows.map(|row| row["index"].as_u64().unwrap()).collect()
 }
 
 #[test]
 fn snapshots_are_listed_shown_and_verified() {
-    let made = two_snapshots();
-    let folder = made.directory.path();
-    let indices = snapshot_indices(&made);
+    let fixture = two_snapshots();
+    let folder = fixture.directory.path();
+    let indices = snapshot_indices(&fixture);
     assert_eq!(indices.len(), 2);
-    let (code, seen) = tool(
+    let (code, report) = tool(
         folder,
         &["snapshot", "verify", "{dir}", "--json", "--replay"],
     );
-    assert_eq!((code, &seen["bad"]), (0, &0.into()), "{seen}");
-    let (code, seen) = tool(folder, &["snapshot", "show", "{dir}", "--json"]);
-    assert_eq!((code, &seen["index"]), (0, &indices[1].into()));
-    assert_eq!(seen["open_orders"], made.machine.open_order_count());
+    assert_eq!((code, &report["unusable"]), (0, &0.into()), "{report}");
+    let (code, report) = tool(folder, &["snapshot", "show", "{dir}", "--json"]);
+    assert_eq!((code, &report["index"]), (0, &indices[1].into()));
+    assert_eq!(report["open_orders"], fixture.machine.open_order_count());
     let first = indices[0].to_string();
     let shown = run_tool(folder, &["snapshot", "show", "{dir}", "--snapshot", &first]);
     assert!(
@@ -99,19 +99,21 @@ fn snapshots_are_listed_shown_and_verified() {
     );
     let absent = run_tool(folder, &["snapshot", "show", "{dir}", "--snapshot", "7"]);
     assert_eq!(absent.code, 1);
-    let (code, seen) = made.json(&["verify", "{dir}", "--json"]);
-    assert_eq!((code, &seen["snapshots"]), (0, &2.into()));
+    let (code, report) = fixture.json(&["verify", "{dir}", "--json"]);
+    assert_eq!((code, &report["snapshots"]), (0, &2.into()));
     // Flips one bit of the state.
-    let path = made.journal().join(format!("{:016}.snapshot", indices[1]));
+    let path = fixture
+        .journal()
+        .join(format!("{:016}.snapshot", indices[1]));
     crate::fixture::patch(&path, |bytes| {
         let at = bytes.len() / 2 / 4096 * 4096;
         bytes[at] ^= 1;
     });
-    let (code, seen) = tool(folder, &["snapshot", "verify", "{dir}", "--json"]);
-    assert_eq!((code, &seen["bad"]), (1, &1.into()), "{seen}");
-    let (code, seen) = made.json(&["verify", "{dir}", "--json"]);
+    let (code, report) = tool(folder, &["snapshot", "verify", "{dir}", "--json"]);
+    assert_eq!((code, &report["unusable"]), (1, &1.into()), "{report}");
+    let (code, report) = fixture.json(&["verify", "{dir}", "--json"]);
     assert_eq!(code, 1);
-    let finding = &seen["findings"][0];
+    let finding = &report["findings"][0];
     assert_eq!(
         (&finding["kind"], &finding["index"]),
         (&"snapshot".into(), &indices[1].into())
@@ -119,32 +121,33 @@ fn snapshots_are_listed_shown_and_verified() {
 }
 
 /// Returns the segment files with their content.
-fn segments(made: &Made) -> BTreeMap<String, Vec<u8>> {
-    let files = fingerprint(&made.journal()).into_iter();
+fn segments(fixture: &ClosedJournal) -> BTreeMap<String, Vec<u8>> {
+    let files = fingerprint(&fixture.journal()).into_iter();
     let files = files.filter(|(name, ..)| name.ends_with(".segment"));
     files.map(|(name, bytes, _)| (name, bytes)).collect()
 }
 
-fn itch_of_the_second_day(made: &Made) -> Vec<u8> {
+fn itch_of_the_second_day(fixture: &ClosedJournal) -> Vec<u8> {
     let folder = TempDir::new().unwrap();
     let out = folder.path().to_str().unwrap();
     let day = SECOND_DAY.to_string();
-    let ran = made.run(&[
+    let output = fixture.run(&[
         "export", "{dir}", "--format", "itch", "--day", &day, "--out", out,
     ]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    assert_eq!(output.code, 0, "{}", output.err);
     fs::read(folder.path().join("20260103.itch")).unwrap()
 }
 
-/// After the log before a snapshot was trimmed, the removed segments are in the archive. Every command works on the
-/// rest and gives the same answers, and `restore` brings back all files byte for byte.
+/// After the log before a snapshot was trimmed, the removed segments are in the archive. Every
+/// command works on the rest and gives the same results, and `restore` brings back all files byte
+/// for byte.
 #[test]
-fn a_trimmed_log_gives_the_same_answers_and_is_restored_completely() {
-    let made = two_snapshots();
-    let before = segments(&made);
+fn trimmed_log_gives_same_results_and_restores_completely() {
+    let fixture = two_snapshots();
+    let before = segments(&fixture);
     let (hash, feed) = (
-        hex::encode(made.machine.state_hash()),
-        itch_of_the_second_day(&made),
+        hex::encode(fixture.machine.state_hash()),
+        itch_of_the_second_day(&fixture),
     );
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
@@ -158,70 +161,68 @@ fn a_trimmed_log_gives_the_same_answers_and_is_restored_completely() {
         "1",
         "--json",
     ];
-    let (code, seen) = made.json(&arguments);
-    assert_eq!(code, 0, "{seen}");
-    let trimmed = seen["trimmed"].as_array().unwrap().len();
-    assert!(trimmed > 0, "{seen}");
-    let left = segments(&made);
+    let (code, report) = fixture.json(&arguments);
+    assert_eq!(code, 0, "{report}");
+    let trimmed = report["trimmed"].as_array().unwrap().len();
+    assert!(trimmed > 0, "{report}");
+    let left = segments(&fixture);
     assert_eq!(left.len() + trimmed, before.len());
-    let (code, seen) = made.json(&["verify", "{dir}", "--json", "--replay"]);
+    let (code, report) = fixture.json(&["verify", "{dir}", "--json", "--replay"]);
     assert_eq!(
-        (code, &seen["outcome"]),
+        (code, &report["outcome"]),
         (0, &"clean_stop".into()),
-        "{seen}"
+        "{report}"
     );
-    assert_eq!(seen["findings"].as_array().unwrap().len(), 0, "{seen}");
-    let (code, seen) = made.json(&["replay", "{dir}", "--json"]);
-    assert_eq!((code, &seen["state_hash"]), (0, &hash.as_str().into()));
-    assert!(
-        itch_of_the_second_day(&made) == feed,
-        "the feed is another than before"
-    );
-    let (code, seen) = made.json(&["inspect", "{dir}", "--json"]);
+    assert_eq!(report["findings"].as_array().unwrap().len(), 0, "{report}");
+    let (code, report) = fixture.json(&["replay", "{dir}", "--json"]);
+    assert_eq!((code, &report["state_hash"]), (0, &hash.as_str().into()));
+    assert!(itch_of_the_second_day(&fixture) == feed, "the feed changed");
+    let (code, report) = fixture.json(&["inspect", "{dir}", "--json"]);
     assert_eq!(
-        (code, seen["missing_segments"].as_array().unwrap().len()),
+        (code, report["missing_segments"].as_array().unwrap().len()),
         (0, 0)
     );
     // The requested sequence is before the start of the trimmed log.
     let early = ["replay", "{dir}", "--until", "30", "--no-archive"];
-    assert_eq!(made.run(&early).code, INCOMPLETE);
-    let (code, seen) = made.json(&["restore", "{dir}", "--archive", to, "--json"]);
+    assert_eq!(fixture.run(&early).code, INCOMPLETE);
+    let (code, report) = fixture.json(&["restore", "{dir}", "--archive", to, "--json"]);
     assert_eq!(
-        (code, seen["restored"].as_array().unwrap().len()),
+        (code, report["restored"].as_array().unwrap().len()),
         (0, trimmed)
     );
-    assert!(segments(&made) == before, "not byte for byte");
-    let (code, seen) = made.json(&["replay", "{dir}", "--json", "--until", "30"]);
-    assert_eq!((code, &seen["sequence"]), (0, &30.into()));
+    assert!(segments(&fixture) == before, "not byte for byte");
+    let (code, report) = fixture.json(&["replay", "{dir}", "--json", "--until", "30"]);
+    assert_eq!((code, &report["sequence"]), (0, &30.into()));
 }
 
-fn exported(made: &Made, more: &[&str]) -> (i32, String, BTreeMap<String, Vec<u8>>) {
+fn exported(fixture: &ClosedJournal, more: &[&str]) -> (i32, String, BTreeMap<String, Vec<u8>>) {
     let folder = TempDir::new().unwrap();
     let out = folder.path().to_str().unwrap();
     let mut arguments = vec!["export", "{dir}", "--format", "csv", "--out", out];
     arguments.extend(more);
-    let ran = made.run(&arguments);
+    let output = fixture.run(&arguments);
     let files = fingerprint(folder.path()).into_iter();
     let files = files.map(|(name, bytes, _)| (name, bytes)).collect();
-    (ran.code, ran.err, files)
+    (output.code, output.err, files)
 }
 
-/// Story: an auditor exported the trades of a trimmed log and got 4,718 of 36,184, with exit code 0. `trace` said that
-/// an accepted order did not exist. Now the tools read the archive which the journal names. If they cannot, they say
-/// from which sequence on the answer is complete, and end with their own exit code.
+/// Story: an auditor exported the trades of a trimmed log and got 4,718 of 36,184, with exit code
+/// 0. `trace` reported that an accepted order did not exist. Now the tools read the archive that
+/// the journal names. If they cannot, they report from which sequence the result is complete, and
+/// exit with a dedicated code.
 #[test]
-fn an_answer_without_the_trimmed_part_says_so() {
-    let made = two_snapshots();
-    let (code, _, whole) = exported(&made, &[]);
+fn result_without_trimmed_records_is_marked_incomplete() {
+    let fixture = two_snapshots();
+    let (code, _, whole) = exported(&fixture, &[]);
     assert!(code == 0 && whole["trades.csv"].len() > 1_000);
     let orders = String::from_utf8(whole["orders.csv"].clone()).unwrap();
     let accepted = orders.lines().find(|line| line.contains(",accepted,"));
     let reference = accepted.unwrap().split(',').nth(11).unwrap();
-    let told = made.run(&["trace", "{dir}", reference]);
-    assert_eq!(told.code, 0, "{}", told.err);
+    let history = fixture.run(&["trace", "{dir}", reference]);
+    assert_eq!(history.code, 0, "{}", history.err);
     let logins = ["inspect", "{dir}", "--show=records", "--kind", "login"];
-    let shown = made.run(&logins);
-    let untouched = crate::fixture::copy(&made);
+    let shown = fixture.run(&logins);
+    let untouched = crate::fixture::copy(&fixture);
 
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
@@ -234,131 +235,137 @@ fn an_answer_without_the_trimmed_part_says_so() {
         "--retain-snapshots",
         "1",
     ];
-    assert_eq!(made.run(&trim).code, 0);
-    assert!(!made.segment(0).exists(), "nothing was trimmed");
-    let (code, err, again) = exported(&made, &[]);
+    assert_eq!(fixture.run(&trim).code, 0);
+    assert!(!fixture.segment(0).exists(), "nothing was trimmed");
+    let (code, err, again) = exported(&fixture, &[]);
     assert_eq!(code, 0, "{err}");
-    assert!(again == whole, "the archive's part is missing or another");
-    assert_eq!(made.run(&["trace", "{dir}", reference]).out, told.out);
-    assert_eq!(made.run(&logins).out, shown.out);
+    assert!(again == whole, "the archived part is missing or differs");
+    assert_eq!(fixture.run(&["trace", "{dir}", reference]).out, history.out);
+    assert_eq!(fixture.run(&logins).out, shown.out);
     let other = untouched.directory.path().to_str().unwrap();
-    assert_eq!(made.run(&["diff", "{dir}", other]).code, 0);
-    assert_eq!(made.run(&["verify", "{dir}", "--replay"]).code, 0);
+    assert_eq!(fixture.run(&["diff", "{dir}", other]).code, 0);
+    assert_eq!(fixture.run(&["verify", "{dir}", "--replay"]).code, 0);
 
-    let (code, err, part) = exported(&made, &["--no-archive"]);
+    let (code, err, part) = exported(&fixture, &["--no-archive"]);
     assert_eq!(code, INCOMPLETE, "{err}");
     assert!(
         err.contains("from sequence") && err.contains("--archive"),
         "{err}"
     );
     assert!(part["trades.csv"].len() < whole["trades.csv"].len());
-    let denied = made.run(&["trace", "{dir}", reference, "--no-archive"]);
+    let denied = fixture.run(&["trace", "{dir}", reference, "--no-archive"]);
     assert_eq!(denied.code, INCOMPLETE, "{}", denied.err);
     let logins = [&logins[..], &["--no-archive"]].concat();
-    assert_eq!(made.run(&logins).code, INCOMPLETE);
+    assert_eq!(fixture.run(&logins).code, INCOMPLETE);
     assert_eq!(
-        made.run(&["verify", "{dir}", "--replay", "--no-archive"])
+        fixture
+            .run(&["verify", "{dir}", "--replay", "--no-archive"])
             .code,
         INCOMPLETE
     );
     // The archive was moved, as often happens. The message names the old folder, and the command succeeds with the new
     // one.
     let moved = TempDir::new().unwrap();
-    let place = moved.path().join("archive");
-    fs::rename(archive.path(), &place).unwrap();
-    let (code, err, _) = exported(&made, &[]);
+    let new_path = moved.path().join("archive");
+    fs::rename(archive.path(), &new_path).unwrap();
+    let (code, err, _) = exported(&fixture, &[]);
     assert!(code == INCOMPLETE && err.contains(to), "{err}");
-    let (code, err, again) = exported(&made, &["--archive", place.to_str().unwrap()]);
+    let (code, err, again) = exported(&fixture, &["--archive", new_path.to_str().unwrap()]);
     assert!(code == 0 && again == whole, "{err}");
-    fs::rename(&place, archive.path()).unwrap();
+    fs::rename(&new_path, archive.path()).unwrap();
 }
 
 /// A damaged segment is reported, replaced by its copy from the archive, and kept under another name.
 #[test]
 fn a_damaged_segment_is_replaced_from_the_archive() {
-    let made = two_snapshots();
+    let fixture = two_snapshots();
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
     let copy = ["archive", "{dir}", "--out", to, "--json"];
-    let (code, seen) = made.json(&copy);
-    assert!(code == 0 && seen["added"].as_u64().unwrap() > 3, "{seen}");
+    let (code, report) = fixture.json(&copy);
+    assert!(
+        code == 0 && report["added"].as_u64().unwrap() > 3,
+        "{report}"
+    );
     assert_eq!(
-        made.json(&copy).1["added"],
+        fixture.json(&copy).1["added"],
         0,
         "a second time there is nothing to do"
     );
-    let bad: Lies = made.batches()[40];
-    made.patch(bad.segment, |file| file[bad.offset as usize + 200] ^= 4);
-    // A start reads only the log after the newest snapshot and does not notice the damage. `verify` does.
-    let (code, seen) = made.json(&["verify", "{dir}", "--json"]);
+    let bad: BatchLocation = fixture.batches()[40];
+    fixture.patch(bad.segment, |file| file[bad.offset as usize + 200] ^= 4);
+    // Start-up reads only the log after the newest snapshot and does not detect the damage.
+    // `verify` does.
+    let (code, report) = fixture.json(&["verify", "{dir}", "--json"]);
     assert_eq!(
-        (code, &seen["outcome"]),
+        (code, &report["outcome"]),
         (1, &"clean_stop".into()),
-        "{seen}"
+        "{report}"
     );
-    let replay = made.run(&["replay", "{dir}"]);
+    let replay = fixture.run(&["replay", "{dir}"]);
     assert_eq!(replay.code, 18, "{}", replay.err);
-    let newest = snapshot_indices(&made)[1].to_string();
-    let (code, seen) = made.json(&["replay", "{dir}", "--json", "--from-snapshot", &newest]);
+    let newest = snapshot_indices(&fixture)[1].to_string();
+    let (code, report) = fixture.json(&["replay", "{dir}", "--json", "--from-snapshot", &newest]);
     assert_eq!(
-        (code, &seen["state_hash"]),
-        (0, &hex::encode(made.machine.state_hash()).into())
+        (code, &report["state_hash"]),
+        (0, &hex::encode(fixture.machine.state_hash()).into())
     );
-    assert_eq!(made.run(&copy).code, 1, "damage must not be archived");
+    assert_eq!(fixture.run(&copy).code, 1, "damage must not be archived");
     let number = bad.segment.to_string();
     let restore = ["restore", "{dir}", "--archive", to, "--segment", &number];
     assert_eq!(
-        made.run(&restore).code,
+        fixture.run(&restore).code,
         1,
-        "what is there is not replaced unasked"
+        "an existing segment needs --replace"
     );
     let mut replace = restore.to_vec();
     replace.push("--replace");
-    let ran = made.run(&replace);
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    let output = fixture.run(&replace);
+    assert_eq!(output.code, 0, "{}", output.err);
     assert!(
-        made.segment(bad.segment)
+        fixture
+            .segment(bad.segment)
             .with_extension("segment.replaced")
             .exists()
     );
-    assert_eq!(made.run(&["verify", "{dir}", "--replay"]).code, 0);
+    assert_eq!(fixture.run(&["verify", "{dir}", "--replay"]).code, 0);
 }
 
 /// `journal.meta`, `hard.state` and a segment are missing, so the venue refuses to start. The remaining or archived
 /// segments contain the identity of the journal, so the operator can have both files created again.
 #[test]
-fn a_folder_without_meta_and_hard_state_is_made_whole() {
-    let made = two_snapshots();
+fn rebuilds_missing_meta_and_hard_state() {
+    let fixture = two_snapshots();
     let archive = TempDir::new().unwrap();
     let to = archive.path().to_str().unwrap();
-    assert_eq!(made.run(&["archive", "{dir}", "--out", to]).code, 0);
-    let before = segments(&made);
+    assert_eq!(fixture.run(&["archive", "{dir}", "--out", to]).code, 0);
+    let before = segments(&fixture);
     let (meta, hard_state) = (
-        made.journal().join("journal.meta"),
-        made.journal().join("hard.state"),
+        fixture.journal().join("journal.meta"),
+        fixture.journal().join("hard.state"),
     );
-    for file in [&meta, &hard_state, &made.segment(1)] {
+    for file in [&meta, &hard_state, &fixture.segment(1)] {
         fs::remove_file(file).unwrap();
     }
     let restore = ["restore", "{dir}", "--archive", to, "--json"];
-    assert_eq!(made.run(&restore).code, 11, "not unasked");
+    assert_eq!(fixture.run(&restore).code, 11, "needs --rebuild");
     let remake = [&restore[..], &["--rebuild"]].concat();
-    let (code, seen) = made.json(&remake);
+    let (code, report) = fixture.json(&remake);
     let names = serde_json::json!(["hard.state", "journal.meta"]);
-    assert_eq!((code, &seen["made"]), (0, &names), "{seen}");
-    assert!(segments(&made) == before, "not byte for byte");
-    let (code, seen) = made.json(&["verify", "{dir}", "--json", "--replay"]);
-    // The new hard state does not know that the last run stopped cleanly.
-    assert_eq!((code, &seen["outcome"]), (0, &"open".into()), "{seen}");
-    let (code, seen) = made.json(&["replay", "{dir}", "--json"]);
-    let hash = hex::encode(made.machine.state_hash());
-    assert_eq!((code, &seen["state_hash"]), (0, &hash.into()));
+    assert_eq!((code, &report["rebuilt"]), (0, &names), "{report}");
+    assert!(segments(&fixture) == before, "not byte for byte");
+    let (code, report) = fixture.json(&["verify", "{dir}", "--json", "--replay"]);
+    // The new hard state does not record that the last run stopped cleanly.
+    assert_eq!((code, &report["outcome"]), (0, &"open".into()), "{report}");
+    let (code, report) = fixture.json(&["replay", "{dir}", "--json"]);
+    let hash = hex::encode(fixture.machine.state_hash());
+    assert_eq!((code, &report["state_hash"]), (0, &hash.into()));
     // Damaged files are kept under another name; valid files are not changed.
     for file in [&meta, &hard_state] {
         fs::write(file, [7; 8192]).unwrap();
     }
-    let (code, seen) = made.json(&remake);
-    assert_eq!((code, &seen["made"]), (0, &names), "{seen}");
+    let (code, report) = fixture.json(&remake);
+    assert_eq!((code, &report["rebuilt"]), (0, &names), "{report}");
     assert_eq!(
         fs::read(meta.with_extension("meta.replaced")).unwrap(),
         [7; 8192]
@@ -367,9 +374,14 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
         fs::read(hard_state.with_extension("state.replaced")).unwrap(),
         [7; 8192]
     );
-    let (code, seen) = made.json(&remake);
-    assert_eq!((code, &seen["made"]), (0, &serde_json::json!([])), "{seen}");
-    // Story: the disk was full in the middle of a restore. The part that was there was a whole log for `verify` and for the next start.
+    let (code, report) = fixture.json(&remake);
+    assert_eq!(
+        (code, &report["rebuilt"]),
+        (0, &serde_json::json!([])),
+        "{report}"
+    );
+    // Story: the disk filled up during a restore. `verify` and the next start accepted the partial
+    // result as a complete log.
     let part = TempDir::new().unwrap();
     let copies = fs::read_dir(archive.path()).unwrap();
     let copies = copies.map(|entry| entry.unwrap().path());
@@ -392,9 +404,9 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     fs::write(&last, copy).unwrap();
     assert_eq!(tool(part.path(), &restore).0, 0);
     assert_eq!(tool(part.path(), &verify).0, 0);
-    // A machine which has only the archive.
+    // A machine that has only the archive.
     let other = TempDir::new().unwrap();
-    let (code, seen) = tool(
+    let (code, report) = tool(
         other.path(),
         &[
             "journal",
@@ -406,10 +418,10 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
             "--json",
         ],
     );
-    assert_eq!((code, &seen["made"]), (0, &names), "{seen}");
+    assert_eq!((code, &report["rebuilt"]), (0, &names), "{report}");
     // Story: "restored 0", though everything came back from one segment.
     let first = serde_json::json!("0000000000000000.segment");
-    assert_eq!(seen["restored"][0], first, "{seen}");
+    assert_eq!(report["restored"][0], first, "{report}");
     let restored = fingerprint(&other.path().join("journal")).into_iter();
     let restored: BTreeMap<_, _> = restored.map(|(name, bytes, _)| (name, bytes)).collect();
     let back = restored
@@ -424,7 +436,7 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     assert!(back.clone().all(|(name, bytes)| before[name] == *bytes));
     let until = ["journal", "replay", "{dir}", "--until", "500", "--json"];
     let (there, here) = (
-        tool(made.directory.path(), &until),
+        tool(fixture.directory.path(), &until),
         tool(other.path(), &until),
     );
     assert_eq!(
@@ -433,21 +445,22 @@ fn a_folder_without_meta_and_hard_state_is_made_whole() {
     );
 }
 
-/// Story: an archive of a venue's first day contained snapshots but no trades, and was taken for a complete backup.
+/// Story: an archive of a venue's first day contained snapshots but no trades, and was mistaken for
+/// a complete backup.
 #[test]
-fn an_archive_says_what_is_not_in_it() {
-    let mut making = begin(&mut NullSink);
-    making.batches(1, &mut NullSink);
-    let made = making.stop();
-    let last = made.machine.last_sequence().0;
+fn archive_reports_uncopied_open_segment() {
+    let mut open_journal = begin(&mut NullSink);
+    open_journal.batches(1, &mut NullSink);
+    let fixture = open_journal.stop();
+    let last = fixture.machine.last_sequence().0;
     let archive = TempDir::new().unwrap();
-    let ran = made.run(&[
+    let output = fixture.run(&[
         "archive",
         "{dir}",
         "--out",
         archive.path().to_str().unwrap(),
     ]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
+    assert_eq!(output.code, 0, "{}", output.err);
     let open = format!("the open segment (sequences 1 to {last}) is not copied");
-    assert!(ran.out.contains(&open), "{last}: {}", ran.out);
+    assert!(output.out.contains(&open), "{last}: {}", output.out);
 }

@@ -1,6 +1,6 @@
 //! `journal trace`: shows the history of an order, by each of its identifiers.
 
-use crate::fixture::{Made, begin};
+use crate::fixture::{ClosedJournal, begin};
 use lockstep_bench::replay::builder::Records;
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::{CancelOrder, EnterOrder, ReplaceOrder};
@@ -51,13 +51,13 @@ fn replace(original: u32, number: u32, quantity: u32) -> ReplaceOrder {
 
 /// Order 1 of session 1 is replaced by 2 and then 3, trades in between, is reduced and cancelled. There are also other
 /// orders.
-fn chain() -> Made {
-    let mut making = begin(&mut NullSink);
+fn chain() -> ClosedJournal {
+    let mut open_journal = begin(&mut NullSink);
     let mut batch = |session: u32, write: &dyn Fn(&mut Records, u32)| {
         let mut records = Records::default();
         write(&mut records, session);
         let kind = BatchKind::Commands;
-        making
+        open_journal
             .builder
             .append(kind, &records, &mut NullSink)
             .unwrap();
@@ -81,14 +81,14 @@ fn chain() -> Made {
     batch(1, &|r, s| put(r, s, &replace(2, 3, 800)));
     batch(1, &|r, s| put(r, s, &replace(3, 3, 800)));
     batch(1, &|r, s| put(r, s, &cancel(3, 0)));
-    making.builder.drain().unwrap();
-    making.kill()
+    open_journal.builder.drain().unwrap();
+    open_journal.kill()
 }
 
-fn trace(made: &Made, name: &str) -> Vec<Value> {
-    let ran = made.run(&["trace", "{dir}", name, "--json"]);
-    assert_eq!(ran.code, 0, "{name}: {}", ran.err);
-    let lines = ran.out.lines();
+fn trace(fixture: &ClosedJournal, name: &str) -> Vec<Value> {
+    let output = fixture.run(&["trace", "{dir}", name, "--json"]);
+    assert_eq!(output.code, 0, "{name}: {}", output.err);
+    let lines = output.out.lines();
     lines
         .map(|line| serde_json::from_str(line).unwrap())
         .collect()
@@ -96,12 +96,12 @@ fn trace(made: &Made, name: &str) -> Vec<Value> {
 
 #[test]
 fn an_order_has_the_same_history_under_each_identifier() {
-    let made = chain();
-    let told = trace(&made, "1:1");
-    let what: Vec<String> = told
+    let fixture = chain();
+    let history = trace(&fixture, "1:1");
+    let what: Vec<String> = history
         .iter()
         .map(|line| {
-            let name = if line["what"] == "command" {
+            let name = if line["type"] == "command" {
                 &line["kind"]
             } else {
                 &line["event"]
@@ -126,26 +126,27 @@ fn an_order_has_the_same_history_under_each_identifier() {
     ];
     assert_eq!(what, expected);
     // The request that caused it.
-    assert_eq!(told[2]["cause"], "enter_order");
+    assert_eq!(history[2]["cause"], "enter_order");
     assert_eq!(
-        (&told[2]["cause_session"], &told[2]["session"]),
+        (&history[2]["cause_session"], &history[2]["session"]),
         (&2.into(), &1.into())
     );
-    assert_eq!(told[2]["order"]["open"], 300);
+    assert_eq!(history[2]["order"]["open"], 300);
     assert!(
-        told.windows(2)
+        history
+            .windows(2)
             .all(|two| two[0]["time_ns"].as_u64() <= two[1]["time_ns"].as_u64())
     );
     let reference = |line: &Value| line["order"]["reference"].as_str().unwrap().to_owned();
     let (first, middle, last) = (
-        reference(&told[1]),
-        reference(&told[4]),
-        reference(&told[9]),
+        reference(&history[1]),
+        reference(&history[4]),
+        reference(&history[9]),
     );
     assert!(first != middle && middle != last);
     let by_match = format!(
         "match:{}",
-        told[2]["fields"]["match_number"].as_str().unwrap()
+        history[2]["fields"]["match_number"].as_str().unwrap()
     );
     for name in [
         &first,
@@ -158,28 +159,30 @@ fn an_order_has_the_same_history_under_each_identifier() {
         "id:CHAIN-A",
         "id:CHAIN-B",
     ] {
-        assert_eq!(trace(&made, name), told, "{name}");
+        assert_eq!(trace(&fixture, name), history, "{name}");
     }
     // A match belongs to two orders, so the aggressor's history is shown, too.
-    let both = trace(&made, &by_match);
-    let others = both.iter().filter(|line| line["life"] != told[0]["life"]);
+    let both = trace(&fixture, &by_match);
+    let others = both
+        .iter()
+        .filter(|line| line["chain"] != history[0]["chain"]);
     // Its entry, its acceptance, and its side of the match.
     assert_eq!(others.count(), 3);
-    let text = made.run(&["trace", "{dir}", "1:1"]);
-    assert_eq!((text.code, text.out.lines().count()), (0, told.len()));
+    let text = fixture.run(&["trace", "{dir}", "1:1"]);
+    assert_eq!((text.code, text.out.lines().count()), (0, history.len()));
     assert!(text.out.contains("by enter_order of s2"), "{}", text.out);
 }
 
 /// `inspect` shows the requests about an order without a replay: the same commands as `trace`.
 #[test]
 fn inspect_shows_the_requests_about_an_order() {
-    let made = chain();
-    let told = trace(&made, "1:1");
-    let commands: Vec<&Value> = told
+    let fixture = chain();
+    let history = trace(&fixture, "1:1");
+    let commands: Vec<&Value> = history
         .iter()
-        .filter(|line| line["what"] == "command")
+        .filter(|line| line["type"] == "command")
         .collect();
-    let ran = made.run(&[
+    let output = fixture.run(&[
         "inspect",
         "{dir}",
         "--show=records",
@@ -187,8 +190,8 @@ fn inspect_shows_the_requests_about_an_order() {
         "--order",
         "1:1",
     ]);
-    assert_eq!(ran.code, 0, "{}", ran.err);
-    let shown: Vec<Value> = ran
+    assert_eq!(output.code, 0, "{}", output.err);
+    let shown: Vec<Value> = output
         .out
         .lines()
         .map(|line| serde_json::from_str(line).unwrap())
@@ -197,29 +200,29 @@ fn inspect_shows_the_requests_about_an_order() {
     for (shown, command) in shown.iter().zip(commands) {
         assert_eq!(shown["sequence"], command["sequence"]);
     }
-    assert_eq!(made.run(&["inspect", "{dir}", "--order", "one"]).code, 2);
+    assert_eq!(fixture.run(&["inspect", "{dir}", "--order", "one"]).code, 2);
 }
 
 #[test]
 fn an_order_that_does_not_exist_is_exit_code_1() {
-    let made = chain();
-    let ran = made.run(&["trace", "{dir}", "987654"]);
-    assert_eq!((ran.code, ran.out.as_str()), (1, ""));
-    assert!(ran.err.contains("no such order"), "{}", ran.err);
-    assert_eq!(made.run(&["trace", "{dir}", "1:2:3:4"]).code, 2);
+    let fixture = chain();
+    let output = fixture.run(&["trace", "{dir}", "987654"]);
+    assert_eq!((output.code, output.out.as_str()), (1, ""));
+    assert!(output.err.contains("no such order"), "{}", output.err);
+    assert_eq!(fixture.run(&["trace", "{dir}", "1:2:3:4"]).code, 2);
 }
 
 /// Collects all messages about each order, with all its replacements, from the events only. This is independent of how
 /// `trace` follows an order.
 #[derive(Default)]
-struct Lives {
+struct OrderChains {
     life_of: HashMap<(u32, u32), u64>,
     /// The messages about each order chain, as (session, message number).
-    told: HashMap<u64, Vec<(u32, u64)>>,
+    history: HashMap<u64, Vec<(u32, u64)>>,
     next: u64,
 }
 
-impl EventSink for Lives {
+impl EventSink for OrderChains {
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let session = to.session.0;
         let life = match &event {
@@ -239,7 +242,7 @@ impl EventSink for Lives {
             Event::Canceled(e) => self.life_of[&(session, e.user_ref.number)],
             _ => return,
         };
-        self.told
+        self.history
             .entry(life)
             .or_default()
             .push((session, to.number.0));
@@ -250,22 +253,22 @@ impl EventSink for Lives {
 /// On a busy day: `trace` shows the longest order histories completely, and nothing else.
 #[test]
 fn histories_of_a_busy_day_are_complete() {
-    let mut lives = Lives::default();
-    let mut making = begin(&mut lives);
-    making.batches(40, &mut lives);
-    let made = making.stop();
+    let mut lives = OrderChains::default();
+    let mut open_journal = begin(&mut lives);
+    open_journal.batches(40, &mut lives);
+    let fixture = open_journal.stop();
     let mut names: HashMap<u64, (u32, u32)> = HashMap::new();
     for (&name, &life) in &lives.life_of {
         names.entry(life).or_insert(name);
     }
-    let mut longest: Vec<(&u64, &Vec<(u32, u64)>)> = lives.told.iter().collect();
-    longest.sort_by_key(|(life, told)| (std::cmp::Reverse(told.len()), **life));
-    assert!(longest[0].1.len() > 5, "the flow has lives worth telling");
-    for (life, told) in longest.into_iter().take(6) {
+    let mut longest: Vec<(&u64, &Vec<(u32, u64)>)> = lives.history.iter().collect();
+    longest.sort_by_key(|(life, history)| (std::cmp::Reverse(history.len()), **life));
+    assert!(longest[0].1.len() > 5, "the flow has no long order chain");
+    for (life, history) in longest.into_iter().take(6) {
         let (session, number) = names[life];
-        let lines = trace(&made, &format!("{session}:{number}"));
-        let events = lines.iter().filter(|line| line["what"] == "event");
-        let seen: Vec<(u32, u64)> = events
+        let lines = trace(&fixture, &format!("{session}:{number}"));
+        let events = lines.iter().filter(|line| line["type"] == "event");
+        let report: Vec<(u32, u64)> = events
             .map(|e| {
                 (
                     e["session"].as_u64().unwrap() as u32,
@@ -273,6 +276,6 @@ fn histories_of_a_busy_day_are_complete() {
                 )
             })
             .collect();
-        assert_eq!(&seen, told, "{session}:{number}");
+        assert_eq!(&report, history, "{session}:{number}");
     }
 }

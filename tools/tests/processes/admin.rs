@@ -1,6 +1,6 @@
-//! The admin socket of a running venue, through `lockstep admin` as an operator uses it.
+//! The admin socket of a running venue, tested through `lockstep admin`.
 
-use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_in_order, wait_until};
+use crate::common::{Fixture, LAYOUT, binary, plan, run, stop_cleanly, wait_until};
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;
@@ -25,7 +25,7 @@ pub fn admin(folder: &VenueDir, arguments: &[&str]) -> Output {
     run(&all)
 }
 
-/// Runs a command which must succeed, and returns its standard output.
+/// Runs a command that must succeed, and returns its standard output.
 #[track_caller]
 pub fn good(folder: &VenueDir, arguments: &[&str]) -> String {
     let output = admin(folder, arguments);
@@ -50,13 +50,13 @@ pub fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &str) {
 }
 
 #[test]
-fn an_operator_looks_at_a_running_venue() {
+fn show_commands_report_venue_state() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=70 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     let status = json(folder, &["show", "status"]);
     assert_eq!(status["pid"], venue.id());
@@ -69,7 +69,7 @@ fn an_operator_looks_at_a_running_venue() {
     assert_eq!(book["bids"][0]["quantity"], 7_000);
     assert_eq!(book["bids"][0]["orders"], 70);
     assert_eq!(book["asks"], Value::Array(vec![]));
-    // There are more orders than the engine returns at once, and more than one request asks for.
+    // There are more orders than fit in one engine query or one request.
     let orders = json(folder, &["show", "orders", "1"]);
     let orders = orders["orders"].as_array().expect("orders");
     let refs: Vec<u64> = orders
@@ -104,20 +104,23 @@ fn an_operator_looks_at_a_running_venue() {
         2,
         "levels",
     );
-    stop_in_order(venue);
-    assert!(!socket(folder).exists(), "the socket goes with the node");
+    stop_cleanly(venue);
+    assert!(
+        !socket(folder).exists(),
+        "the socket is removed at shutdown"
+    );
 }
 
-/// Orders are shown in pages. The next page continues after the last order of the page before, even if that order has
-/// been cancelled since.
+/// Orders are paginated. A page continues after the last order of the previous page, even if that
+/// order has since been cancelled.
 #[test]
-fn pages_of_orders_survive_cancels_between_them() {
+fn order_pagination_survives_cancels() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     let mut operator = AdminClient::connect(&socket(folder)).expect("a socket");
     let mut page = |after| -> lockstep_api::admin::protocol::OrdersView {
@@ -135,7 +138,7 @@ fn pages_of_orders_survive_cancels_between_them() {
     // Cancels the last order of the first page and the one after it.
     for user_ref in [20, 21] {
         client.message(&crate::raw::cancel(user_ref));
-        client.hear_of(b'C', user_ref);
+        client.receive_for(b'C', user_ref);
     }
     let second = page(first.next);
     let refs: Vec<u32> = second.orders.iter().map(|o| o.user_ref).collect();
@@ -143,33 +146,33 @@ fn pages_of_orders_survive_cancels_between_them() {
     let third = page(second.next);
     assert_eq!(third.orders.len(), 9);
     assert_eq!(third.next, None);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn a_halt_is_a_record_with_its_operator_and_clients_feel_it() {
+fn halt_rejects_orders_and_is_journaled_with_operator() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    let said = good(folder, &["--note", "news pending", "halt", "aapl"]);
-    assert!(said.starts_with("applied at sequence "), "{said}");
-    assert!(said.trim_end().ends_with(" AAPL halted"), "{said}");
+    let printed = good(folder, &["--note", "news pending", "halt", "aapl"]);
+    assert!(printed.starts_with("applied at sequence "), "{printed}");
+    assert!(printed.trim_end().ends_with(" AAPL halted"), "{printed}");
     assert!(good(folder, &["status"]).starts_with("version"));
     let data = folder.data();
     let counters = run(&["counters", data.to_str().expect("UTF-8")]);
     assert_eq!(counters.status.code(), Some(0), "{counters:?}");
     client.message(&bid(1));
-    let (_, reject) = client.hear_of(b'J', 1);
+    let (_, reject) = client.receive_for(b'J', 1);
     assert_eq!(reject[13..15], [0, 0x07], "halted");
-    let answer = json(folder, &["resume", "--all"]);
-    let records = answer["records"].as_array().expect("records");
+    let response = json(folder, &["resume", "--all"]);
+    let records = response["records"].as_array().expect("records");
     assert_eq!(records.len(), 3, "every instrument");
     assert!(records.iter().all(|r| r["outcome"] == "applied"));
     client.message(&bid(2));
-    client.hear_of(b'A', 2);
+    client.receive_for(b'A', 2);
     bad(folder, &["halt", "NONE"], 1, "NONE");
     bad(folder, &["halt"], 2, "--all");
-    stop_in_order(venue);
+    stop_cleanly(venue);
     // The log contains the operator's name and the reason.
     let journal = folder.journal();
     let journal = journal.to_str().expect("UTF-8");
@@ -192,7 +195,7 @@ fn a_halt_is_a_record_with_its_operator_and_clients_feel_it() {
 }
 
 #[test]
-fn the_operator_opens_and_closes_days_and_is_told_why_not() {
+fn open_day_and_close_day_report_rejections() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
         ..plan()
@@ -203,20 +206,20 @@ fn the_operator_opens_and_closes_days_and_is_told_why_not() {
     assert!(good(folder, &["open-day"]).starts_with("applied"));
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     let again = admin(folder, &["open-day"]);
     assert_eq!(again.status.code(), Some(1));
-    let said = String::from_utf8(again.stdout).expect("UTF-8");
-    assert!(said.contains("a day is open"), "{said}");
+    let printed = String::from_utf8(again.stdout).expect("UTF-8");
+    assert!(printed.contains("a day is open"), "{printed}");
     assert!(good(folder, &["--yes", "close-day"]).starts_with("applied"));
-    client.hear_of(b'C', 1);
+    client.receive_for(b'C', 1);
     let reopened = admin(folder, &["open-day"]);
-    let said = String::from_utf8(reopened.stdout).expect("UTF-8");
+    let printed = String::from_utf8(reopened.stdout).expect("UTF-8");
     assert!(
-        said.contains("the date is not after the last day's") && said.contains("reopen-day"),
-        "{said}"
+        printed.contains("the date is not after the last day's") && printed.contains("reopen-day"),
+        "{printed}"
     );
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
@@ -227,26 +230,26 @@ fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=3 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     good(folder, &["--yes", "cancel-order", "1", "2"]);
-    let (_, canceled) = client.hear_of(b'C', 2);
+    let (_, canceled) = client.receive_for(b'C', 2);
     assert_eq!(canceled.last(), Some(&b'S'), "supervisory: {canceled:?}");
     good(folder, &["--yes", "kill", "--session", "1"]);
-    client.hear_of(b'C', 1);
-    client.hear_of(b'C', 3);
+    client.receive_for(b'C', 1);
+    client.receive_for(b'C', 3);
     client.message(&bid(4));
-    client.hear_of(b'J', 4);
+    client.receive_for(b'J', 4);
     witness.is_served();
     assert_eq!(json(folder, &["show", "sessions"])[0]["entry"], "killed");
     good(folder, &["enable", "--session", "1"]);
     client.message(&bid(5));
-    client.hear_of(b'A', 5);
+    client.receive_for(b'A', 5);
     good(
         folder,
         &["--yes", "mass-cancel", "--symbol", "AAPL", "--session", "1"],
     );
-    client.hear_of(b'C', 5);
+    client.receive_for(b'C', 5);
     assert_eq!(
         json(folder, &["show", "status"])["open_orders"],
         1,
@@ -254,10 +257,10 @@ fn a_kill_switch_cancels_and_blocks_until_it_is_released() {
     );
     bad(folder, &["--yes", "mass-cancel"], 2, "--all");
     bad(folder, &["--yes", "kill"], 2, "--venue");
-    let nobody = admin(folder, &["--yes", "cancel-order", "1", "77"]);
-    let said = String::from_utf8(nobody.stdout).expect("UTF-8");
-    assert!(said.contains("no such order is live"), "{said}");
-    stop_in_order(venue);
+    let missing = admin(folder, &["--yes", "cancel-order", "1", "77"]);
+    let printed = String::from_utf8(missing.stdout).expect("UTF-8");
+    assert!(printed.contains("no such order is live"), "{printed}");
+    stop_cleanly(venue);
 }
 
 fn more_definitions(folder: &VenueDir) -> String {
@@ -274,7 +277,7 @@ fn more_definitions(folder: &VenueDir) -> String {
 }
 
 #[test]
-fn a_reload_shows_the_difference_then_applies_it_and_the_new_user_logs_in() {
+fn reload_shows_diff_then_applies_it() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut witness = Witness::new(venue.address, folder);
@@ -313,7 +316,7 @@ fn a_reload_shows_the_difference_then_applies_it_and_the_new_user_logs_in() {
     assert_eq!(all.last().map(|i| i.symbol.as_str()), Some("NEWI"));
     let mut client = Raw::logged_in(venue.address, folder, 9, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     witness.is_served();
     // A file with an error changes nothing.
     std::fs::write(folder.config(), "speed = 1").expect("write");
@@ -327,7 +330,7 @@ fn a_reload_shows_the_difference_then_applies_it_and_the_new_user_logs_in() {
     ]);
     assert_eq!(output.status.code(), Some(10));
     witness.is_served();
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
@@ -353,30 +356,30 @@ fn sighup_is_a_reload() {
             == 4
     });
     drop(Raw::logged_in(venue.address, folder, 9, 1));
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn without_a_node_the_client_says_what_is_missing() {
+fn client_explains_unreachable_node() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     good(folder, &["show", "day"]);
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     bad(folder, &["show", "day"], 24, "nobody listens");
     std::fs::remove_file(socket(folder)).expect("it was left behind");
     bad(folder, &["show", "day"], 24, "no socket");
     assert_eq!(run(&["admin", "show", "day"]).status.code(), Some(2));
-    // A socket file which a killed node left does not prevent the next start.
+    // A stale socket file from a killed node does not prevent the next start.
     let venue = fixture.start();
     good(folder, &["show", "day"]);
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     let venue = fixture.start();
     good(folder, &["show", "day"]);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn roles_are_the_kernel_s_word() {
+fn roles_come_from_peer_credentials() {
     let can_run_as = |uid| {
         let probe = std::process::Command::new("true").uid(uid).output_in_time();
         probe.is_ok_and(|output| output.status.success())
@@ -398,7 +401,7 @@ fn roles_are_the_kernel_s_word() {
     let path = open.path().join("venue.sock");
     let path = path.to_str().expect("UTF-8");
     let admin_section = |more: &str| format!("{LAYOUT}\n[admin]\nsocket = \"{path}\"\n{more}\n");
-    let stranger = |arguments: &[&str]| {
+    let as_other_user = |arguments: &[&str]| {
         let mut all = vec!["admin", "--socket", path];
         all.extend(arguments);
         std::process::Command::new(&copy)
@@ -411,32 +414,32 @@ fn roles_are_the_kernel_s_word() {
         more: admin_section(""),
         ..plan()
     });
-    let refused = stranger(&["show", "day"]).expect("a process");
-    assert_eq!(refused.status.code(), Some(25), "nobody but the owner");
-    stop_in_order(venue);
+    let refused = as_other_user(&["show", "day"]).expect("a process");
+    assert_eq!(refused.status.code(), Some(25), "only the owner has access");
+    stop_cleanly(venue);
     fixture.folder.plan.more = admin_section("view_gids = [65534]");
     fixture.folder.write_config().expect("write");
     let venue = fixture.start();
-    let looked = stranger(&["show", "day"]).expect("a process");
-    assert_eq!(looked.status.code(), Some(0));
-    let dry = stranger(&["reload"]).expect("a process");
+    let viewed = as_other_user(&["show", "day"]).expect("a process");
+    assert_eq!(viewed.status.code(), Some(0));
+    let dry = as_other_user(&["reload"]).expect("a process");
     assert_eq!(
         dry.status.code(),
         Some(0),
-        "showing a difference is looking"
+        "a dry run needs only the view role"
     );
     for command in [
         &["halt", "--all"][..],
         &["--yes", "close-day"],
         &["reload", "--apply"],
     ] {
-        let refused = stranger(command).expect("a process");
+        let refused = as_other_user(command).expect("a process");
         assert_eq!(refused.status.code(), Some(25), "{command:?}");
-        let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-        assert!(said.contains("user 65534 may not"), "{said}");
+        let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+        assert!(printed.contains("user 65534 may not"), "{printed}");
     }
     assert_eq!(json(&fixture.folder, &["show", "day"])["open"], true);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Invalid input on the admin socket closes that connection and has no other effect.
@@ -460,22 +463,23 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
         stream
             .shutdown(std::net::Shutdown::Write)
             .expect("shutdown");
-        let mut answer = Vec::new();
+        let mut response = Vec::new();
         stream
             .set_read_timeout(Some(crate::common::PATIENCE))
             .expect("a timeout");
-        // A reset is an end too.
+        // A reset also counts as a close.
         let ended = stream
-            .read_to_end(&mut answer)
+            .read_to_end(&mut response)
             .map_err(|error| error.kind());
         assert_ne!(ended, Err(std::io::ErrorKind::WouldBlock), "{case:?}");
         assert!(
-            answer.is_empty() || answer.windows(9).any(|w| w == b"malformed"),
+            response.is_empty() || response.windows(9).any(|w| w == b"malformed"),
             "{case:?}"
         );
         witness.is_served();
     }
-    // Opens more silent connections than are served at once, and one which sends requests but never reads.
+    // Opens more idle connections than are served at once, and one that sends requests but never
+    // reads.
     let silent: Vec<_> = (0..12)
         .map(|_| UnixStream::connect(&path).expect("connect"))
         .collect();
@@ -492,5 +496,5 @@ fn garbage_on_the_admin_socket_closes_only_that_connection() {
     }
     good(folder, &["show", "day"]);
     witness.is_served();
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }

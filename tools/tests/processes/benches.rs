@@ -1,4 +1,5 @@
-//! The benches that run whole nodes, with little work, so that they keep working. Their figures mean nothing here.
+//! Smoke tests for the benches that run whole nodes. The workloads are too small for meaningful
+//! results.
 
 use crate::common::binary;
 use lockstep_testkit::child::WithDeadline;
@@ -9,7 +10,7 @@ const TARGET_MISSED: i32 = 3;
 
 /// Returns the report. A missed target is accepted, an error is not, and the exit code must agree with the report.
 fn bench(arguments: &[&str]) -> Value {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let mut command = Command::new(binary());
     command.arg("bench").args(arguments).arg("--json");
     command.arg("--dir").arg(temporary.path().join("bench"));
@@ -28,7 +29,7 @@ fn bench(arguments: &[&str]) -> Value {
 /// Story: this bench printed `MISSED` and exited with 0. Here it misses on every machine: a round counts only if the standby needs
 /// longer than the load's 100 ms, and then so few records are far below 3 million a second.
 #[test]
-fn a_standby_that_lacks_records_gets_them_while_clients_trade() {
+fn catch_up_bench_runs_and_exits_with_its_verdict() {
     let few = ["--records", "5000", "--rounds", "1"];
     // Story: with `--cores` no node started, because each of its threads had the same core.
     let light = ["--rate", "100", "--duration", "100ms", "--cores", "0", "0"];
@@ -40,13 +41,13 @@ fn a_standby_that_lacks_records_gets_them_while_clients_trade() {
 }
 
 #[test]
-fn a_venue_starts_from_both_snapshots() {
+fn start_bench_runs() {
     let report = bench(&["start", "--live-orders", "100", "--rounds", "1"]);
     assert!(report["ratio"].as_f64() > Some(0.0), "{report}");
 }
 
 #[test]
-fn a_venue_trades_again_from_its_cold_copy() {
+fn restore_bench_runs() {
     let report = bench(&["restore", "--records", "5000", "--live-orders", "100"]);
     assert!(report["records"].as_u64() >= Some(5_000), "{report}");
     assert!(report["start_ms"].as_u64() > Some(0), "{report}");

@@ -1,7 +1,8 @@
-//! The shipped binary with kernel bypass, in network namespaces of its own. Needs root; elsewhere the tests say SKIP.
+//! The shipped binary with kernel bypass, in dedicated network namespaces. The tests need root and
+//! are skipped otherwise.
 
 use crate::admin::{bad, good};
-use crate::common::{Fixture, PATIENCE, assert_end, plan, run, stop_in_order, wait_until};
+use crate::common::{Fixture, PATIENCE, assert_exit, plan, run, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, typed};
 use crate::venue::VenueOptions;
@@ -13,7 +14,8 @@ use std::time::Duration;
 
 const SESSIONS: u32 = 3;
 
-/// A virtual network for this test's thread. `None`, with the reason, if this host does not allow it.
+/// A virtual network for this test's thread. Prints the reason and returns `None` if the host does
+/// not allow it.
 pub fn wire() -> Option<VirtualWire> {
     let wire = VirtualWire::new(1);
     if let Err(error) = &wire {
@@ -31,8 +33,8 @@ pub fn bypass_plan(bypass: &str) -> VenueOptions {
     }
 }
 
-/// Trades until `done` likes what the operator sees. Sessions leave the kernel only when they are quiet for a moment, and
-/// on a busy machine this takes a while.
+/// Trades until `done` accepts the bypass status. A session is bypassed only after a quiet moment,
+/// which can take a while on a busy host.
 pub fn trade_until(
     flow: &mut Flow,
     admin: &mut AdminClient,
@@ -41,12 +43,12 @@ pub fn trade_until(
 ) {
     wait_until(what, || {
         let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
-        trade.expect("the sessions trade on");
+        trade.expect("trading continues");
         done(&admin.ask(Command::ShowBypass, None).expect("the status"))
     });
 }
 
-/// The operator gets a file that Wireshark can read, with packets of both directions.
+/// Checks that `admin capture` writes a pcap file with packets in both directions.
 fn check_capture(fixture: &Fixture, flow: &mut Flow) {
     let folder = fixture.folder.clone();
     let path = folder.path.join("packets.pcap");
@@ -55,7 +57,7 @@ fn check_capture(fixture: &Fixture, flow: &mut Flow) {
         std::thread::spawn(move || good(&folder, &["capture", "--out", &name, "--duration", "1s"]));
     while !capture.is_finished() {
         let trade = flow.trade(Duration::from_millis(50), 400, &mut |_| true);
-        trade.expect("the sessions trade on");
+        trade.expect("trading continues");
     }
     capture.join().expect("a file");
     let file = std::fs::read(path).expect("the file");
@@ -72,14 +74,14 @@ fn check_capture(fixture: &Fixture, flow: &mut Flow) {
             ref other => panic!("a packet from {other:?}"),
         }
     }
-    assert!(rest.is_empty(), "the last record is whole");
+    assert!(rest.is_empty(), "the last record is truncated");
     assert!(to_venue > 0 && to_client > 0, "{to_venue} {to_client}");
 }
 
-/// Story: a venue was killed and started again at once. The kernel had not yet removed the XDP program, and the start
-/// failed.
+/// Story: a venue was killed and restarted immediately. The kernel had not yet detached the XDP
+/// program, and start-up failed.
 #[test]
-fn a_killed_venue_starts_again_at_once() {
+fn killed_venue_restarts_immediately() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
     let mut flow = Flow::new(&fixture.folder, 3).expect("traders");
@@ -89,25 +91,25 @@ fn a_killed_venue_starts_again_at_once() {
             let trade = flow.trade(Duration::from_millis(500), 400, &mut |_| true);
             trade.expect("the sessions trade");
         };
-        wire.as_client(trade).expect("the clients' side");
+        wire.as_client(trade).expect("the client namespace");
     };
     trade(&mut flow, venue.address);
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     let venue = fixture.start();
     flow.wait_down(PATIENCE)
         .expect("the kernel resets the connections of a killed venue");
     trade(&mut flow, venue.address);
     let end = || {
-        flow.settle(PATIENCE).expect("every request is answered");
+        flow.settle(PATIENCE).expect("responses");
         flow.check_trades().expect("both sides");
-        flow.log_out(PATIENCE).expect("an end");
+        flow.log_out(PATIENCE).expect("logout");
     };
-    wire.as_client(end).expect("the clients' side");
-    stop_in_order(venue);
+    wire.as_client(end).expect("the client namespace");
+    stop_cleanly(venue);
 }
 
 #[test]
-fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
+fn sessions_trade_bypassed_until_operator_disables_it() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
     let socket = fixture.folder.data().join("admin.sock");
@@ -115,7 +117,7 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
     let trade = || {
         let mut flow = Flow::new(&fixture.folder, 7).expect("traders");
         flow.connect(venue.address, PATIENCE).expect("logins");
-        trade_until(&mut flow, &mut admin, "sessions leave the kernel", |it| {
+        trade_until(&mut flow, &mut admin, "sessions are bypassed", |it| {
             assert_eq!(it.interface, VirtualWire::NIC);
             it.sessions.len() == 3 && it.takeovers >= 3 && it.packets_sent > 0
         });
@@ -127,7 +129,7 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
                 session: session.map(Into::into),
             })
         };
-        let off: BypassStatus = admin.ask(set(false, None), None).expect("an answer");
+        let off: BypassStatus = admin.ask(set(false, None), None).expect("a response");
         assert_eq!(off.bypassed, 0);
         assert!(
             off.sessions
@@ -136,23 +138,23 @@ fn sessions_trade_with_kernel_bypass_and_an_operator_can_end_it() {
             "{off:?}"
         );
         flow.trade(Duration::from_millis(200), 400, &mut |_| true)
-            .expect("the kernel carries on");
-        let still: BypassStatus = admin.ask(Command::ShowBypass, None).expect("an answer");
+            .expect("trading continues through the kernel");
+        let still: BypassStatus = admin.ask(Command::ShowBypass, None).expect("a response");
         assert_eq!((still.bypassed, still.takeovers), (0, off.takeovers));
-        let _: BypassStatus = admin.ask(set(true, Some(2)), None).expect("an answer");
-        trade_until(&mut flow, &mut admin, "session 2 leaves again", |it| {
+        let _: BypassStatus = admin.ask(set(true, Some(2)), None).expect("a response");
+        trade_until(&mut flow, &mut admin, "session 2 is bypassed again", |it| {
             assert!(it.sessions.iter().all(|it| it.session == 2 || !it.bypass));
             it.takeovers > off.takeovers
         });
         assert!(admin.execute(set(true, Some(99)), None).is_err());
-        flow.settle(PATIENCE).expect("every request is answered");
+        flow.settle(PATIENCE).expect("responses");
         flow.reread_streams(venue.address, PATIENCE)
-            .expect("the same day");
+            .expect("identical streams");
         flow.check_trades().expect("both sides");
-        flow.log_out(PATIENCE).expect("an end");
+        flow.log_out(PATIENCE).expect("logout");
     };
-    wire.as_client(trade).expect("the clients' side");
-    stop_in_order(venue);
+    wire.as_client(trade).expect("the client namespace");
+    stop_cleanly(venue);
 }
 
 /// Story: every fallback failed, and nothing showed it. `admin bypass off` reported success without effect, and the
@@ -170,12 +172,12 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
     let mut status = || -> BypassStatus { admin.ask(Command::ShowBypass, None).expect("a view") };
     let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
-    let mut client = wire.as_client(log_in).expect("the clients' side");
+    let mut client = wire.as_client(log_in).expect("the client namespace");
     let mut orders = 0;
     wait_until("the session is bypassed", || {
         orders += 1;
         client.message(&bid(orders));
-        client.hear_of(b'A', orders);
+        client.receive_for(b'A', orders);
         status().bypassed == 1
     });
     // User space needs no route, but the fallback does.
@@ -202,7 +204,7 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
     wait_until("the connection is gone", || status().bypassed == 0);
     let view = status();
     assert_eq!(view.fallbacks, view.takeovers - 1, "{view:?}");
-    let log = stop_in_order(venue).log;
+    let log = stop_cleanly(venue).log;
     assert!(!log.contains("kernel bypass was changed"), "{log}");
     let is_warning = |line: &&str| line.contains("a bypassed connection cannot fall back");
     let warnings: Vec<_> = log.lines().filter(is_warning).collect();
@@ -217,14 +219,14 @@ fn a_failed_fallback_is_reported_and_does_not_delay_cancel_on_disconnect() {
 }
 
 #[test]
-fn a_host_without_the_card_refuses_the_start_or_leaves_it_to_the_kernel() {
+fn missing_nic_fails_start_up_or_disables_bypass() {
     let on = |bypass| VenueOptions {
         network: format!("bypass = \"{bypass}\"\ninterface = \"lockstep-none\""),
         ..plan()
     };
     let refused = Fixture::formatted(on("required"));
-    assert_end(
-        &refused.serve_ends(),
+    assert_exit(
+        &refused.serve_until_exit(),
         21,
         &["kernel bypass", "lockstep-none"],
     );
@@ -233,7 +235,7 @@ fn a_host_without_the_card_refuses_the_start_or_leaves_it_to_the_kernel() {
     let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
     let error = admin.execute(Command::ShowBypass, None).unwrap_err();
     assert!(error.to_string().contains("event log"), "{error}");
-    let ended = stop_in_order(venue);
+    let ended = stop_cleanly(venue);
     assert!(ended.log.contains("no kernel bypass"), "{}", ended.log);
 }
 
@@ -242,7 +244,7 @@ fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
     if wire().is_none() {
         return;
     }
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let folder = temporary.path().join("demo");
     let folder = folder.to_str().expect("UTF-8");
     let output = run(&["demo", "--bypass", "--duration", "2s", "--dir", folder]);
@@ -250,7 +252,7 @@ fn the_demo_compares_kernel_and_bypass_and_loses_packets() {
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
     for part in [
-        "one packet of 100 lost",
+        "1 % packet loss",
         "(0 attempts failed)",
         "once and in order",
         "stopped cleanly",

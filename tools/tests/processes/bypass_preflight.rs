@@ -1,8 +1,8 @@
-//! What start-up and `doctor` prove about kernel bypass, and which capabilities a venue needs and keeps. Needs root,
-//! `nft` and `setpriv`.
+//! The preflight checks of kernel bypass at start-up and in `doctor`, and the capabilities that a
+//! venue needs and keeps. Needs root, `nft` and `setpriv`.
 
 use crate::bypass::{bypass_plan, trade_until};
-use crate::common::{Fixture, PATIENCE, assert_end, binary, stop_in_order, succeed, wait_until};
+use crate::common::{Fixture, PATIENCE, assert_exit, binary, stop_cleanly, succeed, wait_until};
 use crate::flow::Flow;
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_api::admin::client::AdminClient;
@@ -20,10 +20,11 @@ const DOCUMENTED: &str = "+bpf,+net_admin,+net_raw";
 pub const FOR_FALLBACK: u64 = 1 << 12 | 1 << 13;
 /// These, `CAP_PERFMON` and `CAP_BPF`.
 const FOR_BYPASS: u64 = FOR_FALLBACK | 1 << 38 | 1 << 39;
-const NOBODY: &str = "65534";
+const UNPRIVILEGED_ID: &str = "65534";
 const PORT: u16 = 9001;
 
-/// The gateway is on `agents-1`. It shares this thread with the journal, whose io_uring starts worker threads.
+/// Order entry runs on `agents-1`. It shares this thread with the journal, whose io_uring starts
+/// worker threads.
 pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\nagents = [\"stream\"]\n\
     [[thread]]\nidle = \"park\"\nagents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\"]";
 
@@ -70,7 +71,11 @@ fn as_root() -> Command {
 /// Runs the binary as an ordinary user with exactly these capabilities and the documented limit on locked memory.
 fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
     let folder = &fixture.folder.path;
-    succeed(Command::new("chown").args(["-R", NOBODY]).arg(folder));
+    succeed(
+        Command::new("chown")
+            .args(["-R", UNPRIVILEGED_ID])
+            .arg(folder),
+    );
     let limit = "--memlock=134217728";
     let raised = Command::new("prlimit")
         .args([limit, "true"])
@@ -83,7 +88,7 @@ fn as_user(fixture: &Fixture, capabilities: &str) -> Command {
     };
     let mut command = Command::new("prlimit");
     command.args(limit).args(["setpriv", "--clear-groups"]);
-    command.args(["--reuid", NOBODY, "--regid", NOBODY]);
+    command.args(["--reuid", UNPRIVILEGED_ID, "--regid", UNPRIVILEGED_ID]);
     for set in ["--inh-caps", "--ambient-caps", "--bounding-set"] {
         command.arg(format!("{set}=-all,{capabilities}{ipc_lock}"));
     }
@@ -123,14 +128,14 @@ fn assert_doctor(mut command: Command, fixture: &Fixture, check: &str, status: &
 fn assert_refused(command: impl Fn(&Fixture) -> Command, check: &str, reason: &str) {
     let required = Fixture::formatted(plan("required"));
     let ended = spawn(command(&required), &required).ended(PATIENCE);
-    assert_end(&ended.expect("a refusal"), 21, &[check, reason]);
+    assert_exit(&ended.expect("a refusal"), 21, &[check, reason]);
     let finding = assert_doctor(command(&required), &required, check, "fail");
     assert!(finding.contains(reason), "{finding}");
 
     let auto = Fixture::formatted(plan("auto"));
     let venue = start(command(&auto), &auto);
     assert_capabilities(&venue, 0);
-    assert_end(&stop_in_order(venue), 0, &["no kernel bypass", reason]);
+    assert_exit(&stop_cleanly(venue), 0, &["no kernel bypass", reason]);
 }
 
 /// Sessions trade with bypass, fall back, and trade on.
@@ -151,12 +156,12 @@ fn trade_and_fall_back(wire: &VirtualWire, fixture: &Fixture, venue: &VenueProce
         let view: BypassStatus = admin.ask(off, None).expect("a response");
         assert_eq!(view.bypassed, 0, "{view:?}");
         let traded = flow.trade(Duration::from_millis(200), 400, &mut |_| true);
-        traded.expect("the sessions trade on");
-        flow.settle(PATIENCE).expect("every request is answered");
+        traded.expect("trading continues");
+        flow.settle(PATIENCE).expect("responses");
         flow.check_trades().expect("both sides");
-        flow.log_out(PATIENCE).expect("an end");
+        flow.log_out(PATIENCE).expect("logout");
     };
-    wire.as_client(trade).expect("the clients' side");
+    wire.as_client(trade).expect("the client namespace");
 }
 
 /// A thread's name, and its effective, permitted, inheritable and ambient set.
@@ -180,11 +185,12 @@ fn threads(process: u32) -> Vec<(String, [u64; 4])> {
     own.chain(children_of(process).flat_map(threads)).collect()
 }
 
-/// Of the capabilities of kernel bypass, the gateway's thread has `of_gateway`, and no other thread has any.
+/// Checks that of the capabilities for kernel bypass, the order entry thread has `of_gateway` and
+/// no other thread has any.
 #[track_caller]
 pub fn assert_capabilities(venue: &VenueProcess, of_gateway: u64) {
     let mut last = Vec::new();
-    // A thread drops them when it first runs, which can be after the gateway has begun to listen.
+    // A thread drops them when it first runs, which can be after order entry has begun to listen.
     wait_until("the threads drop their capabilities", || {
         let now = threads(venue.id());
         if now != last {
@@ -215,11 +221,12 @@ fn the_documented_capabilities_suffice_and_are_dropped_after_start_up() {
     for check in ["XDP program", "kernel fallback", "connection tracking"] {
         assert_doctor(user(), &fixture, check, "pass");
     }
-    // Doctor took the venue's own program for a reason to fail, and advised detaching it.
+    // Regression: `doctor` reported the venue's own XDP program as a conflict and advised detaching
+    // it.
     assert_doctor(user(), &fixture, "other XDP program", "unknown");
     trade_and_fall_back(&wire, &fixture, &venue);
     assert_capabilities(&venue, FOR_FALLBACK);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Root may need its other capabilities for files of other users, for `thread.nice` and for `memory.lock`.
@@ -236,7 +243,7 @@ fn root_loses_only_the_capabilities_of_kernel_bypass() {
         let expected = if name == "reset-watcher" { 0 } else { own };
         assert_eq!(effective | FOR_BYPASS, expected | FOR_BYPASS, "{name}");
     }
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
@@ -272,7 +279,7 @@ fn a_stateful_firewall_prevents_bypass_until_conntrack_is_liberal() {
     fs::write("/proc/sys/net/netfilter/nf_conntrack_tcp_be_liberal", "1").expect("the sysctl");
     let (fixture, venue) = Fixture::serving(plan("required"));
     trade_and_fall_back(&wire, &fixture, &venue);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Makes conntrack create an entry, as an SSH session to the host would.
@@ -281,7 +288,7 @@ fn tracked_connection(wire: &VirtualWire) -> impl Sized + use<> {
     let address = (VirtualWire::VENUE, 22);
     let listener = TcpListener::bind(address).expect("a listener");
     let client = wire.as_client(|| TcpStream::connect(address).expect("a connection"));
-    (listener, client.expect("the clients' side"))
+    (listener, client.expect("the client namespace"))
 }
 
 #[test]
@@ -294,12 +301,12 @@ fn the_documented_notrack_rules_allow_bypass_behind_a_stateful_firewall() {
     let _ssh = tracked_connection(&wire);
     let (fixture, venue) = Fixture::serving(plan("required"));
     trade_and_fall_back(&wire, &fixture, &venue);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// The test connection is not tracked there, but those of clients are.
 #[test]
-fn a_firewall_that_exempts_only_loopback_does_not_pass_for_one_without_conntrack() {
+fn loopback_only_notrack_is_not_mistaken_for_no_conntrack() {
     let Some(wire) = wire() else { return };
     nft(FIREWALL);
     nft(

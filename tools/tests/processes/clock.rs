@@ -1,12 +1,12 @@
-//! Starts of a venue with a system clock which contradicts the log.
+//! Start-up with a system clock that contradicts the log.
 
 use crate::admin::{good, json};
-use crate::common::{Fixture, PATIENCE, assert_end, binary, plan, stop_in_order, wait_until};
+use crate::common::{Fixture, PATIENCE, assert_exit, binary, plan, stop_cleanly, wait_until};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_api::config::Config;
 use lockstep_journal::SealFields;
 use lockstep_record::batch::BatchKind;
-use lockstep_runtime::clock::system_time_ns;
+use lockstep_runtime::platform::system_time_ns;
 use lockstep_storage::recovery::recover;
 
 const HOUR_NS: u64 = 3_600_000_000_000;
@@ -17,7 +17,7 @@ fn write_batch_at(folder: &VenueDir, timestamp: u64) {
     let mut recovered = recover(&config, |_| ()).expect("recovery");
     let log = &mut recovered.log;
     let tail = *log.appender.tail();
-    log.appender.begin(0).expect("room");
+    log.appender.begin(0).expect("capacity");
     let published = log.appender.seal(&SealFields {
         kind: BatchKind::Commands as u8,
         term: log.term,
@@ -42,16 +42,17 @@ fn serve(fixture: &Fixture, arguments: &[&str]) -> VenueProcess {
     VenueProcess::spawn(binary(), &fixture.folder, arguments).expect("a process")
 }
 
-/// Story: the clock was an hour behind the last batch when the venue started, so venue time stood still for an hour.
-/// Throttles were not reset, auctions did not end, timed orders did not expire, and no message said so.
+/// Story: the clock was an hour behind the last batch at start-up, so venue time was frozen for an
+/// hour. Throttles were not reset, auctions did not end, GTD orders did not expire, and nothing was
+/// logged.
 #[test]
-fn a_start_with_a_clock_behind_the_log_is_refused_or_serves_with_time_that_advances() {
+fn clock_behind_log_is_refused_unless_accepted() {
     let (fixture, venue) = Fixture::serving(plan());
-    stop_in_order(venue);
+    stop_cleanly(venue);
     write_batch_at(&fixture.folder, system_time_ns() + HOUR_NS);
-    let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an end");
+    let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an exit");
     let names = ["before the log's last batch", "UTC", "--accept-clock"];
-    assert_end(&refused, 23, &names);
+    assert_exit(&refused, 23, &names);
 
     let mut venue = serve(&fixture, &["--accept-clock"]);
     venue.wait_listening().expect("the venue listens");
@@ -64,22 +65,22 @@ fn a_start_with_a_clock_behind_the_log_is_refused_or_serves_with_time_that_advan
     wait_until("the auction ends by venue time", || {
         json(folder, &["show", "instrument", "AAPL"])["state"] == "trading"
     });
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Story: a venue was started once with the clock a year ahead, and wrote batches with next year's time. Every later
 /// start was refused because its clock was before the log's last batch.
 #[test]
-fn a_start_with_a_clock_far_ahead_of_the_log_is_refused_before_it_writes() {
+fn clock_far_ahead_of_log_is_refused_before_writing() {
     let fixture = Fixture::formatted(plan());
     write_batch_at(&fixture.folder, system_time_ns() - 365 * 24 * HOUR_NS);
     for _ in 0..2 {
-        let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an end");
+        let refused = serve(&fixture, &[]).ended(PATIENCE).expect("an exit");
         let names = ["365 d after the log's last batch", "--accept-clock"];
-        assert_end(&refused, 23, &names);
+        assert_exit(&refused, 23, &names);
     }
     let mut venue = serve(&fixture, &["--accept-clock"]);
     venue.wait_listening().expect("the venue listens");
-    stop_in_order(venue);
-    stop_in_order(fixture.start());
+    stop_cleanly(venue);
+    stop_cleanly(fixture.start());
 }

@@ -1,6 +1,6 @@
-//! Valid and invalid configurations and command lines, as an operator uses them.
+//! Valid and invalid configurations and command lines.
 
-use crate::common::{Fixture, assert_end, binary, plan, run, stop_in_order};
+use crate::common::{Fixture, assert_exit, binary, plan, run, stop_cleanly};
 use crate::venue::{VenueDir, VenueOptions, format};
 use argon2::Argon2;
 use argon2::password_hash::PasswordVerifier;
@@ -32,19 +32,19 @@ fn check_config_prints_the_effective_configuration_without_hashes() {
     // The output is a valid configuration, without the password hashes.
     let again: toml::Table = toml::from_str(&text).expect("TOML");
     assert_eq!(again["session"].as_array().map(Vec::len), Some(4));
-    assert!(!fixture.folder.data().exists(), "checking makes nothing");
+    assert!(!fixture.folder.data().exists(), "the check created files");
 }
 
-/// Story: the documents told the reader to write a configuration, but had no example.
+/// Story: the documentation required a configuration file but had no example.
 #[test]
-fn the_example_of_the_documents_is_a_venue_that_serves() {
+fn documented_example_configuration_serves() {
     let example = include_str!("../../../docs/venue.toml");
-    // The settings which are commented out in the example must be valid, too.
+    // The settings that are commented out in the example must be valid, too.
     let all = example.lines().map(|line| match line.strip_prefix('#') {
         Some(setting) if !setting.is_empty() && !setting.starts_with(' ') => setting,
         _ => line,
     });
-    let all = Config::parse(&all.collect::<Vec<_>>().join("\n")).expect("every setting is right");
+    let all = Config::parse(&all.collect::<Vec<_>>().join("\n")).expect("every setting is valid");
     assert!(all.archive.directory.is_some() && all.log.file.is_some());
     assert_eq!((all.firms.len(), all.instruments.len()), (2, 2));
     // Passwords are not case-sensitive.
@@ -61,11 +61,11 @@ fn the_example_of_the_documents_is_a_venue_that_serves() {
         .replace("[acknowledge]", "[acknowledge]\nallow_volatile = true");
     std::fs::write(fixture.folder.config(), text).expect("write");
     format(binary(), &fixture.folder).expect("format");
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
 }
 
 #[test]
-fn wrong_configurations_are_exit_code_10_and_name_what_is_wrong() {
+fn invalid_configuration_exits_with_10_and_names_the_error() {
     let fixture = Fixture::new(plan());
     let config = fixture.folder.config();
     let good = std::fs::read_to_string(&config).expect("configuration");
@@ -90,19 +90,19 @@ fn wrong_configurations_are_exit_code_10_and_name_what_is_wrong() {
     ];
     for (text, name) in cases {
         std::fs::write(&config, text).expect("write");
-        assert_end(
-            &fixture.serve_ends(),
+        assert_exit(
+            &fixture.serve_until_exit(),
             10,
             &[name, "venue.toml", "(exit code 10)"],
         );
     }
     std::fs::remove_file(&config).expect("remove");
-    assert_end(
-        &fixture.serve_ends(),
+    assert_exit(
+        &fixture.serve_until_exit(),
         10,
         &["venue.toml", "give a readable file"],
     );
-    Config::parse(&good).expect("the good one is good");
+    Config::parse(&good).expect("the unmodified file is valid");
 }
 
 /// Runs a command line in `directory`, with `LOCKSTEP_CONFIG` set to `variable`. Returns its exit code and all output.
@@ -209,10 +209,10 @@ fn an_address_in_use_is_exit_code_22() {
         listen: address.clone(),
         ..plan()
     });
-    assert_end(&fixture.serve_ends(), 22, &[&address]);
+    assert_exit(&fixture.serve_until_exit(), 22, &[&address]);
     drop(taken);
     // The failed start changed nothing: the same folder works as soon as the port is free.
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
 }
 
 #[test]
@@ -235,7 +235,7 @@ fn counters_are_readable_while_running_and_after_the_end() {
     let has_names = |text: &[u8]| String::from_utf8_lossy(text).contains("applied_sequence");
     let running = run(&["counters", file]);
     assert!(running.status.success() && has_names(&running.stdout));
-    let ended = stop_in_order(venue);
+    let ended = stop_cleanly(venue);
     let after = run(&["counters", "--json", file]);
     let object: serde_json::Value = serde_json::from_slice(&after.stdout).expect("JSON");
     let (_, sequence) = ended.state().expect("a state");
@@ -243,10 +243,10 @@ fn counters_are_readable_while_running_and_after_the_end() {
     assert_eq!(run(&["counters", "/nonexistent"]).status.code(), Some(15));
 }
 
-/// Story: a load test with an instrument which the venue did not have never ended. The venue refused every order and
-/// did not answer the cancels, so the load generator waited for their answers forever.
+/// Story: a load test with an unknown instrument never finished. The venue rejected every order and
+/// ignored the cancels, so the load generator waited forever for their responses.
 #[test]
-fn a_load_that_the_venue_refuses_ends_and_says_why() {
+fn rejected_load_exits_with_the_reason() {
     let (fixture, venue) = Fixture::serving(plan());
     let login = format!("{}:{}", VenueDir::user(1), fixture.folder.password);
     let address = venue.address.to_string();
@@ -257,16 +257,20 @@ fn a_load_that_the_venue_refuses_ends_and_says_why() {
         run(&[&fixed[..], &rest, &named].concat())
     };
     let refused = bench("NONE");
-    let said = String::from_utf8_lossy(&refused.stderr).into_owned();
-    assert_ne!(refused.status.code(), Some(0), "{said}");
-    assert!(said.contains("0x17") && said.contains("NONE"), "{said}");
+    let printed = String::from_utf8_lossy(&refused.stderr).into_owned();
+    assert_ne!(refused.status.code(), Some(0), "{printed}");
+    assert!(
+        printed.contains("0x17") && printed.contains("NONE"),
+        "{printed}"
+    );
     let served = bench(&fixture.folder.plan.symbols[0]);
-    let said = String::from_utf8_lossy(&served.stdout).into_owned();
-    assert!(said.contains("answered"), "{said}");
-    stop_in_order(venue);
+    let printed = String::from_utf8_lossy(&served.stdout).into_owned();
+    assert!(printed.contains("answered"), "{printed}");
+    stop_cleanly(venue);
 }
 
-/// Story: an unoptimised binary was measured as if it were the shipped one, and nothing in it said which build it was.
+/// Story: an unoptimised binary was benchmarked as if it were the release build, and nothing
+/// identified its profile.
 #[test]
 fn the_version_names_the_commit_and_the_profile() {
     let text = String::from_utf8(run(&["--version"]).stdout).expect("UTF-8");

@@ -11,11 +11,11 @@ use tempfile::TempDir;
 
 pub const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One thread for all agents, which sleeps when it has no work, because tests share two cores.
+/// All agents on one thread that parks when idle, because the tests share two cores.
 pub const LAYOUT: &str = "[[thread]]\nidle = \"park\"\n\
     agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]";
 
-/// Two threads which yield when they have no work, with the agents divided as in a low-latency layout.
+/// Two threads that yield or park when idle, with the agents divided as in a low-latency layout.
 pub const TWO_THREADS: &str = "[[thread]]\nidle = \"yield\"\n\
     agents = [\"gateway\", \"sequencer\", \"consensus\", \"engine\"]\n\
     [[thread]]\nidle = \"park\"\nagents = [\"journal\", \"stream\"]";
@@ -24,13 +24,14 @@ pub fn binary() -> &'static Path {
     Path::new(env!("CARGO_BIN_EXE_lockstep"))
 }
 
-/// Small limits, so that a start is fast. With the default of a million orders, it first fills hundreds of megabytes.
+/// Small limits, for a fast start-up. The default of a million orders would prefault hundreds of
+/// megabytes.
 pub fn plan() -> VenueOptions {
     VenueOptions {
         open_orders_max: 1 << 14,
         price_levels_max: 1 << 14,
         bounds: "positions_max = 4096\ntrades_max = 4096".to_owned(),
-        // The temporary folder may be in memory. A test which needs a real disk changes this setting.
+        // The temporary directory may be on tmpfs. A test that needs a real disk overrides this.
         allow_volatile: true,
         more: LAYOUT.to_owned(),
         ..VenueOptions::default()
@@ -46,7 +47,7 @@ pub struct Fixture {
 impl Fixture {
     /// Creates a folder with a configuration but no journal.
     pub fn new(plan: VenueOptions) -> Self {
-        let temporary = tempfile::tempdir().expect("temporary folder");
+        let temporary = tempfile::tempdir().expect("temporary directory");
         Self::in_folder(temporary, plan)
     }
 
@@ -76,14 +77,14 @@ impl Fixture {
         VenueProcess::start(binary(), &self.folder).expect("the venue listens")
     }
 
-    /// Runs `serve` and expects that it ends by itself.
-    pub fn serve_ends(&self) -> Ended {
-        self.serve_ends_by(binary())
+    /// Runs `serve` and expects it to exit on its own.
+    pub fn serve_until_exit(&self) -> Ended {
+        self.serve_until_exit_with(binary())
     }
 
-    pub fn serve_ends_by(&self, binary: &Path) -> Ended {
+    pub fn serve_until_exit_with(&self, binary: &Path) -> Ended {
         let venue = VenueProcess::spawn(binary, &self.folder, &[]).expect("a process");
-        venue.ended(PATIENCE).expect("an end")
+        venue.ended(PATIENCE).expect("an exit")
     }
 
     pub fn counter(&self, id: CounterId) -> u64 {
@@ -92,11 +93,11 @@ impl Fixture {
 
     /// Waits until the counters of the process (allocations, memory) are newer than this call. The venue updates them
     /// once a second.
-    pub fn wait_for_figures(&self) {
-        // The uptime is written first. So after its second change, one update is certainly complete.
+    pub fn wait_for_process_counters(&self) {
+        // The uptime is written first, so one update is complete after its second change.
         for _ in 0..2 {
             let before = self.counter(CounterId::UptimeMs);
-            wait_until("figures of the process", || {
+            wait_until("process counters", || {
                 self.counter(CounterId::UptimeMs) != before
             });
         }
@@ -104,8 +105,8 @@ impl Fixture {
 }
 
 /// Stops the venue and checks that it stopped cleanly.
-pub fn stop_in_order(venue: VenueProcess) -> Ended {
-    let ended = venue.stop().expect("an end");
+pub fn stop_cleanly(venue: VenueProcess) -> Ended {
+    let ended = venue.stop().expect("an exit");
     assert_eq!(ended.code(), Some(0), "log: {}", ended.log);
     assert!(
         ended.state().is_some(),
@@ -119,9 +120,9 @@ pub fn stop_in_order(venue: VenueProcess) -> Ended {
     ended
 }
 
-/// Checks that the process ended with this exit code and that its message contains all of `names`.
+/// Checks that the process exited with `code` and that its log contains all of `names`.
 #[track_caller]
-pub fn assert_end(ended: &Ended, code: i32, names: &[&str]) {
+pub fn assert_exit(ended: &Ended, code: i32, names: &[&str]) {
     assert_eq!(
         ended.code(),
         Some(code),
@@ -168,20 +169,25 @@ impl Page {
         Self { heading, blocks }
     }
 
-    /// The next block, as a command in the folder of a node. `place`: on which node it is to be given, as its first line says.
+    /// Returns the next block as a command in a node's directory. `node` must match the block's
+    /// first line, `# on NODE`.
     #[track_caller]
-    pub fn next(&mut self, place: &str, folder: &VenueDir) -> Command {
+    pub fn next(&mut self, node: &str, folder: &VenueDir) -> Command {
         let block = self.blocks.pop_front();
         let block = block.unwrap_or_else(|| panic!("{:?} has no further commands", self.heading));
         let first = block.lines().next();
-        assert_eq!(first, Some(&*format!("# on {place}")), "{block}");
+        assert_eq!(first, Some(&*format!("# on {node}")), "{block}");
         Self::command(&block, &folder.path)
     }
 
-    /// No block may be left that no test runs.
+    /// Checks that every block was run.
     #[track_caller]
     pub fn close(self) {
-        assert!(self.blocks.is_empty(), "nobody runs {:?}", self.blocks);
+        assert!(
+            self.blocks.is_empty(),
+            "blocks were not run: {:?}",
+            self.blocks
+        );
     }
 
     fn command(block: &str, folder: &Path) -> Command {
@@ -207,17 +213,17 @@ pub fn run_page(heading: &'static str, folder: &Path) -> String {
 /// Runs a command that must succeed. Returns its standard output.
 #[track_caller]
 pub fn succeed(command: &mut Command) -> String {
-    let output = command.output_in_time().expect("the program runs");
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
+    let output = command.output_in_time().expect("the command runs");
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{command:?}\n{said}\n{errors}");
-    said
+    assert!(output.status.success(), "{command:?}\n{printed}\n{errors}");
+    printed
 }
 
 /// Waits for a command that must succeed.
 #[track_caller]
 pub fn assert_succeeds(mut running: Running) {
-    let output = running.finish().expect("its end");
+    let output = running.finish().expect("an exit");
     assert!(output.status.success(), "{output:?}");
 }
 
@@ -226,7 +232,7 @@ pub fn assert_succeeds(mut running: Running) {
 pub fn wait_until(what: &str, mut done: impl FnMut() -> bool) {
     let until = Instant::now() + PATIENCE;
     while !done() {
-        assert!(Instant::now() < until, "waited in vain for: {what}");
+        assert!(Instant::now() < until, "timed out waiting for: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }

@@ -1,7 +1,8 @@
-//! A data directory and its copies on one machine: each has its own log, and none affects the others.
+//! A data directory and its copies on one host: each has its own log, and they are isolated from
+//! each other.
 
-use crate::common::{Fixture, binary, plan, run, stop_in_order};
-use crate::raw::{Raw, Said, bid, login_packet};
+use crate::common::{Fixture, binary, plan, run, stop_cleanly};
+use crate::raw::{Packet, Raw, bid, login_packet};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_journal::log_buffer::{DEFAULT_FOLDER, list};
 use lockstep_testkit::child::WithDeadline;
@@ -38,16 +39,16 @@ fn trade(address: SocketAddr, folder: &VenueDir, user_refs: std::ops::Range<u32>
     let mut client = Raw::logged_in(address, folder, 1, 1);
     for user_ref in user_refs {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
 }
 
-/// Returns the number of messages which the venue has for session T1.
+/// Returns the length of session T1's stream.
 fn messages(address: SocketAddr, folder: &VenueDir) -> u64 {
     let mut client = Raw::connect(address);
     client.send(&login_packet(&folder.login(1, 0).expect("login")));
-    match client.said() {
-        Said::Accepted(next) => next - 1,
+    match client.next_packet() {
+        Packet::Accepted(next) => next - 1,
         other => panic!("not accepted: {other:?}"),
     }
 }
@@ -64,7 +65,7 @@ fn log_buffers(path: &Path) -> Vec<std::path::PathBuf> {
     found.into_iter().map(|buffer| buffer.path).collect()
 }
 
-/// Removes the log buffers at the end of the test, also if the test fails.
+/// Removes the log buffers at the end of the test, even if it fails.
 struct Cleaner(std::path::PathBuf);
 
 impl Drop for Cleaner {
@@ -75,21 +76,21 @@ impl Drop for Cleaner {
     }
 }
 
-/// Story: a venue was moved to a better machine by copying its folder. Later the supervisor of the old machine started the original. Both took orders, and nobody
-/// had been warned.
+/// Story: a venue was moved to another host by copying its directory. Later the old host's
+/// supervisor started the original. Both accepted orders, and there had been no warning.
 #[test]
 fn the_first_start_of_a_copy_warns_of_the_original() {
     let (fixture, original) = Fixture::serving(by_default("durable"));
     let _cleaner = Cleaner(fixture.folder.path.clone());
     let warns = |venue: VenueProcess| {
-        let ended = stop_in_order(venue);
+        let ended = stop_cleanly(venue);
         let mut lines = ended.lines.iter();
         lines.any(|line| line.contains("NO NODE RUNS WITH THE ORIGINAL"))
     };
     assert!(!warns(original));
     let copy = copy(&fixture, "copy");
     assert!(warns(start(&copy)));
-    assert!(!warns(start(&copy)), "it knows its place now");
+    assert!(!warns(start(&copy)), "the new location is recorded");
     assert!(!warns(fixture.start()));
 }
 
@@ -97,16 +98,16 @@ fn the_first_start_of_a_copy_warns_of_the_original() {
 /// rehearsal traded and was killed. When production started again, it had the rehearsal's trades, and `journal verify`
 /// reported no problem.
 #[test]
-fn what_a_copy_trades_never_turns_up_in_the_original() {
+fn trades_of_copy_never_appear_in_original() {
     let (fixture, production) = Fixture::serving(by_default("durable"));
     let _cleaner = Cleaner(fixture.folder.path.clone());
     trade(production.address, &fixture.folder, 1..6);
     let traded = messages(production.address, &fixture.folder);
-    stop_in_order(production);
+    stop_cleanly(production);
     let copy = copy(&fixture, "rehearsal");
     let rehearsal = start(&copy);
     trade(rehearsal.address, &copy, 6..13);
-    rehearsal.kill().expect("an end");
+    rehearsal.kill().expect("an exit");
     let production = fixture.start();
     assert_eq!(messages(production.address, &fixture.folder), traded);
     trade(production.address, &fixture.folder, 6..7);
@@ -115,22 +116,22 @@ fn what_a_copy_trades_never_turns_up_in_the_original() {
     // The copy has a session of its own, which began by restating five orders.
     assert_eq!(messages(rehearsal.address, &copy), 5 + 7);
     assert_eq!(messages(production.address, &fixture.folder), traded + 1);
-    stop_in_order(rehearsal);
-    stop_in_order(production);
+    stop_cleanly(rehearsal);
+    stop_cleanly(production);
     assert_eq!(
         log_buffers(&fixture.folder.path),
         [] as [std::path::PathBuf; 0]
     );
 }
 
-/// Story: `journal verify BACKUP` read the log buffer of the running production venue, and reported batches which the
+/// Story: `journal verify BACKUP` read the log buffer of the running production venue, and reported batches that the
 /// backup did not have.
 #[test]
-fn a_tool_on_a_backup_reads_the_backup_and_nothing_else() {
+fn tools_on_backup_ignore_production_log_buffer() {
     let (fixture, production) = Fixture::serving(by_default("local"));
     let _cleaner = Cleaner(fixture.folder.path.clone());
     trade(production.address, &fixture.folder, 1..4);
-    production.kill().expect("an end");
+    production.kill().expect("an exit");
     let backup = copy(&fixture, "backup");
     let production = fixture.start();
     trade(production.address, &fixture.folder, 4..40);
@@ -138,11 +139,11 @@ fn a_tool_on_a_backup_reads_the_backup_and_nothing_else() {
         let data = data.to_str().expect("UTF-8");
         let output = run(&["journal", "verify", data, "--json"]);
         assert_eq!(output.status.code(), Some(0), "{output:?}");
-        let said: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        said["last_sequence"].as_u64().expect("a sequence")
+        let printed: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        printed["last_sequence"].as_u64().expect("a sequence")
     };
     let before = last_sequence(&backup.data());
-    production.kill().expect("an end");
+    production.kill().expect("an exit");
     assert_eq!(last_sequence(&backup.data()), before);
     assert!(last_sequence(&fixture.folder.data()) >= before + 36);
     let listed = run(&["journal", "buffers", "--json"]);
@@ -172,26 +173,27 @@ fn the_default_configuration_starts_with_64_mib_of_shared_memory() {
     let mut venue = VenueProcess::spawn(&wrapped, &fixture.folder, &[]).expect("a process");
     venue.wait_listening().expect("the venue listens");
     trade(venue.address, &fixture.folder, 1..4);
-    let ended = stop_in_order(venue);
-    let said = ended.lines.join("\n");
-    assert!(said.contains("log buffer: 32 MiB") && said.contains("--shm-size"));
+    let ended = stop_cleanly(venue);
+    let printed = ended.lines.join("\n");
+    assert!(printed.contains("log buffer: 32 MiB") && printed.contains("--shm-size"));
 }
 
-/// Story: the login proofs of deleted data folders stayed in shared memory, and no command listed them.
+/// Story: the login caches of deleted data directories stayed in shared memory, and no command
+/// listed them.
 #[test]
-fn proofs_of_logins_of_a_deleted_folder_are_listed_and_removed() {
+fn orphaned_login_caches_are_listed_and_removed() {
     let (fixture, venue) = Fixture::serving(by_default("local"));
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let memory = tempfile::tempdir().expect("a folder");
     let folder = fixture.folder.data().canonicalize().expect("a folder");
     let listed = |arguments: &[&str]| {
         let output = run(&[&["journal", "buffers", "--json"], arguments].concat());
-        let said: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
-        let files = said["logins"].as_array().expect("files").clone();
+        let printed: serde_json::Value = serde_json::from_slice(&output.stdout).expect("JSON");
+        let files = printed["logins"].as_array().expect("files").clone();
         let of = |file: &serde_json::Value| file["folder"] == folder.to_str().expect("UTF-8");
         files.into_iter().find(of)
     };
-    let file = listed(&[]).expect("the venue's proofs");
+    let file = listed(&[]).expect("the venue's login cache");
     assert_eq!(file["state"], "needed");
     // Removes only this test's file, not those of other venues.
     let file = Path::new(file["path"].as_str().expect("a path"));
@@ -200,8 +202,8 @@ fn proofs_of_logins_of_a_deleted_folder_are_listed_and_removed() {
     std::fs::remove_file(file).expect("remove");
     std::fs::remove_dir_all(&folder).expect("remove");
     let only = ["--dir", memory.path().to_str().expect("UTF-8")];
-    assert_eq!(listed(&only).expect("still there")["state"], "folder gone");
+    assert_eq!(listed(&only).expect("still there")["state"], "orphaned");
     let removed = listed(&[&only[..], &["--remove-unneeded"]].concat());
-    assert_eq!(removed.expect("it is told")["removed"], true);
+    assert_eq!(removed.expect("it is listed")["removed"], true);
     assert!(!moved.exists());
 }

@@ -1,12 +1,13 @@
 //! Kills the venue with `kill -9` under load, many times.
 //!
-//! No acknowledged message may be lost or repeated, message numbers may have no gaps, and the venue's state must be the
-//! one which the clients calculated. At the end, each client receives the whole day again and compares every message
-//! with the first time. One test shows that a lost acknowledgement is really found.
+//! No acknowledged message may be lost or duplicated, message numbers may have no gaps, and the
+//! venue's state must match the clients' records. At the end, each client rereads the whole day and
+//! compares every message with the original. One test shows that the audit detects a lost
+//! acknowledgement.
 
 use crate::audit::{AuditError, compare_hashes, compare_sessions, replay, replay_in_child};
 use crate::common::{
-    Fixture, LAYOUT, PATIENCE, TWO_THREADS, binary, from_environment, plan, run, stop_in_order,
+    Fixture, LAYOUT, PATIENCE, TWO_THREADS, binary, from_environment, plan, run, stop_cleanly,
 };
 use crate::flow::{Flow, FlowError};
 use crate::venue::VenueOptions;
@@ -18,45 +19,45 @@ const RATE_PER_S: u64 = 10_000;
 /// Minimum number of acknowledgements between a start and its kill.
 const ACKNOWLEDGEMENTS_MIN: u64 = 200;
 
-/// Kills a venue `cycles` times at random moments. Returns the number of requests which were unanswered at the kills,
-/// in total.
+/// Kills a venue `cycles` times at random moments. Returns the total number of requests that were
+/// outstanding at the kills.
 ///
 /// If the venue takes snapshots, each run lasts at least until it has written one. Without this rule, a slow disk once
 /// had only one snapshot after three runs.
-fn kill_again_and_again(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture, u64) {
+fn kill_repeatedly(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fixture, u64) {
     let takes_snapshots = plan.more.contains("[snapshot]");
     let fixture = Fixture::formatted(plan);
     let mut flow = Flow::new(&fixture.folder, seed).expect("clients");
     let mut moments = Random::new(seed);
     let mut in_doubt = 0;
-    // Kept over all runs, because a run begins with the index of the snapshot which it loads.
+    // Kept across runs, because a run starts with the index of the snapshot that it loads.
     let mut newest = 0;
     for cycle in 0..cycles {
         let mut venue = Some(fixture.start());
         let address = venue.as_ref().expect("started").address;
-        flow.connect(address, PATIENCE).expect("sessions survive");
+        flow.connect(address, PATIENCE).expect("sessions resume");
         let kill_at = Duration::from_millis(200 + moments.below(500));
         let begun = Instant::now();
         let before = flow.totals().acknowledgements;
         flow.trade(PATIENCE, RATE_PER_S, &mut |sums| {
-            // With a slow disk there may be no answer for a while. A kill before the first answer would test little.
+            // A slow disk can delay the first response, and a kill before it would test little.
             if begun.elapsed() >= kill_at
                 && sums.acknowledgements >= before + ACKNOWLEDGEMENTS_MIN
                 && venue.is_some()
                 && (!takes_snapshots || fixture.counter(CounterId::SnapshotIndex) > newest)
                 && let Some(venue) = venue.take()
             {
-                venue.kill().expect("an end");
+                venue.kill().expect("an exit");
             }
             true
         })
-        .expect("the venue tells nothing that cannot be");
+        .expect("consistent responses");
         flow.wait_down(PATIENCE)
             .expect("connections end with the process");
         let sums = flow.totals();
         assert!(
             sums.acknowledgements >= before + ACKNOWLEDGEMENTS_MIN,
-            "cycle {cycle}: the venue ended by itself"
+            "cycle {cycle}: the venue exited on its own"
         );
         in_doubt += sums.unanswered;
         newest = fixture.counter(CounterId::SnapshotIndex);
@@ -64,36 +65,36 @@ fn kill_again_and_again(plan: VenueOptions, cycles: u64, seed: u64) -> (Flow, Fi
     (flow, fixture, in_doubt)
 }
 
-/// The last run: answers all open requests, receives the whole day again, stops, replays the journal and compares the
-/// states.
-fn prove(flow: &mut Flow, fixture: &Fixture) {
+/// The last run: completes all outstanding requests, rereads the whole day, stops, replays the
+/// journal and compares the states.
+fn audit(flow: &mut Flow, fixture: &Fixture) {
     let venue = fixture.start();
     flow.connect(venue.address, PATIENCE)
-        .expect("sessions survive");
+        .expect("sessions resume");
     flow.trade(Duration::from_millis(200), RATE_PER_S, &mut |_| true)
         .expect("flow");
-    flow.settle(PATIENCE).expect("answers");
-    let remembered = flow.totals().acknowledgements;
+    flow.settle(PATIENCE).expect("responses");
+    let recorded = flow.totals().acknowledgements;
     let same = flow
         .reread_streams(venue.address, PATIENCE)
-        .expect("the same day again");
+        .expect("identical streams");
     assert!(
-        same >= remembered,
-        "{same} of {remembered} messages were told again"
+        same >= recorded,
+        "{same} of {recorded} messages were retransmitted"
     );
-    assert!(flow.check_trades().expect("trades fit") > 100);
-    flow.log_out(PATIENCE).expect("closed");
-    let ended = stop_in_order(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("whole");
-    compare_hashes(ended.state(), &replayed).expect("one state");
+    assert!(flow.check_trades().expect("consistent trades") > 100);
+    flow.log_out(PATIENCE).expect("logout");
+    let ended = stop_cleanly(venue);
+    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
+    compare_hashes(ended.state(), &replayed).expect("equal states");
     let apart = replay_in_child(binary(), &fixture.folder.data()).expect("journal replay");
-    compare_hashes(Some(apart), &replayed).expect("one state");
+    compare_hashes(Some(apart), &replayed).expect("equal states");
     let data = fixture.folder.data();
     let verified = run(&["journal", "verify", data.to_str().expect("UTF-8")]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
-    let compared = compare_sessions(flow, &replayed.machine).expect("the clients' state");
+    let compared = compare_sessions(flow, &replayed.machine).expect("matching client records");
     assert!(
-        compared.messages >= remembered && compared.open_orders > 0,
+        compared.messages >= recorded && compared.open_orders > 0,
         "{compared:?}"
     );
     println!(
@@ -108,52 +109,46 @@ fn cycles() -> u64 {
 }
 
 #[test]
-fn kill_9_under_durable_loses_and_doubles_nothing() {
-    let (mut flow, fixture, in_doubt) = kill_again_and_again(plan(), cycles(), 11);
-    assert!(
-        in_doubt > 0,
-        "no kill met an unanswered request: not in the middle of the load"
-    );
-    prove(&mut flow, &fixture);
+fn sigkill_with_durable_policy_is_exactly_once() {
+    let (mut flow, fixture, in_doubt) = kill_repeatedly(plan(), cycles(), 11);
+    assert!(in_doubt > 0, "no request was outstanding at any kill");
+    audit(&mut flow, &fixture);
 }
 
 #[test]
-fn kill_9_under_local_loses_and_doubles_nothing() {
+fn sigkill_with_local_policy_is_exactly_once() {
     let plan = VenueOptions {
         policy: "local",
         more: TWO_THREADS.to_owned(),
         ..plan()
     };
-    let (mut flow, fixture, in_doubt) = kill_again_and_again(plan, cycles(), 12);
-    assert!(
-        in_doubt > 0,
-        "no kill met an unanswered request: not in the middle of the load"
-    );
-    prove(&mut flow, &fixture);
+    let (mut flow, fixture, in_doubt) = kill_repeatedly(plan, cycles(), 12);
+    assert!(in_doubt > 0, "no request was outstanding at any kill");
+    audit(&mut flow, &fixture);
 }
 
 #[test]
-fn a_journal_that_lost_an_acknowledged_order_fails_the_proof() {
-    // Shows that this test can fail. After a clean stop, older segments are restored. This simulates a venue which
-    // acknowledges a request before it writes it.
+fn audit_detects_lost_acknowledged_order() {
+    // Shows that the audit can fail. Restoring older segments after a clean shutdown simulates a
+    // venue that acknowledges a request before writing it.
     let fixture = Fixture::formatted(plan());
     let mut flow = Flow::new(&fixture.folder, 13).expect("clients");
     let venue = fixture.start();
     flow.connect(venue.address, PATIENCE).expect("sessions");
     stop_flow(&mut flow);
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let saved = fixture.folder.path.join("saved");
     copy_folder(&fixture.folder.journal(), &saved);
     let venue = fixture.start();
     flow.connect(venue.address, PATIENCE).expect("sessions");
     stop_flow(&mut flow);
-    let ended = stop_in_order(venue);
-    let whole = replay(&fixture.folder.journal()).expect("whole");
-    compare_hashes(ended.state(), &whole).expect("one state");
-    compare_sessions(&flow, &whole.machine).expect("the clients' state");
+    let ended = stop_cleanly(venue);
+    let whole = replay(&fixture.folder.journal()).expect("an intact journal");
+    compare_hashes(ended.state(), &whole).expect("equal states");
+    compare_sessions(&flow, &whole.machine).expect("matching client records");
     std::fs::remove_dir_all(fixture.folder.journal()).expect("remove");
     copy_folder(&saved, &fixture.folder.journal());
-    let older = replay(&fixture.folder.journal()).expect("whole in itself");
+    let older = replay(&fixture.folder.journal()).expect("a valid older journal");
     let hashes = compare_hashes(ended.state(), &older);
     assert!(matches!(hashes, Err(AuditError::Hash { .. })), "{hashes:?}");
     let sessions = compare_sessions(&flow, &older.machine);
@@ -161,18 +156,18 @@ fn a_journal_that_lost_an_acknowledged_order_fails_the_proof() {
         matches!(sessions, Err(AuditError::Session { .. })),
         "{sessions:?}"
     );
-    // A client which logs in notices it, too, because its session has ended.
+    // A client that logs in detects it too, because its session has ended.
     let venue = fixture.start();
     let found = flow.connect(venue.address, Duration::from_secs(2));
     assert!(matches!(found, Err(FlowError::Timeout { .. })), "{found:?}");
 }
 
-/// Trades for a while, waits for all answers and logs out.
+/// Trades for a while, waits for all responses and logs out.
 fn stop_flow(flow: &mut Flow) {
     flow.trade(Duration::from_millis(300), RATE_PER_S, &mut |_| true)
         .expect("flow");
-    flow.settle(PATIENCE).expect("answers");
-    flow.log_out(PATIENCE).expect("closed");
+    flow.settle(PATIENCE).expect("responses");
+    flow.log_out(PATIENCE).expect("logout");
 }
 
 fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
@@ -183,19 +178,18 @@ fn copy_folder(from: &std::path::Path, to: &std::path::Path) {
     }
 }
 
-/// The venue writes some twenty snapshots a second, so most kills interrupt the writing of one. The checks are the
-/// same.
+/// The venue writes about twenty snapshots per second, so most kills interrupt one.
 #[test]
-fn kill_9_between_snapshots_loses_and_doubles_nothing() {
+fn sigkill_during_snapshots_is_exactly_once() {
     let snapshots = "[snapshot]\nevery_records = 500\n[seal]\nenabled = true";
     let plan = VenueOptions {
         more: format!("{LAYOUT}\n{snapshots}"),
         ..plan()
     };
-    let (mut flow, fixture, _) = kill_again_and_again(plan, cycles(), 14);
+    let (mut flow, fixture, _) = kill_repeatedly(plan, cycles(), 14);
     let names = std::fs::read_dir(fixture.folder.journal()).expect("journal folder");
     let names = names.map(|entry| entry.expect("entry").file_name());
     let whole = |name: &std::ffi::OsString| name.to_string_lossy().ends_with(".snapshot");
     assert!(names.filter(whole).count() > 1, "no snapshot was taken");
-    prove(&mut flow, &fixture);
+    audit(&mut flow, &fixture);
 }

@@ -1,13 +1,13 @@
-//! Journals with an incomplete last write, which a start cuts off, and journals with real damage, which it must not cut
-//! off.
+//! Journals with a torn last write, which start-up truncates, and journals with real corruption,
+//! which it must not truncate.
 
 use crate::audit::replay;
+use crate::backup::{backed_up_cluster, trade_and_back_up};
 use crate::common::{
-    Fixture, PATIENCE, assert_end, binary, plan, run, segments, stop_in_order, succeed, wait_until,
+    Fixture, PATIENCE, assert_exit, binary, plan, run, segments, stop_cleanly, succeed, wait_until,
 };
-use crate::live_copy::{backed_up_cluster, trade_and_back_up};
 use crate::raw::{Raw, bid};
-use crate::replace::{NODES, cluster, status};
+use crate::replace::{NODES, cluster_command, status};
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::admin::protocol::NodeRole;
 use lockstep_journal::folder::read_meta;
@@ -24,31 +24,31 @@ const HEADER_LENGTH: u64 = 4096;
 
 /// Position of a batch.
 #[derive(Clone, Copy, Debug)]
-struct Place {
+struct BatchLocation {
     segment: usize,
     offset: u64,
     next_sequence: u64,
 }
 
 /// Returns the position of every batch of the journal, in order.
-fn batches(folder: &VenueDir) -> Vec<Place> {
+fn batches(folder: &VenueDir) -> Vec<BatchLocation> {
     let storage = DirectStorage::open(&folder.journal()).expect("journal");
     let meta = read_meta(&storage).expect("meta");
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
-    let mut places = Vec::new();
-    while let Some(batch) = reader.next_batch().expect("whole") {
+    let mut locations = Vec::new();
+    while let Some(batch) = reader.next_batch().expect("an intact journal") {
         let length = meta.segment_data_length;
-        places.push(Place {
+        locations.push(BatchLocation {
             segment: usize::try_from(batch.position.segment(length)).expect("few segments"),
             offset: HEADER_LENGTH + batch.position.offset_in_segment(length),
             next_sequence: batch.header.next_sequence(),
         });
     }
-    places
+    locations
 }
 
-fn flip(folder: &VenueDir, place: &Place) -> PathBuf {
-    let path = segments(folder)[place.segment].clone();
+fn flip(folder: &VenueDir, location: &BatchLocation) -> PathBuf {
+    let path = segments(folder)[location.segment].clone();
     let file = OpenOptions::new()
         .read(true)
         .write(true)
@@ -56,7 +56,7 @@ fn flip(folder: &VenueDir, place: &Place) -> PathBuf {
         .expect("segment");
     let mut byte = [0];
     // Inside the checksummed part of the header, which every batch has, even an empty one.
-    let at = place.offset + 40;
+    let at = location.offset + 40;
     file.read_exact_at(&mut byte, at).expect("read");
     file.write_all_at(&[byte[0] ^ 0x10], at).expect("write");
     path
@@ -68,23 +68,23 @@ fn traded(policy: &'static str) -> (Fixture, VenueProcess) {
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     for user_ref in 1..=40 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     (fixture, venue)
 }
 
 #[test]
-fn a_torn_tail_is_cut_and_reported_and_serving_goes_on() {
+fn torn_tail_is_truncated_and_reported() {
     let (fixture, venue) = traded("local");
     // Waits until all acknowledged orders are on disk, before the simulated power failure.
     wait_until("the disk has caught up", || {
         batches(&fixture.folder).len() >= 42
     });
-    venue.kill().expect("an end");
-    std::fs::remove_file(fixture.folder.log_buffer()).expect("the memory is gone");
-    let places = batches(&fixture.folder);
-    let [.., before, last] = &places[..] else {
-        panic!("{places:?}")
+    venue.kill().expect("an exit");
+    std::fs::remove_file(fixture.folder.log_buffer()).expect("remove the log buffer");
+    let locations = batches(&fixture.folder);
+    let [.., before, last] = &locations[..] else {
+        panic!("{locations:?}")
     };
     flip(&fixture.folder, last);
     let venue = fixture.start();
@@ -95,42 +95,42 @@ fn a_torn_tail_is_cut_and_reported_and_serving_goes_on() {
         report.contains(&good.to_string()),
         "names the last good sequence {good}: {report}"
     );
-    // The client's last order is in the batch which was cut, or in one before it. The client can send it again and gets
-    // an answer.
+    // The client's last order is in the truncated batch or an earlier one. The client can continue
+    // to trade.
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     client.message(&bid(41));
-    client.hear_of(b'A', 41);
-    let ended = stop_in_order(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("whole");
+    client.receive_for(b'A', 41);
+    let ended = stop_cleanly(venue);
+    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
     assert_eq!(ended.state(), Some((replayed.hash(), replayed.sequence())));
     let kept = std::fs::read_dir(fixture.folder.journal()).expect("journal");
     let kept = kept.filter(|e| {
         e.as_ref()
             .is_ok_and(|e| e.path().extension().is_some_and(|x| x == "cut"))
     });
-    assert_eq!(kept.count(), 1, "the bytes that were cut are kept");
+    assert_eq!(kept.count(), 1, "the truncated bytes are kept");
 }
 
 #[test]
 fn a_damaged_tail_that_the_log_buffer_holds_is_repaired() {
     let (fixture, venue) = traded("durable");
-    venue.kill().expect("an end");
-    let places = batches(&fixture.folder);
-    flip(&fixture.folder, places.last().expect("batches"));
+    venue.kill().expect("an exit");
+    let locations = batches(&fixture.folder);
+    flip(&fixture.folder, locations.last().expect("batches"));
     let venue = fixture.start();
     // No acknowledged order is missing: the last one is in the stream.
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
-    client.hear_of(b'A', 40);
-    stop_in_order(venue);
+    client.receive_for(b'A', 40);
+    stop_cleanly(venue);
     assert!(replay(&fixture.folder.journal()).is_ok());
 }
 
 #[test]
-fn damage_in_the_middle_is_exit_code_18_and_names_the_place() {
+fn mid_journal_corruption_exits_with_18_and_names_the_offset() {
     let (fixture, venue) = traded("durable");
-    stop_in_order(venue);
-    let places = batches(&fixture.folder);
-    let middle = &places[places.len() / 2];
+    stop_cleanly(venue);
+    let locations = batches(&fixture.folder);
+    let middle = &locations[locations.len() / 2];
     let path = flip(&fixture.folder, middle);
     let name = path
         .file_name()
@@ -138,8 +138,8 @@ fn damage_in_the_middle_is_exit_code_18_and_names_the_place() {
         .expect("a name")
         .to_owned();
     let before = std::fs::read(&path).expect("segment");
-    let ended = fixture.serve_ends();
-    assert_end(&ended, 18, &["sequence"]);
+    let ended = fixture.serve_until_exit();
+    assert_exit(&ended, 18, &["sequence"]);
     let number = name.trim_start_matches('0').trim_end_matches(".segment");
     assert!(ended.log.contains(&format!(
         "segment {}",
@@ -166,34 +166,38 @@ fn damage_in_the_middle_is_exit_code_18_and_names_the_place() {
     // After the damage is repaired from a copy, the venue starts.
     flip(&fixture.folder, middle);
     assert_eq!(verify(), Some(0));
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
 }
 
 #[test]
 fn the_last_batch_before_a_clean_stop_is_not_a_torn_tail() {
     let (fixture, venue) = traded("durable");
-    stop_in_order(venue);
-    let places = batches(&fixture.folder);
-    let last = *places.last().expect("batches");
+    stop_cleanly(venue);
+    let locations = batches(&fixture.folder);
+    let last = *locations.last().expect("batches");
     flip(&fixture.folder, &last);
-    // The hard state proves that this batch was complete. If the start cut it off, acknowledged orders would be lost.
-    let ended = fixture.serve_ends();
-    assert_end(&ended, 18, &["sequence", "from a copy"]);
-    assert!(!ended.log.contains("--cut-at"), "which would be refused");
+    // The hard state proves that this batch was complete. Truncating it would lose acknowledged
+    // orders.
+    let ended = fixture.serve_until_exit();
+    assert_exit(&ended, 18, &["sequence", "from a copy"]);
+    assert!(
+        !ended.log.contains("--cut-at"),
+        "advises a repair that would be refused"
+    );
     flip(&fixture.folder, &last);
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
 }
 
 /// Story: a follower's last batches were damaged after a clean stop. Its start advised `journal repair --cut-at`, which refused
 /// because of the clean stop. The node had to be replaced.
 #[test]
-fn a_follower_with_a_damaged_tail_catches_up_after_the_remedy_that_its_start_names() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn follower_with_damaged_tail_recovers_with_advised_repair() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut group, leader) = backed_up_cluster(temporary.path());
     trade_and_back_up(&group.nodes[leader]);
-    group.await_converged(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("equal states");
     let follower = (leader + 1) % NODES;
-    group.stop(follower).expect("its end");
+    group.stop(follower).expect("an exit");
     let folder = group.nodes[follower].folder.clone();
     flip(
         &folder,
@@ -208,26 +212,26 @@ fn a_follower_with_a_damaged_tail_catches_up_after_the_remedy_that_its_start_nam
     let remedy = remedy.split('`').next().expect("a command");
     let mut repair = Command::new(binary());
     repair.args(remedy.replace("DIR", "data").split(' '));
-    let said = succeed(repair.current_dir(&folder.path));
-    assert!(said.contains("catches up"), "{said}");
+    let printed = succeed(repair.current_dir(&folder.path));
+    assert!(printed.contains("catches up"), "{printed}");
 
-    group.start(follower).expect("it listens");
-    wait_until("its vote", || {
+    group.start(follower).expect("the node listens");
+    wait_until("it rejoins as a follower", || {
         let view = status(&folder);
         view.role == NodeRole::Follower && view.leader.is_some()
     });
-    // It can lead, and serves the orders of the batches that were cut.
+    // It can become leader, and serves the orders of the truncated batches.
     let transfer = ["transfer", &(follower + 1).to_string()];
     wait_until("its leadership", || {
         let leading = &group.nodes[status(&folder).leader.unwrap_or(1) as usize - 1];
-        let _ = cluster(&leading.folder, &transfer).output_in_time();
+        let _ = cluster_command(&leading.folder, &transfer).output_in_time();
         status(&folder).serving
     });
     let mut client = Raw::logged_in(group.nodes[follower].clients, &folder, 1, 1);
-    (1..=50).for_each(|user_ref| drop(client.hear_of(b'A', user_ref)));
+    (1..=50).for_each(|user_ref| drop(client.receive_for(b'A', user_ref)));
     client.message(&bid(51));
-    client.hear_of(b'A', 51);
-    group.stop(follower).expect("its end");
+    client.receive_for(b'A', 51);
+    group.stop(follower).expect("an exit");
     let mut verify = Command::new(binary());
     succeed(verify.args(["journal", "verify"]).arg(folder.data()));
 }

@@ -1,8 +1,8 @@
-//! Trading days of a running venue: calendar, outages, and days which were closed by mistake.
+//! Trading days of a running venue: the calendar, outages, and days closed by mistake.
 
 use crate::admin::{bad, good, json};
-use crate::common::{Fixture, LAYOUT, plan, stop_in_order, wait_until};
-use crate::raw::{Raw, Said, bid, cancel, login_packet, order};
+use crate::common::{Fixture, LAYOUT, plan, stop_cleanly, wait_until};
+use crate::raw::{Packet, Raw, bid, cancel, login_packet, order};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::config::DayConfig;
 use lockstep_api::day;
@@ -35,15 +35,15 @@ fn replace(folder: &VenueDir, old: &str, new: &str) {
 /// Story: at the end of summer time, the operator corrected the offset in the configuration and restarted the venue.
 /// The day was closed in the middle of trading, its orders were cancelled, and no other day opened until tomorrow.
 #[test]
-fn another_time_zone_leaves_the_day_open_at_a_restart_and_by_reload() {
+fn time_zone_change_keeps_day_open() {
     let [first, second] = zones_at_noon();
     let (fixture, venue) = Fixture::serving(with_day(&format!("time_zone = \"{first}\"")));
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     let before = json(folder, &["show", "day"]);
-    stop_in_order(venue);
+    stop_cleanly(venue);
     replace(folder, &first, &second);
     let venue = fixture.start();
     let still = json(folder, &["show", "day"]);
@@ -60,12 +60,12 @@ fn another_time_zone_leaves_the_day_open_at_a_restart_and_by_reload() {
     assert!(applied.contains("counts at once: day"), "{applied}");
     assert_eq!(good(folder, &["reload"]), "nothing differs\n");
     assert_eq!(json(folder, &["show", "day"])["open"], true);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: an operator opened a day in the evening, with tomorrow's date. It was closed at midnight, because the
-/// schedule took the day's midnight for its closing time. `schedule.rs` tests what happens at midnight, with time as an
-/// argument. This test checks that the running venue knows when the day ends.
+/// Story: an operator opened a day in the evening, with tomorrow's date. It was closed at midnight,
+/// because the schedule mistook the day's midnight for its closing time. `schedule.rs` tests
+/// midnight with an injected time; this test checks the closing time of a running venue.
 #[test]
 fn a_day_opened_for_tomorrow_closes_tomorrow() {
     let [zone, _] = zones_at_noon();
@@ -85,14 +85,14 @@ fn a_day_opened_for_tomorrow_closes_tomorrow() {
     assert_eq!(shown["closes_at"], tomorrow.ends_ns);
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
-    // In this time, the schedule has checked the day several times.
+    client.receive_for(b'A', 1);
+    // The schedule polls several times during this sleep.
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(json(folder, &["show", "day"])["open"], true);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Returns a venue which was killed during an auction call of half a second, with orders that cross.
+/// Returns a venue that was killed during a 500 ms auction call with crossing orders.
 fn killed_in_a_call(section: &str) -> Fixture {
     let (fixture, venue) = Fixture::serving(with_day(section));
     let folder = &fixture.folder;
@@ -100,22 +100,22 @@ fn killed_in_a_call(section: &str) -> Fixture {
     let mut seller = Raw::logged_in(venue.address, folder, 2, 1);
     good(folder, &["set-state", "volatility-auction", "AAPL"]);
     buyer.message(&bid(1));
-    buyer.hear_of(b'A', 1);
+    buyer.receive_for(b'A', 1);
     seller.message(&order(1, Side::Sell, 10_000));
-    seller.hear_of(b'A', 1);
+    seller.receive_for(b'A', 1);
     // The call gets its end time only now. Otherwise it could end on a slow machine before the orders are entered.
     good(folder, &["halt", "AAPL"]);
     let call = ["start-auction", "AAPL", "volatility", "--duration", "500ms"];
     good(folder, &call);
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     std::thread::sleep(Duration::from_millis(600));
     fixture
 }
 
-/// Story: an auction was due while the venue was down. It traded immediately after the start, before any member could
-/// reconnect.
+/// Story: an auction became due while the venue was down. It uncrossed immediately after start-up,
+/// before any participant could reconnect.
 #[test]
-fn after_an_outage_the_configuration_says_whether_auctions_trade() {
+fn after_outage_setting_controls_overdue_auctions() {
     let trades =
         |folder: &VenueDir| json(folder, &["show", "statistics", "AAPL"])[0]["trade_count"].clone();
     let state = |folder: &VenueDir| json(folder, &["show", "instrument", "AAPL"])["state"].clone();
@@ -128,33 +128,33 @@ fn after_an_outage_the_configuration_says_whether_auctions_trade() {
         let log = venue.log_tail();
         log.contains("instruments are halted") && log.contains("AAPL")
     });
-    // The buyer is back and cancels the order.
+    // The buyer reconnects and cancels the order.
     let mut buyer = Raw::logged_in(venue.address, folder, 1, 0);
     buyer.message(&cancel(1));
-    buyer.hear_of(b'C', 1);
+    buyer.receive_for(b'C', 1);
     good(folder, &["resume", "AAPL"]);
     assert_eq!(
         (trades(folder), state(folder)),
         (0.into(), "trading".into())
     );
-    stop_in_order(venue);
+    stop_cleanly(venue);
 
     let fixture = killed_in_a_call("after_outage = \"trade\"");
     let (venue, folder) = (fixture.start(), &fixture.folder);
     wait_until("the term's first batch", || state(folder) == "trading");
     assert_eq!(trades(folder), 1);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Story: an operator closed the day by mistake and lost a day of trading: `close-day` took effect immediately, and the
 /// same date could not be opened again.
 #[test]
-fn a_close_is_taken_back_or_the_date_opens_again_as_another_session() {
+fn close_can_be_cancelled_and_date_can_be_reopened() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     assert!(good(folder, &["close-day-in", "3600s"]).contains("the day closes at 2"));
     assert!(
         json(folder, &["show", "day"])["closes_at"]
@@ -166,12 +166,12 @@ fn a_close_is_taken_back_or_the_date_opens_again_as_another_session() {
     bad(folder, &["close-day-in", "3601s"], 2, "at most an hour");
 
     good(folder, &["close-day-in", "0s"]);
-    let said = client.said_to_the_end();
+    let packets = client.receive_until_closed();
     assert!(
-        matches!(&said[0], Said::Message(_, m) if m[0] == b'C'),
-        "{said:?}"
+        matches!(&packets[0], Packet::Message(_, m) if m[0] == b'C'),
+        "{packets:?}"
     );
-    assert_eq!(said.last(), Some(&Said::EndOfSession));
+    assert_eq!(packets.last(), Some(&Packet::EndOfSession));
     let date = json(folder, &["show", "day"])["date"]
         .as_u64()
         .expect("a date");
@@ -183,7 +183,7 @@ fn a_close_is_taken_back_or_the_date_opens_again_as_another_session() {
         good(folder, &["reopen-day"]);
         let day = json(folder, &["show", "day"]);
         assert_eq!(day["session_name"], format!("{date}{again}"));
-        // A client which missed the end of the session before can still read that session's stream.
+        // A client that missed the end of the previous session can still read its stream.
         let mut late = Raw::connect(venue.address);
         late.send(&login_packet(&Login {
             session: format!("{last:>10}")
@@ -192,30 +192,34 @@ fn a_close_is_taken_back_or_the_date_opens_again_as_another_session() {
                 .expect("a name"),
             ..folder.login(1, 1).expect("login")
         }));
-        let said = late.said_to_the_end();
-        assert_eq!(said.first(), Some(&Said::Accepted(1)), "{last}: {said:?}");
-        assert_eq!(said.last(), Some(&Said::EndOfSession), "{last}");
+        let packets = late.receive_until_closed();
+        assert_eq!(
+            packets.first(),
+            Some(&Packet::Accepted(1)),
+            "{last}: {packets:?}"
+        );
+        assert_eq!(packets.last(), Some(&Packet::EndOfSession), "{last}");
         last = format!("{date}{again}");
         let mut client = Raw::logged_in(venue.address, folder, 1, 1);
         client.message(&bid(1));
-        let (number, _) = client.hear_of(b'A', 1);
+        let (number, _) = client.receive_for(b'A', 1);
         assert!(number < 5, "a stream of its own: {number}");
         good(folder, &["--yes", "close-day"]);
     }
-    stop_in_order(venue);
+    stop_cleanly(venue);
     // After a restart, the replay restores these sessions.
     let venue = fixture.start();
     assert_eq!(
         json(folder, &["show", "day"])["session_name"],
         format!("{date}C")
     );
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Story: an operator opened a day after its usual closing time. The command reported success, but the schedule closed
 /// the day again within a tenth of a second.
 #[test]
-fn a_day_that_is_over_by_the_calendar_is_not_opened_for_a_moment() {
+fn open_day_after_closing_time_is_rejected() {
     let [zone, _] = zones_at_noon();
     let (fixture, venue) = Fixture::serving(with_day(&format!(
         "time_zone = \"{zone}\"\nclose_at = \"01:00\""
@@ -226,44 +230,44 @@ fn a_day_that_is_over_by_the_calendar_is_not_opened_for_a_moment() {
     good(folder, &["reload", "--apply"]);
     let opens = || json(folder, &["show", "day"])["open"] == true;
     wait_until("the schedule opens the day", opens);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Story: an operator entered a half day whose closing time had passed. The reload closed the day immediately and
 /// cancelled all day orders.
 #[test]
-fn no_reload_closes_the_open_day_at_once() {
+fn reload_never_closes_open_day_immediately() {
     let [zone, _] = zones_at_noon();
     let section = format!("time_zone = \"{zone}\"\nclose_at = \"23:00\"");
     let (fixture, venue) = Fixture::serving(with_day(&section));
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     let before = json(folder, &["show", "day"]);
     let date = before["date"].to_string();
     let dashed = format!("{}-{}-{}", &date[..4], &date[4..6], &date[6..]);
     let half = format!("close_at = \"23:00\"\nhalf_days = {{ {dashed} = \"06:00\" }}");
     replace(folder, "close_at = \"23:00\"", &half);
     for command in [&["reload"][..], &["reload", "--apply"]] {
-        let said = good(folder, command);
+        let printed = good(folder, command);
         for part in ["left out", "06:00:00", "with 1 open orders", "close-day"] {
-            assert!(said.contains(part), "{part}: {said}");
+            assert!(printed.contains(part), "{part}: {printed}");
         }
-        assert!(!said.contains("set_day_times"), "{said}");
+        assert!(!printed.contains("set_day_times"), "{printed}");
     }
-    // In this time, the schedule has checked the day several times.
+    // The schedule polls several times during this sleep.
     std::thread::sleep(Duration::from_millis(300));
     assert_eq!(json(folder, &["show", "day"]), before);
     assert_eq!(json(folder, &["show", "status"])["open_orders"], 1);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: a member was disconnected when the day was closed by mistake. During the second session of that date, no
-/// client could fetch the stream of the first. After the next date had opened, no client could fetch the stream of the
-/// second.
+/// Story: a participant was disconnected when the day was closed by mistake. During the second
+/// session of that date, no client could fetch the stream of the first. After the next date had
+/// opened, no client could fetch the stream of the second.
 #[test]
-fn each_session_of_a_date_that_opened_again_can_be_fetched() {
+fn all_sessions_of_reopened_date_can_be_fetched() {
     let section = "opening = \"operator\"\n[streams]\nkeep_days = 1";
     let (fixture, venue) = Fixture::serving(with_day(section));
     let folder = &fixture.folder;
@@ -273,20 +277,20 @@ fn each_session_of_a_date_that_opened_again_can_be_fetched() {
         let mut client = Raw::connect(address);
         let login = folder.login(1, 1).expect("login");
         client.send(&login_packet(&Login { session, ..login }));
-        client.said_to_the_end()
+        client.receive_until_closed()
     };
     let whole = |address, name: &str| {
-        let said = fetch(address, name);
-        assert_eq!(said.first(), Some(&Said::Accepted(1)), "{name}");
-        assert_eq!(said.last(), Some(&Said::EndOfSession), "{name}");
-        let cancelled = |said: &Said| matches!(said, Said::Message(_, m) if m[0] == b'C');
-        assert!(said.iter().any(cancelled), "{name}: {said:?}");
-        said
+        let packets = fetch(address, name);
+        assert_eq!(packets.first(), Some(&Packet::Accepted(1)), "{name}");
+        assert_eq!(packets.last(), Some(&Packet::EndOfSession), "{name}");
+        let cancelled = |packet: &Packet| matches!(packet, Packet::Message(_, m) if m[0] == b'C');
+        assert!(packets.iter().any(cancelled), "{name}: {packets:?}");
+        packets
     };
     good(folder, &["open-day", "--date", "20260105"]);
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     drop(client);
     good(folder, &["--yes", "close-day"]);
     good(folder, &["reopen-day"]);
@@ -294,13 +298,13 @@ fn each_session_of_a_date_that_opened_again_can_be_fetched() {
     let mut live = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in [1, 2] {
         live.message(&bid(user_ref));
-        live.hear_of(b'A', user_ref);
+        live.receive_for(b'A', user_ref);
     }
     let first = whole(venue.address, "20260105");
     live.message(&cancel(1));
-    live.hear_of(b'C', 1);
+    live.receive_for(b'C', 1);
     for never in ["20260105A", "20260105C", "20260106"] {
-        assert_eq!(fetch(venue.address, never), [Said::Rejected(b'S')]);
+        assert_eq!(fetch(venue.address, never), [Packet::Rejected(b'S')]);
     }
     drop(live);
     good(folder, &["--yes", "close-day"]);
@@ -309,9 +313,9 @@ fn each_session_of_a_date_that_opened_again_can_be_fetched() {
     let second = whole(venue.address, "20260105B");
     assert_ne!(first, second);
     assert_eq!(whole(venue.address, "20260105"), first);
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let venue = fixture.start();
     assert_eq!(whole(venue.address, "20260105"), first);
     assert_eq!(whole(venue.address, "20260105B"), second);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }

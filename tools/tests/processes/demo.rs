@@ -1,12 +1,12 @@
-//! Runs the demo as a new user does.
+//! Runs the demo as a new user would.
 
 use crate::common::{run, wait_until};
 use lockstep_testkit::child::WithDeadline;
 use std::process::{Command, Stdio};
 
 #[test]
-fn the_demo_proves_and_says_where_its_files_are() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn demo_passes_its_audit_and_names_its_files() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let folder = temporary.path().join("demo");
     let folder = folder.to_str().expect("UTF-8");
     let output = run(&["demo", "--duration", "2s", "--dir", folder]);
@@ -15,7 +15,7 @@ fn the_demo_proves_and_says_where_its_files_are() {
     assert_eq!(output.status.code(), Some(0), "{text}{errors}");
     for part in [
         "SIGKILL under load",
-        "state hash is the same as that of an independent replay",
+        "state hash matches an independent replay",
         "p99",
         "venue.toml",
     ] {
@@ -30,10 +30,10 @@ fn the_demo_proves_and_says_where_its_files_are() {
     assert_eq!(run(&["demo", "--dir", folder]).status.code(), Some(1));
 }
 
-/// The demo tells a new user which command to type next. That command must work.
+/// The demo prints a command to run next. That command must work.
 #[test]
-fn a_demo_that_stays_shows_a_book_and_ends_in_order() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn demo_with_stay_shows_a_book_and_stops_cleanly() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let folder = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--duration", "2s", "--stay", "--dir"])
@@ -48,7 +48,7 @@ fn a_demo_that_stays_shows_a_book_and_ends_in_order() {
     let book = String::from_utf8(shown.expect("the command runs").stdout).expect("UTF-8");
     assert!(book.contains("bid"), "{book}");
     lockstep_runtime::signals::terminate(demo.id()).expect("signal");
-    assert_eq!(demo.finish().expect("an end").status.code(), Some(0));
+    assert_eq!(demo.finish().expect("an exit").status.code(), Some(0));
     assert!(
         demo.stdout().contains("stopped cleanly"),
         "{}",
@@ -57,8 +57,8 @@ fn a_demo_that_stays_shows_a_book_and_ends_in_order() {
 }
 
 #[test]
-fn an_interrupted_demo_ends_its_venue_and_leaves_no_log_buffer() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn interrupted_demo_stops_venue_and_removes_log_buffer() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let folder = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--duration", "60s", "--dir"])
@@ -68,7 +68,7 @@ fn an_interrupted_demo_ends_its_venue_and_leaves_no_log_buffer() {
     let id = demo.id();
     wait_until("the venue runs", || folder.join("data/counters").exists());
     lockstep_runtime::signals::terminate(id).expect("signal");
-    let output = demo.finish().expect("an end");
+    let output = demo.finish().expect("an exit");
     let errors = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{errors}");
     assert!(errors.contains("interrupted"), "{errors}");
@@ -80,8 +80,8 @@ fn an_interrupted_demo_ends_its_venue_and_leaves_no_log_buffer() {
 }
 
 #[test]
-fn a_demo_that_is_killed_takes_its_venue_along() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn venue_exits_when_demo_is_killed() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let folder = temporary.path().join("demo");
     let mut demo = Command::new(crate::common::binary())
         .args(["demo", "--duration", "60s", "--dir"])
@@ -101,7 +101,7 @@ fn a_demo_that_is_killed_takes_its_venue_along() {
     demo.kill().expect("kill");
     demo.wait().expect("wait");
     wait_until("the venue is gone", || {
-        // A zombie process, which has ended but was not waited for, counts as ended.
+        // A zombie counts as exited.
         std::fs::read_to_string(&status).map_or(true, |s| s.contains("State:\tZ"))
     });
     for name in std::fs::read_dir("/dev/shm")
@@ -119,10 +119,10 @@ fn a_demo_that_is_killed_takes_its_venue_along() {
     }
 }
 
-/// The guarded change rejects nearly every order, and the guard must end that.
+/// The guarded change rejects nearly every order, so the guard must revert it.
 #[test]
-fn the_upgrade_demo_changes_the_rules_and_proves_equal_states() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn upgrade_demo_changes_rules_and_passes_its_audit() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let folder = temporary.path().join("demo");
     let folder = folder.to_str().expect("UTF-8");
     let output = run(&["demo", "--upgrade", "--duration", "4s", "--dir", folder]);
@@ -133,7 +133,7 @@ fn the_upgrade_demo_changes_the_rules_and_proves_equal_states() {
         "activate quantity_max=300",
         "migration: reduced_percent_min=1",
         "reduced_percent_min activated: 0 -> 1",
-        "took the feature back",
+        "reverted the feature",
         "equal to that of an independent replay",
         "reverted by its guard: 1 -> 999999",
     ] {

@@ -1,16 +1,16 @@
-//! Operator's commands in an emergency: they must work while something else is broken, and must be hard to misuse in a
-//! hurry.
+//! Emergency commands: they must work while something else is broken, and must be hard to misuse
+//! under pressure.
 
 use crate::admin::{admin, bad, good, json, socket};
-use crate::common::{Fixture, LAYOUT, plan, run, stop_in_order, wait_until};
-use crate::raw::{Raw, Said, bid, login_packet, order};
+use crate::common::{Fixture, LAYOUT, plan, run, stop_cleanly, wait_until};
+use crate::raw::{Packet, Raw, bid, login_packet, order};
 use crate::venue::VenueOptions;
 use lockstep_record::Side;
 use lockstep_wire::soup::Login;
 use std::os::unix::net::UnixStream;
 use std::process::Output;
 
-fn said(output: &Output) -> (String, String) {
+fn stdout_and_stderr(output: &Output) -> (String, String) {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     (text(&output.stdout), text(&output.stderr))
 }
@@ -24,16 +24,16 @@ fn a_halt_works_with_a_broken_configuration_file() {
     let text = std::fs::read_to_string(folder.config()).expect("read");
     std::fs::write(folder.config(), format!("{text}\n[[session]\nid = ")).expect("write");
     let halted = admin(folder, &["halt", "--all"]);
-    let (_, log) = said(&halted);
+    let (_, log) = stdout_and_stderr(&halted);
     assert_eq!(halted.status.code(), Some(0), "{log}");
     assert!(
         log.contains("admin.sock"),
-        "it says which socket it used: {log}"
+        "the output names the socket: {log}"
     );
     assert_eq!(json(folder, &["show", "instruments"])[0]["state"], "halted");
-    // A reload needs the file, so it ends with the file's error. Earlier, it printed the error twice, with "continuing"
-    // in between.
-    let (_, log) = said(&admin(folder, &["reload"]));
+    // A reload needs the file, so it fails with the file's error. Regression: it printed the error
+    // twice, with "continuing" in between.
+    let (_, log) = stdout_and_stderr(&admin(folder, &["reload"]));
     assert_eq!(log.matches("TOML parse error").count(), 1, "{log}");
     assert!(
         log.contains("nothing was reloaded") && !log.contains("continuing"),
@@ -41,12 +41,13 @@ fn a_halt_works_with_a_broken_configuration_file() {
     );
     std::fs::remove_file(folder.config()).expect("remove");
     bad(folder, &["resume", "--all"], 10, "--socket PATH");
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: silent connections used all places at the admin socket, and a halt had to wait for half a minute.
+/// Story: idle connections used all slots of the admin socket, and a halt had to wait for half a
+/// minute.
 #[test]
-fn silent_connections_keep_no_operator_out() {
+fn idle_connections_do_not_block_operators() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let connect = |_| UnixStream::connect(socket(folder)).expect("connect");
@@ -63,47 +64,47 @@ fn silent_connections_keep_no_operator_out() {
         }
     });
     drop(silent);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Story: a node did not respond. The halt command waited without a message, so the operator interrupted it, halted
 /// trading by other means, and later resumed. Then the node responded again and executed the old halt.
 #[test]
-fn a_command_to_a_node_that_hangs_says_what_is_known_and_is_not_carried_out_later() {
+fn timed_out_command_is_reported_and_never_executed_later() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     venue.freeze().expect("SIGSTOP");
     let halted = admin(folder, &["--timeout", "200ms", "halt", "--all"]);
     venue.thaw().expect("SIGCONT");
-    let (_, log) = said(&halted);
+    let (_, log) = stdout_and_stderr(&halted);
     assert_eq!(halted.status.code(), Some(26), "{log}");
     for part in [
         "not yet confirmed",
         "sequence is not known",
         "lockstep admin show instruments",
     ] {
-        assert!(log.contains(part), "{log} should say {part:?}");
+        assert!(log.contains(part), "{log} should contain {part:?}");
     }
     assert_eq!(
         json(folder, &["show", "instruments"])[0]["state"],
         "trading"
     );
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Operators know members by name, and can easily confuse their ids. So commands accept names, and a kill shows first
-/// what it will affect.
+/// Operators identify participants by name and can easily confuse ids. So commands accept names,
+/// and a kill first shows what it will affect.
 #[test]
-fn members_are_named_and_a_kill_says_what_it_hits_first() {
+fn destructive_commands_accept_names_and_preview_their_effect() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     let mut other = Raw::logged_in(venue.address, folder, 2, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     client.message(&bid(2));
-    client.hear_of(b'A', 2);
-    // Without a terminal and without `--yes`, the command does nothing and says what it would do.
+    client.receive_for(b'A', 2);
+    // Without a terminal and without `--yes`, the command only prints what it would do.
     bad(
         folder,
         &["kill", "--session", "t1"],
@@ -128,7 +129,7 @@ fn members_are_named_and_a_kill_says_what_it_hits_first() {
     bad(folder, &["kill", "--firm", "NONE"], 1, "no firm NONE");
     assert_eq!(json(folder, &["show", "status"])["open_orders"], 2);
     other.message(&order(1, Side::Sell, 10_000));
-    other.hear_of(b'E', 1);
+    other.receive_for(b'E', 1);
     bad(
         folder,
         &["break-trade", "1"],
@@ -144,19 +145,20 @@ fn members_are_named_and_a_kill_says_what_it_hits_first() {
         "this trade is already broken",
     );
     good(folder, &["--yes", "kill", "--firm", "demo"]);
-    client.hear_of(b'C', 2);
+    client.receive_for(b'C', 2);
     good(folder, &["enable", "--firm", "DEMO"]);
     good(folder, &["disable", "--session", "T2"]);
     assert_eq!(
         json(folder, &["show", "session", "t2"])["session"]["entry"],
         "disabled"
     );
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: a client order id of `ESC [2J` cleared the screen of the operator who looked at the member's orders.
+/// Story: a client order id of `ESC [2J` cleared the screen of the operator who listed the
+/// participant's orders.
 #[test]
-fn a_client_s_text_does_not_steer_the_operator_s_terminal() {
+fn client_text_is_escaped_on_operator_terminal() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
@@ -164,14 +166,14 @@ fn a_client_s_text_does_not_steer_the_operator_s_terminal() {
     // The bytes of the client order id in an order.
     message[31..38].copy_from_slice(b"\x1b[2J\nXY");
     client.message(&message);
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     let shown = good(folder, &["show", "orders", "T1"]);
     assert!(
         !shown.contains('\x1b') && shown.contains("\\x1b[2J\\x0aXY"),
         "{shown:?}"
     );
     assert_eq!(shown.lines().count(), 2, "{shown:?}");
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 const RUNBOOK: &str = include_str!("../../../docs/emergency.md");
@@ -203,8 +205,8 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
     let file = folder.config();
     std::fs::remove_file(&file).expect("remove");
     let file = file.to_str().expect("UTF-8");
-    let (passwords, _) = said(&run(&["init", "--config", file]));
-    // Only what belongs to this host is changed: port, disk, shared memory and cores.
+    let (passwords, _) = stdout_and_stderr(&run(&["init", "--config", file]));
+    // Only host-specific settings are changed: port, disk, shared memory and cores.
     let log_buffer = format!("[data]\nlog_buffer = {:?}", folder.log_buffer());
     let text = std::fs::read_to_string(file)
         .expect("read")
@@ -221,15 +223,15 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
         let login = Login::new(user, words.nth(1).expect("a password"), 1).expect("login");
         let mut client = Raw::connect(venue.address);
         client.send(&login_packet(&login));
-        assert!(matches!(client.said(), Said::Accepted(_)));
+        assert!(matches!(client.next_packet(), Packet::Accepted(_)));
         client
     });
     for user_ref in 1..=2 {
         buyer.message(&bid(user_ref));
-        buyer.hear_of(b'A', user_ref);
+        buyer.receive_for(b'A', user_ref);
     }
     seller.message(&order(1, Side::Sell, 10_000));
-    buyer.hear_of(b'E', 1);
+    buyer.receive_for(b'E', 1);
 
     let commands = runbook_commands();
     assert!(commands.len() >= 20, "only {commands:?} were found");
@@ -245,12 +247,12 @@ fn every_command_of_the_runbook_works_on_a_default_venue() {
     bad(folder, &["show", "trade", "1"], 1, "already broken");
     let firm = json(folder, &["show", "firm", "ALFA"]);
     assert_eq!(firm["limits"]["long_max"], 5_000);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: the refusals were "a value is not allowed" and "a bound of the log is reached".
+/// Story: the errors were "a value is not allowed" and "a bound of the log is reached".
 #[test]
-fn a_refusal_by_a_capacity_names_the_key_its_value_and_the_remedy() {
+fn capacity_error_names_key_value_and_remedy() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         bounds: "positions_max = 0\ntrades_max = 1\nprotections_max = 0\nfirms_max = 3".to_owned(),
         ..plan()
@@ -276,32 +278,32 @@ fn a_refusal_by_a_capacity_names_the_key_its_value_and_the_remedy() {
         ("define firm --id 4 --code FOUR", "firms_max (3)"),
     ] {
         let output = admin(folder, &command.split(' ').collect::<Vec<_>>());
-        let (out, log) = said(&output);
+        let (out, log) = stdout_and_stderr(&output);
         let text = out + &log;
         assert_eq!(output.status.code(), Some(1), "{command}: {text}");
         let is_named = text.contains(&format!("capacity.{capacity}"));
         assert!(is_named && text.contains("restart"), "{command}: {text}");
     }
     good(folder, &["--yes", "break-trade", "2"]);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Story: `halt --all` halted 20,000 instruments and ended with the exit code for "nothing was done", because its response was too
 /// long. Halting one of them fetched all.
 #[test]
-fn commands_on_twenty_thousand_instruments_report_the_truth() {
+fn commands_on_20_000_instruments_report_success() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         symbols: (1..=20_000).map(|id| format!("C{id}")).collect(),
         bounds: "instruments_max = 20000".to_owned(),
         ..plan()
     });
     let folder = &fixture.folder;
-    let patiently =
+    let with_long_timeout =
         |arguments: &[&str]| good(folder, &[&["--timeout", "200s"], arguments].concat());
     for (command, state) in [("halt", "halted"), ("resume", "trading")] {
-        let said = patiently(&[command, "--all"]);
-        assert!(said.ends_with("applied: 19000 more records, which are not listed\n"));
-        let shown = patiently(&["show", "instruments"]);
+        let printed = with_long_timeout(&[command, "--all"]);
+        assert!(printed.ends_with("applied: 19000 more records, which are not listed\n"));
+        let shown = with_long_timeout(&["show", "instruments"]);
         assert_eq!(shown.matches(state).count(), 20_000);
         assert!(
             shown
@@ -310,12 +312,13 @@ fn commands_on_twenty_thousand_instruments_report_the_truth() {
                 .is_some_and(|line| line.contains("C20000"))
         );
     }
-    assert!(patiently(&["halt", "C20000"]).ends_with(" C20000 halted\n"));
+    assert!(with_long_timeout(&["halt", "C20000"]).ends_with(" C20000 halted\n"));
     assert_eq!(json(folder, &["status"])["instruments"], 20_000);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Runs a command against a node that gives these responses and then ends. Returns the exit code, the error and the requests.
+/// Runs a command against a fake node that sends these responses and then disconnects. Returns the
+/// exit code, the error and the requests.
 fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<String>) {
     use std::io::{Read, Write};
     let folder = tempfile::tempdir().expect("a directory");
@@ -345,13 +348,13 @@ fn against(responses: &[&str], arguments: &[&str]) -> (Option<i32>, String, Vec<
         // Ends the thread if the command never connected.
         drop(UnixStream::connect(path));
         let requests = node.join().expect("the node");
-        (output.status.code(), said(&output).1, requests)
+        (output.status.code(), stdout_and_stderr(&output).1, requests)
     })
 }
 
-/// Story: a command took effect, something failed afterwards, and the exit code said that nothing was done.
+/// Story: a command took effect, a later step failed, and the exit code meant "nothing was done".
 #[test]
-fn a_failure_after_a_command_was_sent_never_says_that_nothing_was_done() {
+fn failure_after_sending_reports_unknown_outcome() {
     let changing = r#""ok":{"node":3,"state":"reconfiguring"}"#;
     let error =
         |code: &str| format!(r#""error":{{"code":"{code}","message":"no; nothing was done"}}"#);

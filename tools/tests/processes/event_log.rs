@@ -1,8 +1,8 @@
-//! The readable event log: its content, and that a reader which does not read cannot block the venue.
+//! The event log: its content, and that a stalled reader cannot block the venue.
 
 use crate::admin::{good, json};
 use crate::common::{Fixture, PATIENCE, binary, plan, wait_until};
-use crate::raw::{Raw, Said, bid, login_packet, typed};
+use crate::raw::{Packet, Raw, bid, login_packet, typed};
 use crate::venue::{VenueDir, VenueOptions, listening};
 use lockstep_runtime::counters::CounterId;
 use lockstep_runtime::signals::{self, Signal};
@@ -50,7 +50,7 @@ impl Serving {
             }
             std::thread::sleep(Duration::from_millis(5));
         }
-        panic!("it does not end");
+        panic!("the process did not exit");
     }
 
     fn signal(&self, signal: Signal) {
@@ -66,7 +66,7 @@ fn full() -> File {
 /// Story: the venue aborted when it could not write the first line of its log, for example with
 /// `lockstep serve 2>/dev/full`, after the terminal was closed, or when the process that read the log had ended.
 #[test]
-fn a_log_that_cannot_be_written_costs_its_lines_and_nothing_else() {
+fn unwritable_log_only_loses_lines() {
     let fixture = Fixture::formatted(plan());
     let (out, theirs) = UnixStream::pair().expect("a socket pair");
     out.set_read_timeout(Some(PATIENCE)).expect("a timeout");
@@ -88,22 +88,22 @@ fn a_log_that_cannot_be_written_costs_its_lines_and_nothing_else() {
         fixture.counter(CounterId::LogLinesLost) > 0
     });
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     let status = json(&fixture.folder, &["show", "status"]);
     assert!(status["log_lines_lost"].as_u64() > Some(0), "{status}");
     assert_eq!(serving.stop(), Some(0));
 }
 
-/// Story: the exit code tells a supervisor what to do. It was wrong (101) if the message of the error could not be
-/// written.
+/// Story: the exit code, on which supervisors act, was wrong (101) if the error message could not
+/// be written.
 #[test]
-fn the_exit_code_does_not_depend_on_who_reads_the_message() {
+fn exit_code_is_independent_of_stderr() {
     let fixture = Fixture::new(plan());
     let mut serving = Serving::start(&fixture.folder, full(), full());
     assert_eq!(serving.end(), Some(11));
 }
 
-/// Returns a full pipe with a reader which does not read.
+/// Returns a full pipe whose reader never reads.
 fn stalled() -> (std::io::PipeReader, std::io::PipeWriter) {
     let (reader, mut writer) = std::io::pipe().expect("a pipe");
     writer.write_all(&[b'.'; 64 << 10]).expect("its capacity");
@@ -137,8 +137,8 @@ fn address(folder: &VenueDir) -> SocketAddr {
     found.expect("found")
 }
 
-/// Story: with `serve | less`, the operator thread waited until the reader continued. All admin commands waited with
-/// it, even the kill switch.
+/// Story: with `serve | less`, the operator thread blocked until the reader continued, and so did
+/// all admin commands, even the kill switch.
 #[test]
 fn a_log_reader_that_stalls_does_not_delay_the_venue() {
     let fixture = Fixture::formatted(with_log_file(""));
@@ -152,7 +152,7 @@ fn a_log_reader_that_stalls_does_not_delay_the_venue() {
         good(&fixture.folder, &["resume", "AAPL"]);
     }
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     assert_eq!(serving.stop(), Some(0));
 }
 
@@ -168,9 +168,9 @@ fn has(entry: &Value, fields: &[(&str, &str)]) -> bool {
 }
 
 /// Story: a day was closed by mistake and opened again, and no client could fetch the stream of its first session.
-/// Also, the log did not mention clients which fetched an earlier day or were refused it.
+/// The log also omitted clients that fetched an earlier day or were refused it.
 #[test]
-fn a_member_fetches_the_first_session_of_a_reopened_day_and_the_log_shows_it() {
+fn fetch_of_earlier_session_is_logged() {
     let fixture = Fixture::formatted(with_log_file(""));
     let folder = &fixture.folder;
     let serving = Serving::start(folder, Stdio::null(), Stdio::null());
@@ -183,12 +183,12 @@ fn a_member_fetches_the_first_session_of_a_reopened_day_and_the_log_shows_it() {
         login.session[2..].copy_from_slice(date.as_bytes());
         let mut client = Raw::connect(address);
         client.send(&login_packet(&login));
-        client.said_to_the_end()
+        client.receive_until_closed()
     };
-    let said = ask(1);
-    assert_eq!(said.first(), Some(&Said::Accepted(1)));
-    assert_eq!(said.last(), Some(&Said::EndOfSession));
-    assert_eq!(ask(1_000), [Said::Rejected(b'S')]);
+    let packets = ask(1);
+    assert_eq!(packets.first(), Some(&Packet::Accepted(1)));
+    assert_eq!(packets.last(), Some(&Packet::EndOfSession));
+    assert_eq!(ask(1_000), [Packet::Rejected(b'S')]);
     let wanted: [&[(&str, &str)]; 2] = [
         &[
             ("event", "earlier day"),
@@ -207,23 +207,23 @@ fn a_member_fetches_the_first_session_of_a_reopened_day_and_the_log_shows_it() {
 }
 
 #[test]
-fn the_log_tells_what_clients_operators_and_the_market_did() {
+fn logs_client_operator_and_market_events() {
     let fixture = Fixture::formatted(with_log_file(""));
     let folder = &fixture.folder;
     let serving = Serving::start(folder, Stdio::null(), Stdio::null());
     let address = address(folder);
     Raw::logged_in(address, folder, 1, 1).hang_up();
     // Logins with control characters in the name, and far more of them than the log should show.
-    let stranger = |user: &[u8; 6]| {
+    let bad_login = |user: &[u8; 6]| {
         let mut client = Raw::connect(address);
         let login = [&user[..], b"WRONG     ", &[b' '; 10], &[b' '; 19], b"1"].concat();
-        client.send_perhaps(&typed(b'L', &login));
-        client.said()
+        client.try_send(&typed(b'L', &login));
+        client.next_packet()
     };
     let begun = Instant::now();
-    assert_eq!(stranger(b"T2    "), Said::Rejected(b'A'));
+    assert_eq!(bad_login(b"T2    "), Packet::Rejected(b'A'));
     for _ in 0..150 {
-        stranger(b"X\x1b[2J\n");
+        bad_login(b"X\x1b[2J\n");
     }
     good(folder, &["--note", "fat finger", "halt", "AAPL"]);
     let wanted: &[&[(&str, &str)]] = &[
@@ -261,12 +261,19 @@ fn the_log_tells_what_clients_operators_and_the_market_did() {
                 .any(|entry| has(entry, fields))
         });
     }
-    let strange = [("user", "X"), ("event", "refused")];
-    let told = entries(folder, "events.log");
-    let told = told.iter().filter(|entry| has(entry, &strange)).count();
-    // The log allows 50 of these lines at once and then one a second, so the limit depends on the time that passed.
+    let rejected_login = [("user", "X"), ("event", "refused")];
+    let lines = entries(folder, "events.log");
+    let lines = lines
+        .iter()
+        .filter(|entry| has(entry, &rejected_login))
+        .count();
+    // The rate limit is a burst of 50 lines and then one per second, so the maximum depends on the
+    // elapsed time.
     let most = 51 + begun.elapsed().as_secs() as usize;
-    assert!((1..=most).contains(&told), "{told} lines of one stranger");
+    assert!(
+        (1..=most).contains(&lines),
+        "{lines} lines for one unauthenticated client"
+    );
     let text = std::fs::read(folder.path.join("events.log")).expect("the log");
     assert!(!text.contains(&0x1b));
     // Renames the file, as logrotate does.
@@ -286,10 +293,10 @@ fn the_log_tells_what_clients_operators_and_the_market_did() {
     assert_eq!(serving.stop(), Some(0));
 }
 
-/// Story: when a terminal was closed, it sent SIGHUP to the venue. The venue took it for a reload and applied a
+/// Story: a closed terminal sent SIGHUP to the venue, which treated it as a reload and applied a
 /// half-finished configuration.
 #[test]
-fn a_venue_from_a_terminal_takes_no_hangup_for_a_reload() {
+fn sighup_is_ignored_with_a_terminal() {
     let fixture = Fixture::formatted(plan());
     let folder = &fixture.folder;
     let path = folder.config().with_extension("log");
@@ -305,9 +312,9 @@ fn a_venue_from_a_terminal_takes_no_hangup_for_a_reload() {
         .spawn();
     let venue = Serving(child.expect("the binary runs"));
     let text = || std::fs::read_to_string(&path).expect("the log");
-    wait_until("it listens", || text().contains("listening on"));
+    wait_until("the node listens", || text().contains("listening on"));
     venue.signal(Signal::HUP);
-    wait_until("it says so", || text().contains("SIGHUP is ignored"));
+    wait_until("the log entry", || text().contains("SIGHUP is ignored"));
     assert!(!text().contains("reloaded"), "{}", text());
     assert_eq!(venue.stop(), Some(0));
 }

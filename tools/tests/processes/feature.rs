@@ -1,6 +1,7 @@
-//! `lockstep feature` on a running venue: its rules change between two orders, survive a restart, and go back.
+//! `lockstep feature` on a running venue: changes take effect between two orders, survive a
+//! restart, and can be reverted.
 
-use crate::common::{Fixture, LAYOUT, assert_end, plan, run, segments, stop_in_order};
+use crate::common::{Fixture, LAYOUT, assert_exit, plan, run, segments, stop_cleanly};
 use crate::days::{with_day, zones_at_noon};
 use crate::raw::{Raw, bid};
 use crate::venue::{VenueDir, VenueOptions};
@@ -39,12 +40,12 @@ fn good(folder: &VenueDir, arguments: &[&str]) -> String {
 #[track_caller]
 fn bad(folder: &VenueDir, arguments: &[&str], code: i32, names: &[&str]) {
     let (found, out, error) = feature(folder, arguments);
-    let said = out + &error;
-    assert_eq!(found, Some(code), "{arguments:?}: {said}");
+    let printed = out + &error;
+    assert_eq!(found, Some(code), "{arguments:?}: {printed}");
     for name in names {
         assert!(
-            said.contains(name),
-            "{arguments:?}: {said} should say {name:?}"
+            printed.contains(name),
+            "{arguments:?}: {printed} should contain {name:?}"
         );
     }
 }
@@ -58,13 +59,13 @@ fn history(folder: &VenueDir, arguments: &[&str]) -> Vec<[String; 3]> {
         let change: Value = serde_json::from_str(line).expect("JSON");
         assert_eq!(change["feature"], "quantity_max");
         assert!(change["operator"].as_str().expect("who").contains("uid"));
-        ["what", "before", "after"].map(|name| change[name].as_str().expect(name).to_owned())
+        ["event", "before", "after"].map(|name| change[name].as_str().expect(name).to_owned())
     };
     text.lines().map(line).collect()
 }
 
 #[test]
-fn a_change_can_wait_and_a_guard_takes_it_back() {
+fn change_can_be_scheduled_and_guard_reverts_it() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let plan = ["activate", "post_only_reprice=on", "--at", "day-open"];
@@ -84,11 +85,11 @@ fn a_change_can_wait_and_a_guard_takes_it_back() {
         &["rejects=100/10s"],
     );
     good(folder, &["revert", "post_only_reprice"]);
-    // Story: the history said only "dropped: off -> off".
+    // Story: the history showed only "dropped: off -> off".
     let changes = good(folder, &["history"]);
     let dropped = "post_only_reprice dropped: on was planned by uid ";
     assert!(changes.contains(dropped), "{changes}");
-    // One reject is permitted, the second one takes the feature back.
+    // One reject is permitted; the second reverts the feature.
     good(
         folder,
         &[
@@ -103,28 +104,28 @@ fn a_change_can_wait_and_a_guard_takes_it_back() {
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=2 {
         client.message(&bid(user_ref));
-        client.hear_of(b'J', user_ref);
+        client.receive_for(b'J', user_ref);
     }
     client.message(&bid(3));
-    client.hear_of(b'A', 3);
+    client.receive_for(b'A', 3);
     assert!(good(folder, &["history"]).contains("reverted by its guard: 99 -> 999999"));
     drop(client);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn the_rules_change_between_two_orders_and_go_back() {
+fn feature_activates_between_orders_and_reverts() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     good(folder, &["check", "quantity_max=99"]);
     bad(folder, &["check", "quantity_max=0"], 1, &["1 to 999999"]);
     good(folder, &["activate", "quantity_max=99", "--note", "trial"]);
     client.message(&bid(2));
-    client.hear_of(b'J', 2);
-    // A second operator, or a retry, learns that it is done, and since when.
+    client.receive_for(b'J', 2);
+    // A second operator, or a retry, gets an error that names the earlier activation.
     let done = ["already", "since record", "by uid"];
     bad(folder, &["activate", "quantity_max=99"], 1, &done);
     bad(
@@ -148,25 +149,25 @@ fn the_rules_change_between_two_orders_and_go_back() {
     );
     assert!(good(folder, &["history"]).contains("trial"));
     drop(client);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 
     let venue = fixture.start();
     assert!(good(folder, &["show", "quantity_max"]).contains("since "));
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(3));
-    client.hear_of(b'J', 3);
+    client.receive_for(b'J', 3);
     good(folder, &["revert", "quantity_max"]);
     client.message(&bid(4));
-    client.hear_of(b'A', 4);
+    client.receive_for(b'A', 4);
     let changes = [["activated", "999999", "99"], ["reverted", "99", "999999"]];
     let running = history(folder, &[]);
     assert_eq!(running, changes);
     drop(client);
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let data = folder.data();
     let data = data.to_str().expect("UTF-8");
     assert_eq!(history(folder, &[data]), changes);
-    // The same questions to the folder, without a node.
+    // The same queries on the data directory, without a node.
     let ask = |arguments: &[&str]| {
         let output = run(&[&["feature", "--dir", data], arguments].concat());
         let out = String::from_utf8(output.stdout).expect("UTF-8");
@@ -179,14 +180,15 @@ fn the_rules_change_between_two_orders_and_go_back() {
     assert_eq!(ask(&["activate", "quantity_max=99"]).0, Some(2));
     // Story: there was no output at all.
     assert!(ask(&["nodes"]).1.contains("runs alone"));
-    // Story: with two folders, the first one was read without a word.
+    // Story: given two directories, the command silently read the first.
     assert_eq!(ask(&["history", data]).0, Some(2));
 }
 
-/// Stories: the history named who opened the day as the one who had changed a rule. An instrument's own limit ended with the instrument,
-/// and the last line about it said that it was in force. A guard that was planned could not be seen anywhere.
+/// Regressions: the history attributed a scheduled change to the operator who opened the day. An
+/// instrument's override ended when the instrument was retired, but the history still showed it as
+/// active. A scheduled guard was not shown anywhere.
 #[test]
-fn the_history_has_who_planned_a_change_and_what_ended_with_an_instrument() {
+fn history_shows_scheduler_and_retired_overrides() {
     let [zone, _] = zones_at_noon();
     let section = format!("time_zone = \"{zone}\"");
     let (fixture, venue) = Fixture::serving(with_day(&section));
@@ -217,7 +219,7 @@ fn the_history_has_who_planned_a_change_and_what_ended_with_an_instrument() {
         let guarded = ["activate", "price_max=9", "--guard", &guard];
         bad(folder, &guarded, 2, &["no request is rejected"]);
     }
-    // Story: the question did not say that the instrument's value becomes final too.
+    // Story: the prompt did not mention that the instrument's override becomes final too.
     good(folder, &["activate", "quantity_max=500"]);
     bad(folder, &["finalise", "quantity_max"], 2, &["AAPL 50"]);
     admin(&["retire", "AAPL"]);
@@ -237,20 +239,20 @@ fn the_history_has_who_planned_a_change_and_what_ended_with_an_instrument() {
     let activated = line("looks_max activated: 1000 -> 20, guarded by rejects=5/10s");
     assert!(activated.ends_with(": ann"), "{activated}");
     line("quantity_max for AAPL (instrument 1) ended with its instrument: 50 -> 500");
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Tests run as one user, so the second one is missing: the activation stays without effect.
+/// The tests run as one user, so the activation is never confirmed and has no effect.
 #[test]
-fn an_activation_by_one_user_waits_for_another_one() {
+fn activation_waits_for_second_operator() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     good(folder, &["operators", "2"]);
-    let told = good(folder, &["activate", "quantity_max=99"]);
-    assert!(told.contains("feature confirm quantity_max"), "{told}");
+    let output = good(folder, &["activate", "quantity_max=99"]);
+    assert!(output.contains("feature confirm quantity_max"), "{output}");
     let waits = good(folder, &["operators"]);
     assert!(waits.contains("quantity_max: 99 by uid"), "{waits}");
-    // Story: the auditor's table said "done" of a rule that was never in force.
+    // Story: the audit export showed "done" for a change that never took effect.
     let data = folder.data();
     let data = data.to_str().expect("UTF-8");
     let out = tempfile::tempdir().expect("a folder");
@@ -259,28 +261,32 @@ fn an_activation_by_one_user_waits_for_another_one() {
     let exported = run(&[&["journal", "export", data], &tables[..]].concat());
     assert!(exported.status.success(), "{exported:?}");
     let table = std::fs::read_to_string(out.path().join("operator.csv")).expect("a table");
-    assert!(table.contains("waits for another user"), "{table}");
+    assert!(table.contains("awaiting confirmation"), "{table}");
     let history = good(folder, &["history"]);
-    for part in ["needs two operators", "change to 99 waits for another user"] {
+    for part in [
+        "requires two operators",
+        "change to 99 is awaiting confirmation",
+    ] {
         assert!(history.contains(part), "{history}");
     }
     bad(folder, &["confirm", "quantity_max"], 1, &["another user"]);
     let shown = good(folder, &["show", "quantity_max"]);
     assert!(shown.contains("99 by uid"), "{shown}");
     assert!(shown.contains("999999"), "{shown}");
-    // Story: a second request dropped the first one without a word.
-    let told = good(folder, &["operators", "1"]);
-    assert!(told.contains("activate quantity_max=99"), "{told}");
+    // Story: a second request silently dropped the first.
+    let output = good(folder, &["operators", "1"]);
+    assert!(output.contains("activate quantity_max=99"), "{output}");
     good(folder, &["activate", "quantity_max=99"]);
     good(folder, &["revert", "quantity_max"]);
     bad(folder, &["confirm", "quantity_max"], 1, &["no such change"]);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Stories: a request to make a feature final waited for the second operator. Meanwhile a guard changed the value, and the confirmation made
-/// the other value final, for ever. And an instrument lost the only value with which one lot of it could be traded.
+/// Regressions: while a finalisation waited for the second operator, a guard changed the value, and
+/// the confirmation made that value permanent. And an instrument lost the only override under which
+/// one lot of it could trade.
 #[test]
-fn a_change_in_between_is_not_made_final_and_an_instrument_keeps_what_it_needs() {
+fn stale_finalisation_and_revert_of_needed_override_are_rejected() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     good(folder, &["activate", "quantity_max=99"]);
@@ -315,11 +321,11 @@ fn a_change_in_between_is_not_made_final_and_an_instrument_keeps_what_it_needs()
     good(folder, &["finalise", "price_max", "--yes"]);
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'J', 1);
+    client.receive_for(b'J', 1);
     let changed = ["has changed since", "500.00 now"];
     bad(folder, &["confirm", "price_max", "--yes"], 1, &changed);
     drop(client);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// An order of a professional customer.
@@ -331,19 +337,20 @@ fn professional_bid(user_ref: u32) -> Vec<u8> {
     message
 }
 
-/// Story: `finalise` was typed for the wrong feature. It cannot be taken back, and yet nobody was asked.
+/// Story: `finalise` was run for the wrong feature. It is irreversible, but did not ask for
+/// confirmation.
 #[test]
-fn what_cannot_be_undone_needs_a_yes_and_a_refusal_is_one_line() {
+fn irreversible_changes_need_confirmation_and_errors_are_one_line() {
     let snapshots = "\n[[thread]]\nidle = \"park\"\nagents = [\"snapshot\"]";
     let more = LAYOUT.to_owned() + snapshots;
     let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
     let folder = &fixture.folder;
-    let said = good(folder, &["activate", "professional_customers=on"]);
-    assert_eq!(said, "professional_customers is on; it was off\n");
+    let printed = good(folder, &["activate", "professional_customers=on"]);
+    assert_eq!(printed, "professional_customers is on; it was off\n");
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=2 {
         client.message(&professional_bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     // The tests have no terminal.
     let revert = ["revert", "professional_customers"];
@@ -356,9 +363,9 @@ fn what_cannot_be_undone_needs_a_yes_and_a_refusal_is_one_line() {
         &["for ever", "--yes"],
     );
     good(folder, &[&revert[..], &["--yes"]].concat());
-    client.hear_of(b'C', 1);
-    client.hear_of(b'C', 2);
-    // No order needs it any more, so nobody is asked.
+    client.receive_for(b'C', 1);
+    client.receive_for(b'C', 2);
+    // No order uses the feature any more, so no confirmation is needed.
     good(folder, &["activate", "professional_customers=on"]);
     good(folder, &revert);
     for (arguments, remedy) in [
@@ -380,7 +387,7 @@ fn what_cannot_be_undone_needs_a_yes_and_a_refusal_is_one_line() {
         assert_eq!(error.lines().count(), 1, "{arguments:?}: {error}");
     }
     drop(client);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Changes the records of the batch that contains `text`, and the checksums of all batches from there on.
@@ -390,7 +397,7 @@ fn forge(folder: &VenueDir, text: &[u8], change: impl Fn(&mut [u8])) {
     let mut reader = JournalReader::new(storage, &meta, ReadOptions::ALL);
     let length = meta.segment_data_length;
     let (mut forged, mut previous) = (Vec::new(), None);
-    while let Some(batch) = reader.next_batch().expect("whole") {
+    while let Some(batch) = reader.next_batch().expect("an intact journal") {
         let (mut header, mut body) = (batch.header, batch.body().to_vec());
         let has_text = body.windows(text.len()).any(|part| part == text);
         if has_text && previous.is_none() {
@@ -433,10 +440,10 @@ fn files(folder: &VenueDir) -> Vec<(PathBuf, Vec<u8>)> {
     files
 }
 
-/// Story: after a downgrade, an old program met what only the new one had written, and changed the folder before it died
-/// (strimzi#10735).
+/// Story: after a downgrade, an old binary read data that only the new one understood, and modified
+/// the directory before it failed (strimzi#10735).
 #[test]
-fn a_program_without_an_active_feature_ends_with_17_and_changes_nothing() {
+fn unsupported_active_feature_exits_with_17_and_changes_nothing() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     good(folder, &["activate", "looks_max=7"]);
@@ -444,10 +451,10 @@ fn a_program_without_an_active_feature_ends_with_17_and_changes_nothing() {
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=20 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     drop(client);
-    stop_in_order(venue);
+    stop_cleanly(venue);
     // As a newer release would have written it.
     forge(folder, b"looks_max", |body| {
         let mut replace = |old: &[u8], new: &[u8]| {
@@ -459,10 +466,10 @@ fn a_program_without_an_active_feature_ends_with_17_and_changes_nothing() {
         replace(b"0.1.0", b"7.1.0");
     });
     let before = files(folder);
-    let ended = fixture.serve_ends();
-    assert_end(&ended, 17, &["speedbump", "release 7.1.0", "record "]);
+    let ended = fixture.serve_until_exit();
+    assert_exit(&ended, 17, &["speedbump", "release 7.1.0", "record "]);
     assert!(files(folder) == before, "the journal was changed");
-    // A tool that has never heard of the feature says what it is.
+    // A tool that does not support the feature can still describe it.
     let journal = folder.journal();
     let journal = journal.to_str().expect("UTF-8");
     let shown = run(&[

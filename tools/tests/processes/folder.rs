@@ -1,7 +1,8 @@
-//! Journal folders which a venue must refuse, each with its exit code and without any change to the folder.
+//! Journal directories that a venue must refuse, each with its exit code and without modifying the
+//! directory.
 
 use crate::audit::replay;
-use crate::common::{Fixture, LAYOUT, assert_end, binary, plan, segments, stop_in_order};
+use crate::common::{Fixture, LAYOUT, assert_exit, binary, plan, segments, stop_cleanly};
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{VenueOptions, format};
 use lockstep_journal::Checksum;
@@ -11,31 +12,36 @@ use std::path::Path;
 use std::process::Command;
 
 #[test]
-fn a_missing_journal_is_exit_code_11_and_none_is_made() {
+fn missing_journal_exits_with_11_and_is_not_created() {
     let fixture = Fixture::new(plan());
-    assert_end(&fixture.serve_ends(), 11, &["journal", "lockstep format"]);
+    assert_exit(
+        &fixture.serve_until_exit(),
+        11,
+        &["journal", "lockstep format"],
+    );
     assert!(
         !fixture.folder.journal().exists(),
-        "serve must never make a journal by itself"
+        "serve must never create a journal"
     );
 }
 
 #[test]
-fn a_folder_that_is_no_journal_is_exit_code_11() {
+fn directory_without_journal_exits_with_11() {
     let fixture = Fixture::new(plan());
     std::fs::create_dir_all(fixture.folder.journal()).expect("folder");
     std::fs::write(fixture.folder.journal().join("notes.txt"), "mine").expect("file");
-    assert_end(&fixture.serve_ends(), 11, &["journal"]);
+    assert_exit(&fixture.serve_until_exit(), 11, &["journal"]);
     // `format` refuses to create a journal there, too.
     assert!(format(binary(), &fixture.folder).is_err());
     let notes = std::fs::read_to_string(fixture.folder.journal().join("notes.txt"));
     assert_eq!(notes.expect("still there"), "mine");
 }
 
-/// Story: an operator started a venue twice. The message told him to stop the other process, which was the one that was
-/// trading. And the second process wrote its error to the log file of the first, as if the venue had stopped.
+/// Story: an operator started a venue twice. The error advised stopping the other process, which
+/// was the one that was trading. The second process also wrote its error to the first one's log
+/// file, as if the venue had stopped.
 #[test]
-fn a_second_process_on_one_journal_is_exit_code_12_and_the_first_serves_on() {
+fn second_process_exits_with_12_and_first_keeps_serving() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[log]\nfile = \"events.log\""),
         ..plan()
@@ -44,9 +50,9 @@ fn a_second_process_on_one_journal_is_exit_code_12_and_the_first_serves_on() {
     let before = std::fs::metadata(fixture.folder.log_buffer())
         .expect("log buffer")
         .len();
-    let second = fixture.serve_ends();
+    let second = fixture.serve_until_exit();
     let running = format!("this venue is already running as process {} (", venue.id());
-    assert_end(&second, 12, &[&running, "nothing was changed"]);
+    assert_exit(&second, 12, &[&running, "nothing was changed"]);
     let log = std::fs::read_to_string(fixture.folder.path.join("events.log")).expect("a log");
     assert!(log.contains("listening on"), "{log}");
     assert!(!log.contains("exit code"), "{log}");
@@ -55,17 +61,17 @@ fn a_second_process_on_one_journal_is_exit_code_12_and_the_first_serves_on() {
         .expect("log buffer")
         .len();
     assert_eq!(before, after);
-    let ended = stop_in_order(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("whole");
+    let ended = stop_cleanly(venue);
+    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
     assert_eq!(ended.state(), Some((replayed.hash(), replayed.sequence())));
 }
 
 #[test]
 fn an_old_lock_file_does_not_prevent_a_start() {
     let (fixture, venue) = Fixture::serving(plan());
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     // The kernel removes the lock when the process is killed, even if the lock file remains.
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
 }
 
 /// Runs `script` in a new mount namespace, and then the binary in it.
@@ -81,8 +87,8 @@ fn in_namespace(fixture: &Fixture, script: &str) -> std::path::PathBuf {
     wrapper
 }
 
-/// Creates a program which runs the binary in such a namespace. Returns `None` if this machine does not allow
-/// namespaces.
+/// Creates a wrapper script that runs the binary in such a namespace. Returns `None` if this host
+/// does not allow namespaces.
 pub fn namespace(fixture: &Fixture, script: &str) -> Option<std::path::PathBuf> {
     let can = Command::new("unshare")
         .args(["--mount", "--propagation", "private"])
@@ -95,7 +101,7 @@ pub fn namespace(fixture: &Fixture, script: &str) -> Option<std::path::PathBuf> 
 #[test]
 fn a_journal_that_cannot_be_written_is_exit_code_13() {
     let fixture = Fixture::formatted(plan());
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
     let journal = fixture.folder.journal();
     let journal = journal.to_str().expect("UTF-8");
     let script = format!("mount --bind {journal} {journal} && mount -o remount,bind,ro {journal}");
@@ -105,9 +111,9 @@ fn a_journal_that_cannot_be_written_is_exit_code_13() {
         );
         return;
     };
-    let ended = fixture.serve_ends_by(&wrapped);
-    assert_end(&ended, 13, &[journal]);
-    stop_in_order(fixture.start());
+    let ended = fixture.serve_until_exit_with(&wrapped);
+    assert_exit(&ended, 13, &[journal]);
+    stop_cleanly(fixture.start());
 }
 
 #[test]
@@ -123,15 +129,19 @@ fn durable_on_a_file_system_in_memory_is_exit_code_16() {
     };
     let mut fixture = Fixture::in_folder(temporary, plan);
     format(binary(), &fixture.folder).expect("format");
-    assert_end(&fixture.serve_ends(), 16, &["tmpfs", "allow_volatile"]);
+    assert_exit(
+        &fixture.serve_until_exit(),
+        16,
+        &["tmpfs", "allow_volatile"],
+    );
     // With the policy `local`, or if the configuration allows it, the venue starts.
     fixture.folder.plan.policy = "local";
     fixture.folder.write_config().expect("write");
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
     fixture.folder.plan.policy = "durable";
     fixture.folder.plan.allow_volatile = true;
     fixture.folder.write_config().expect("write");
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
 }
 
 /// Sets the format version of a header to a newer one and corrects its checksum.
@@ -147,22 +157,22 @@ fn make_newer(file: &Path, length: usize) {
 #[test]
 fn a_journal_of_a_newer_format_is_exit_code_17() {
     let fixture = Fixture::formatted(plan());
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
     let meta = fixture.folder.journal().join("journal.meta");
     let old = std::fs::read(&meta).expect("read");
     make_newer(&meta, 4096);
-    assert_end(&fixture.serve_ends(), 17, &["version 7"]);
+    assert_exit(&fixture.serve_until_exit(), 17, &["version 7"]);
     std::fs::write(&meta, old).expect("write");
-    stop_in_order(fixture.start());
+    stop_cleanly(fixture.start());
 }
 
 #[test]
-fn bounds_of_the_log_stand_over_the_configuration_s() {
+fn configuration_cannot_lower_journaled_limits() {
     let (mut fixture, venue) = Fixture::serving(VenueOptions {
         open_orders_max: 1000,
         ..plan()
     });
-    stop_in_order(venue);
+    stop_cleanly(venue);
     // Limits may only be raised, so a lower limit in the file has no effect.
     fixture.folder.plan.open_orders_max = 10;
     fixture.folder.write_config().expect("write");
@@ -170,10 +180,10 @@ fn bounds_of_the_log_stand_over_the_configuration_s() {
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     for user_ref in 1..=20 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
-    stop_in_order(venue);
-    let replayed = replay(&fixture.folder.journal()).expect("whole");
+    stop_cleanly(venue);
+    let replayed = replay(&fixture.folder.journal()).expect("an intact journal");
     assert_eq!(replayed.machine.bounds().open_orders_max, 1000);
     assert!(!segments(&fixture.folder).is_empty());
 }

@@ -1,9 +1,9 @@
-//! A disk which becomes full while a venue runs. The exit code is 14, and no acknowledged order is lost once there is
-//! space again.
+//! A disk that fills up while a venue runs. The exit code is 14, and once space is freed no
+//! acknowledged order is missing.
 
 use crate::audit::{compare_hashes, compare_sessions, replay};
 use crate::common::{
-    Fixture, LAYOUT, PATIENCE, assert_end, binary, plan, stop_in_order, wait_until,
+    Fixture, LAYOUT, PATIENCE, assert_exit, binary, plan, stop_cleanly, wait_until,
 };
 use crate::flow::Flow;
 use crate::raw::{Raw, bid, cancel, user_ref_of};
@@ -16,9 +16,9 @@ use std::process::{Command, Stdio};
 /// Size of the ext4 image.
 const DISK_MIB: u32 = 64;
 
-/// A process which keeps a mount namespace with the small disk. It ends when this value is dropped.
+/// A process that holds a mount namespace with the small disk. It is killed on drop.
 struct SmallDisk {
-    keeper: Running,
+    holder: Running,
     wrapper: PathBuf,
 }
 
@@ -33,7 +33,7 @@ impl SmallDisk {
              mount -o loop {image:?} {point:?} && fallocate -l {ballast_mib}M {point:?}/ballast && \
              echo mounted && exec cat"
         );
-        let keeper = Running::spawn(
+        let holder = Running::spawn(
             Command::new("unshare")
                 .args([
                     "--mount",
@@ -48,20 +48,20 @@ impl SmallDisk {
                 .stdout(Stdio::piped())
                 .stderr(Stdio::piped()),
         );
-        let Ok(mut keeper) = keeper else {
+        let Ok(mut holder) = holder else {
             println!("SKIP: no unshare to mount a small disk with");
             return None;
         };
-        if let Err(error) = keeper.wait_for_line("mounted") {
+        if let Err(error) = holder.wait_for_line("mounted") {
             assert_ne!(error.kind(), std::io::ErrorKind::TimedOut, "{error}");
-            let why = keeper.finish().expect("it has ended").stderr;
+            let why = holder.finish().expect("it has ended").stderr;
             let why = String::from_utf8_lossy(&why);
             println!("SKIP: a small disk cannot be mounted here: {}", why.trim());
             return None;
         }
         let wrapper = folder.join("on-small-disk.sh");
-        let disk = Self { keeper, wrapper };
-        let enter = format!("nsenter --mount=/proc/{}/ns/mnt --", disk.keeper.id());
+        let disk = Self { holder, wrapper };
+        let enter = format!("nsenter --mount=/proc/{}/ns/mnt --", disk.holder.id());
         let text = format!("#!/bin/sh\nexec {enter} {:?} \"$@\"\n", binary());
         std::fs::write(&disk.wrapper, text).expect("write");
         std::fs::set_permissions(&disk.wrapper, PermissionsExt::from_mode(0o755)).expect("mode");
@@ -71,7 +71,7 @@ impl SmallDisk {
     /// Runs a shell command in the namespace. It may fail.
     fn shell(&self, line: &str) {
         Command::new("nsenter")
-            .arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()))
+            .arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()))
             .args(["--", "/bin/sh", "-c", line])
             .output_in_time()
             .expect("nsenter");
@@ -90,11 +90,11 @@ impl SmallDisk {
         String::from_utf8(output.stdout).expect("UTF-8")
     }
 
-    /// Copies the journal to a folder which can be read from outside the namespace.
+    /// Copies the journal to a folder that can be read from outside the namespace.
     fn journal_copy(&self, folder: &VenueDir) -> PathBuf {
         let copy = folder.path.join("journal-copy");
         let output = Command::new("nsenter")
-            .arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()))
+            .arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()))
             .args(["--", "cp", "-r"])
             .args([folder.journal(), copy.clone()])
             .output_in_time();
@@ -104,7 +104,7 @@ impl SmallDisk {
 
     fn run(&self, command: &str, argument: &Path) {
         let output = Command::new("nsenter")
-            .arg(format!("--mount=/proc/{}/ns/mnt", self.keeper.id()))
+            .arg(format!("--mount=/proc/{}/ns/mnt", self.holder.id()))
             .args(["--", command])
             .arg(argument)
             .output_in_time();
@@ -116,10 +116,10 @@ impl SmallDisk {
     }
 }
 
-/// Story: the venue ended with exit code 15 instead of 14. The write to a stream file which reached the end of the disk
-/// was only partial, and the error "no space" would have come with the next write.
+/// Story: the venue exited with 15 instead of 14. The stream file write that filled the disk was a
+/// short write, and `ENOSPC` would only have come with the next one.
 #[test]
-fn a_full_disk_is_exit_code_14_and_space_brings_everything_back() {
+fn full_disk_exits_with_14_and_loses_nothing() {
     let plan = VenueOptions {
         segment_bytes: 4 << 20,
         sessions: 4,
@@ -128,7 +128,7 @@ fn a_full_disk_is_exit_code_14_and_space_brings_everything_back() {
         ..plan()
     };
     let fixture = Fixture::new(plan);
-    // So little room that orders fill it within seconds, also on a busy machine.
+    // Leaves so little space that orders fill it within seconds, even on a busy host.
     let Some(disk) = SmallDisk::mount(&fixture.folder.path, &fixture.folder.data(), 40) else {
         return;
     };
@@ -138,39 +138,39 @@ fn a_full_disk_is_exit_code_14_and_space_brings_everything_back() {
     let venue = start();
     flow.connect(venue.address, PATIENCE).expect("sessions");
     flow.trade(PATIENCE, 1_000_000, &mut |_| true)
-        .expect("no answer that cannot be");
+        .expect("consistent responses");
     flow.wait_down(PATIENCE).expect("the venue is gone");
-    let ended = venue.ended(PATIENCE).expect("an end of its own");
-    assert_end(&ended, 14, &["(exit code 14)"]);
-    let remembered = flow.totals().acknowledgements;
+    let ended = venue.ended(PATIENCE).expect("an exit");
+    assert_exit(&ended, 14, &["(exit code 14)"]);
+    let recorded = flow.totals().acknowledgements;
     assert!(
-        remembered > 10_000,
-        "only {remembered} acknowledgements before the disk was full"
+        recorded > 10_000,
+        "only {recorded} acknowledgements before the disk was full"
     );
-    // The disk is still full: a start either uses the little space that is left, or ends with the same exit code. It
-    // damages nothing.
+    // The disk is still full: a restart either uses the remaining space or exits with the same
+    // code. It corrupts nothing.
     let mut again = VenueProcess::spawn(&disk.wrapper, &fixture.folder, &[]).expect("a process");
     match again.wait_listening() {
-        Ok(()) => drop(again.kill().expect("an end")),
+        Ok(()) => drop(again.kill().expect("an exit")),
         Err(VenueError::Ended { status, log }) => assert_eq!(status.code(), Some(14), "{log}"),
         Err(error) => panic!("{error}"),
     }
     disk.run("rm", &fixture.folder.data().join("ballast"));
     let venue = start();
     flow.connect(venue.address, PATIENCE)
-        .expect("sessions survive");
-    flow.settle(PATIENCE).expect("answers");
+        .expect("sessions resume");
+    flow.settle(PATIENCE).expect("responses");
     let same = flow
         .reread_streams(venue.address, PATIENCE)
-        .expect("the same day again");
-    assert!(same >= remembered);
-    flow.check_trades().expect("trades fit");
-    flow.log_out(PATIENCE).expect("closed");
-    let ended = stop_in_order(venue);
+        .expect("identical streams");
+    assert!(same >= recorded);
+    flow.check_trades().expect("consistent trades");
+    flow.log_out(PATIENCE).expect("logout");
+    let ended = stop_cleanly(venue);
     let copy = disk.journal_copy(&fixture.folder);
-    let replayed = replay(&copy).expect("whole");
-    compare_hashes(ended.state(), &replayed).expect("one state");
-    compare_sessions(&flow, &replayed.machine).expect("the clients' state");
+    let replayed = replay(&copy).expect("an intact journal");
+    compare_hashes(ended.state(), &replayed).expect("equal states");
+    compare_sessions(&flow, &replayed.machine).expect("matching client records");
 }
 
 /// Enters an order and returns whether the venue accepted it.
@@ -178,17 +178,17 @@ fn is_taken(client: &mut Raw, user_ref: &mut u32) -> bool {
     *user_ref += 1;
     client.message(&bid(*user_ref));
     loop {
-        let (_, payload) = client.hear();
+        let (_, payload) = client.receive();
         if user_ref_of(&payload) == Some(*user_ref) {
             return payload[0] == b'A';
         }
     }
 }
 
-/// Story: a large file was copied to the venue's disk during trading. The venue accepted orders until it stopped, a
-/// moment later, and no member could cancel live orders.
+/// Story: a large file was copied to the venue's disk during trading. The venue accepted orders
+/// until it stopped a moment later, and no participant could cancel live orders.
 #[test]
-fn members_can_still_cancel_while_the_disk_is_full() {
+fn clients_can_cancel_while_disk_is_full() {
     let plan = VenueOptions {
         segment_bytes: 4 << 20,
         ..plan()
@@ -213,14 +213,14 @@ fn members_can_still_cancel_while_the_disk_is_full() {
     });
     for live in 1..=10 {
         client.message(&cancel(live));
-        client.hear_of(b'C', live);
+        client.receive_for(b'C', live);
     }
     let status = disk.admin(folder, &["show", "status"]);
     assert!(status.contains("enabled, but CANCEL-ONLY"), "{status}");
-    // A restriction which an operator sets in the meantime is independent and stays in force.
+    // A restriction that an operator sets meanwhile is independent and stays in force.
     disk.admin(folder, &["disable", "--venue"]);
     disk.run("rm", &other);
-    wait_until("there is room again", || {
+    wait_until("there is free space again", || {
         !disk
             .admin(folder, &["show", "status"])
             .contains("CANCEL-ONLY")
@@ -231,15 +231,15 @@ fn members_can_still_cancel_while_the_disk_is_full() {
     );
     disk.admin(folder, &["enable", "--venue"]);
     assert!(is_taken(&mut client, &mut user_ref));
-    // Every message from the time without space is in the stream.
+    // Every message sent while the disk was full is in the stream.
     let next = client.next_number();
     drop(client);
     let mut again = Raw::logged_in(venue.address, folder, 1, 1);
     for number in 1..next {
-        assert_eq!(again.hear().0, number);
+        assert_eq!(again.receive().0, number);
     }
     drop(again);
-    let ended = stop_in_order(venue);
-    let replayed = replay(&disk.journal_copy(folder)).expect("whole");
-    compare_hashes(ended.state(), &replayed).expect("one state");
+    let ended = stop_cleanly(venue);
+    let replayed = replay(&disk.journal_copy(folder)).expect("an intact journal");
+    compare_hashes(ended.state(), &replayed).expect("equal states");
 }

@@ -1,6 +1,6 @@
 //! Helper threads sleep until they are needed, because each wake-up can interrupt a client on their core.
 
-use crate::common::{Fixture, PATIENCE, plan, segments, stop_in_order, wait_until};
+use crate::common::{Fixture, PATIENCE, plan, segments, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use std::collections::BTreeMap;
 use std::fs;
@@ -8,11 +8,11 @@ use std::time::{Duration, Instant};
 
 /// Limit for all helper threads together.
 const WAKE_UPS_PER_S_MAX: f64 = 20.0;
-/// Long enough to count what happens once a second.
+/// Long enough to catch once-per-second timers.
 const COUNTED: Duration = Duration::from_secs(4);
 
-/// Returns for each thread, with its name, how often it has gone to sleep. The threads of agents are left out, because
-/// they have their own idle strategy.
+/// Returns each thread's number of voluntary context switches, by id and name. Agent threads are
+/// excluded, because they have their own idle strategy.
 fn sleeps(process: u32) -> BTreeMap<(u32, String), u64> {
     let tasks = fs::read_dir(format!("/proc/{process}/task")).expect("threads");
     let thread = |entry: fs::DirEntry| {
@@ -60,21 +60,21 @@ fn assert_calm(process: u32, what: &str, meanwhile: impl FnOnce()) {
     );
 }
 
-/// Story: the main thread checked for signals 50 times a second, `segments` checked for work as often, and three other
-/// threads ten times a second each. They interrupted whatever ran on their core. On a machine with two cores, this was
-/// the client which measured latency.
+/// Story: the main thread polled for signals 50 times per second, `segments` polled for work as
+/// often, and three other threads ten times per second each. They preempted whatever ran on their
+/// core, which on a two-core host was the client that measured latency.
 #[test]
 fn helper_threads_sleep_until_they_are_needed() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut flow = Flow::new(&fixture.folder, 16).expect("clients");
     flow.connect(venue.address, PATIENCE).expect("sessions");
-    wait_until("the next segment, which the start leaves to make", || {
+    wait_until("the next segment is prepared", || {
         segments(&fixture.folder).len() >= 2
     });
     assert_calm(venue.id(), "an idle venue", || std::thread::sleep(COUNTED));
-    assert_calm(venue.id(), "a calm venue", || {
+    assert_calm(venue.id(), "a lightly loaded venue", || {
         flow.trade(COUNTED, 100, &mut |_| true).expect("flow");
     });
-    flow.settle(PATIENCE).expect("answers");
-    stop_in_order(venue);
+    flow.settle(PATIENCE).expect("responses");
+    stop_cleanly(venue);
 }

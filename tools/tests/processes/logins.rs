@@ -1,15 +1,15 @@
-//! Logins that are refused or come at the wrong time, and sessions that change connections: tables C, L and P8 to P11
+//! Rejected and misplaced logins, and sessions that change connections: tables C, L and P8 to P11
 //! of docs/wire-protocol.md.
 
-use crate::common::{Fixture, plan, stop_in_order, wait_until};
-use crate::raw::{Raw, Said, Witness, bid, login_packet};
+use crate::common::{Fixture, plan, stop_cleanly, wait_until};
+use crate::raw::{Packet, Raw, Witness, bid, login_packet};
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::soup::{CLIENT_HEARTBEAT, Login};
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 #[test]
-fn refused_logins_get_their_letter_and_are_closed() {
+fn rejected_logins_get_reason_code_and_are_closed() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut witness = Witness::new(venue.address, folder);
@@ -45,7 +45,7 @@ fn refused_logins_get_their_letter_and_are_closed() {
             b'S',
         ),
         (
-            "L3 the last number there is",
+            "L3 the largest number",
             login_packet(&Login {
                 number: u64::MAX,
                 ..good
@@ -57,15 +57,19 @@ fn refused_logins_get_their_letter_and_are_closed() {
     for (what, packet, letter) in cases {
         let mut client = Raw::connect(venue.address);
         client.send(&packet);
-        assert_eq!(client.said_to_the_end(), [Said::Rejected(letter)], "{what}");
+        assert_eq!(
+            client.receive_until_closed(),
+            [Packet::Rejected(letter)],
+            "{what}"
+        );
         witness.is_served();
     }
     assert!(fixture.counter(CounterId::LoginsRejected) >= 6);
     // The same login without the error is accepted. Message 1 is the opening of the day, so the next number is 2.
     let mut client = Raw::connect(venue.address);
     client.send(&login_packet(&Login { number: 2, ..good }));
-    assert_eq!(client.said(), Said::Accepted(2));
-    stop_in_order(venue);
+    assert_eq!(client.next_packet(), Packet::Accepted(2));
+    stop_cleanly(venue);
 }
 
 #[test]
@@ -74,42 +78,42 @@ fn data_before_login_and_a_second_login_close() {
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let mut client = Raw::connect(venue.address);
     client.message(&bid(1));
-    assert_eq!(client.said_to_the_end(), [], "P8");
+    assert_eq!(client.receive_until_closed(), [], "P8");
     let mut client = Raw::connect(venue.address);
     client.log_out();
-    assert_eq!(client.said_to_the_end(), [], "P10");
+    assert_eq!(client.receive_until_closed(), [], "P10");
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 0);
     client.send(&login_packet(&fixture.folder.login(1, 0).expect("login")));
-    assert_eq!(client.said_to_the_end(), [], "P9");
+    assert_eq!(client.receive_until_closed(), [], "P9");
     witness.is_served();
-    // The order which was sent before the login was not accepted.
+    // The order that was sent before the login was not accepted.
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     client.message(&bid(1));
-    assert_eq!(client.hear().1[0], b'S');
-    assert_eq!(client.hear_of(b'A', 1).0, 2);
-    stop_in_order(venue);
+    assert_eq!(client.receive().1[0], b'S');
+    assert_eq!(client.receive_for(b'A', 1).0, 2);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn the_newest_login_wins_and_the_older_connection_ends() {
+fn newest_login_replaces_older_connection() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut older = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     older.message(&bid(1));
-    older.hear_of(b'A', 1);
+    older.receive_for(b'A', 1);
     let next = older.next_number();
     let mut newer = Raw::logged_in(venue.address, &fixture.folder, 1, next);
-    assert_eq!(older.said_to_the_end(), [Said::EndOfSession]);
+    assert_eq!(older.receive_until_closed(), [Packet::EndOfSession]);
     newer.message(&bid(2));
-    let (number, _) = newer.hear_of(b'A', 2);
+    let (number, _) = newer.receive_for(b'A', 2);
     assert_eq!(
         number, next,
-        "numbers go on where the older connection left them"
+        "numbering continues from the older connection"
     );
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn a_half_closed_socket_s_orders_are_put_in_order_before_it_ends() {
+fn orders_before_half_close_are_sequenced() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
@@ -117,43 +121,44 @@ fn a_half_closed_socket_s_orders_are_put_in_order_before_it_ends() {
         client.message(&bid(user_ref));
     }
     client.shut_down_sending();
-    // C8: it gets all answers before the connection is closed.
-    let said = client.said_to_the_end();
-    let is_answer = |said: &&Said| matches!(said, Said::Message(_, payload) if payload[0] == b'A');
-    assert_eq!(said.iter().filter(is_answer).count(), 50);
+    // C8: the client gets all responses before the connection is closed.
+    let packets = client.receive_until_closed();
+    let is_response =
+        |packet: &&Packet| matches!(packet, Packet::Message(_, payload) if payload[0] == b'A');
+    assert_eq!(packets.iter().filter(is_response).count(), 50);
     witness.is_served();
-    // The same answers are in its stream, each exactly once.
+    // The same responses are in its stream, each exactly once.
     let mut again = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
-    assert_eq!(again.hear().1[0], b'S');
+    assert_eq!(again.receive().1[0], b'S');
     for user_ref in 1..=50 {
-        let (number, payload) = again.hear();
+        let (number, payload) = again.receive();
         assert_eq!((number, payload[0]), (u64::from(user_ref) + 1, b'A'));
         assert_eq!(crate::raw::user_ref_of(&payload), Some(user_ref));
     }
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn a_connection_that_fails_leaves_its_session_and_stream() {
+fn session_and_stream_survive_connection_resets() {
     let (fixture, venue) = Fixture::serving(plan());
     for round in 0..20_u32 {
         let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 0);
         client.message(&bid(round + 1));
-        // In every second round, the answer is unread when the connection is dropped, so the kernel resets the
-        // connection.
+        // In every second round, the response is unread when the socket is closed, so the kernel
+        // resets the connection.
         if round % 2 == 0 {
-            wait_until("the answer is on its way", || {
+            wait_until("the response is sent", || {
                 fixture.counter(CounterId::AppliedSequence) > u64::from(round)
             });
         }
         drop(client);
     }
-    // An order which was sent just before a reset may be lost, but is never executed twice.
+    // An order sent just before a reset may be lost, but is never executed twice.
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     client.message(&bid(21));
     let mut last = 0;
     loop {
-        let (_, payload) = client.hear();
+        let (_, payload) = client.receive();
         if payload[0] != b'A' {
             continue;
         }
@@ -164,47 +169,47 @@ fn a_connection_that_fails_leaves_its_session_and_stream() {
             break;
         }
     }
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn a_connection_too_many_is_closed_at_once() {
+fn connection_above_limit_is_closed() {
     let network = "connections_max = 3".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let mut first = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     let _third = Raw::logged_in(venue.address, &fixture.folder, 3, 1);
     let mut refused = Raw::connect(venue.address);
-    assert_eq!(refused.said_to_the_end(), []);
+    assert_eq!(refused.receive_until_closed(), []);
     witness.is_served();
     first.message(&bid(1));
-    first.hear_of(b'A', 1);
-    stop_in_order(venue);
+    first.receive_for(b'A', 1);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn silence_is_broken_by_heartbeats_and_ends_a_peer_that_is_silent_too() {
+fn idle_session_gets_heartbeats_and_silent_peer_times_out() {
     let network = "heartbeat = \"50ms\"\npeer_timeout = \"1s\"".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     let address = venue.address;
     let mut alive = Raw::logged_in(address, &fixture.folder, 2, 0);
     let mut silent = Raw::logged_in(address, &fixture.folder, 1, 0);
-    let heard = std::thread::spawn(move || (silent.said_to_the_end(), silent.heartbeats()));
-    while !heard.is_finished() {
+    let reader = std::thread::spawn(move || (silent.receive_until_closed(), silent.heartbeats()));
+    while !reader.is_finished() {
         alive.send(&CLIENT_HEARTBEAT);
         std::thread::sleep(Duration::from_millis(20));
     }
-    let (said, heartbeats) = heard.join().expect("heard");
-    assert_eq!(said, [], "C4");
+    let (packets, heartbeats) = reader.join().expect("the reader thread");
+    assert_eq!(packets, [], "C4");
     assert!(heartbeats >= 3, "C3: {heartbeats} in a second of silence");
     assert!(fixture.counter(CounterId::PeersTimedOut) >= 1);
     alive.message(&bid(1));
-    alive.hear_of(b'A', 1);
-    stop_in_order(venue);
+    alive.receive_for(b'A', 1);
+    stop_cleanly(venue);
 }
 
-/// Returns a `[day]` section which closes the day in so many seconds, in a time zone where midnight does not come
-/// before.
+/// Returns a `[day]` section that closes the day in `seconds`, in a time zone where midnight does
+/// not intervene.
 fn closing_in(seconds: u64) -> String {
     let since = SystemTime::now()
         .duration_since(UNIX_EPOCH)
@@ -220,8 +225,8 @@ fn closing_in(seconds: u64) -> String {
     format!("\n[day]\ntime_zone = \"{zone}\"\nclose_at = \"{hour:02}:{minute:02}:{second:02}\"\n")
 }
 
-/// Starts a venue which closes its day soon, with enough time left to trade. The close was once 12 s after the start of
-/// the test, and a busy machine needed longer to start the venue.
+/// Starts a venue that closes its day soon, with enough time left to trade. Retries with a later
+/// close if start-up is slow, as on a busy host.
 fn closing_soon() -> (Fixture, VenueProcess) {
     for seconds in [12, 30, 90] {
         let more = crate::common::LAYOUT.to_owned() + &closing_in(seconds);
@@ -230,7 +235,7 @@ fn closing_soon() -> (Fixture, VenueProcess) {
         if Instant::now() + Duration::from_secs(seconds / 2) < close {
             return (fixture, venue);
         }
-        stop_in_order(venue);
+        stop_cleanly(venue);
     }
     panic!("three starts took half of the time to the close");
 }
@@ -243,14 +248,14 @@ fn the_close_expires_day_orders_on_every_stream_and_ends_the_session() {
     for user_ref in 1..=3 {
         client.message(&bid(user_ref));
     }
-    client.hear_of(b'A', 3);
-    let said = client.said_to_the_end();
-    let letters: Vec<_> = said
+    client.receive_for(b'A', 3);
+    let packets = client.receive_until_closed();
+    let letters: Vec<_> = packets
         .iter()
-        .map(|said| match said {
-            Said::Message(_, m) if m[0] == b'C' => (m[0], m[17]),
-            Said::Message(_, m) if m[0] == b'S' => (m[0], m[9]),
-            Said::EndOfSession => (b'Z', 0),
+        .map(|packet| match packet {
+            Packet::Message(_, m) if m[0] == b'C' => (m[0], m[17]),
+            Packet::Message(_, m) if m[0] == b'S' => (m[0], m[9]),
+            Packet::EndOfSession => (b'Z', 0),
             other => panic!("{other:?}"),
         })
         .collect();
@@ -260,39 +265,41 @@ fn the_close_expires_day_orders_on_every_stream_and_ends_the_session() {
         [expired, expired, expired, (b'S', b'E'), (b'Z', 0)],
         "C11"
     );
-    let said = idle.said_to_the_end();
-    assert!(matches!(&said[..], [.., Said::Message(_, m), Said::EndOfSession] if m[..1] == *b"S"));
+    let packets = idle.receive_until_closed();
+    assert!(
+        matches!(&packets[..], [.., Packet::Message(_, m), Packet::EndOfSession] if m[..1] == *b"S")
+    );
     // L5: no client can log in until the next day opens, also after a restart.
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let venue = fixture.start();
     let mut late = Raw::connect(venue.address);
     late.send(&login_packet(&fixture.folder.login(1, 1).expect("login")));
-    assert_eq!(late.said_to_the_end(), [Said::Rejected(b'S')], "L5");
-    stop_in_order(venue);
+    assert_eq!(late.receive_until_closed(), [Packet::Rejected(b'S')], "L5");
+    stop_cleanly(venue);
 }
 
 #[test]
-fn a_clean_stop_answers_all_requests_and_sends_no_end_of_session() {
+fn clean_shutdown_responds_to_all_requests_without_end_of_session() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     let next = client.next_number();
     for user_ref in 2..=30 {
         client.message(&bid(user_ref));
     }
-    wait_until("all thirty are taken", || {
+    wait_until("all thirty orders are received", || {
         fixture.counter(CounterId::MessagesIn) >= 30
     });
-    let ended = stop_in_order(venue);
-    let said = client.said_to_the_end();
-    let accepted = said
+    let ended = stop_cleanly(venue);
+    let packets = client.receive_until_closed();
+    let accepted = packets
         .iter()
-        .filter(|s| matches!(s, Said::Message(_, m) if m[0] == b'A'))
+        .filter(|s| matches!(s, Packet::Message(_, m) if m[0] == b'A'))
         .count();
-    assert_eq!(accepted, 29, "C12: {said:?}");
+    assert_eq!(accepted, 29, "C12: {packets:?}");
     assert!(
-        !said.contains(&Said::EndOfSession),
+        !packets.contains(&Packet::EndOfSession),
         "the trading session is not over"
     );
     // The next run finds a clean stop, needs no repair, and still has the stream.
@@ -305,6 +312,6 @@ fn a_clean_stop_answers_all_requests_and_sends_no_end_of_session() {
         "{recovered}"
     );
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, next);
-    assert_eq!(client.hear().0, next);
-    stop_in_order(venue);
+    assert_eq!(client.receive().0, next);
+    stop_cleanly(venue);
 }

@@ -1,9 +1,10 @@
-//! Tests the shipped binary in processes of its own, from end to end. docs/testing.md lists the tests.
+//! End-to-end tests of the shipped binary as child processes. docs/testing.md lists them.
 //!
-//! Each test has its own folder, ports that the system chose, and child processes that are ended by their id even if it
-//! fails. A test that cannot run on this machine prints SKIP and the reason.
+//! Each test has its own directory, ephemeral ports, and child processes that are killed by process
+//! id even if the test fails. A test that cannot run on this host prints SKIP and the reason.
 
 mod admin;
+mod backup;
 mod benches;
 mod bypass;
 mod bypass_preflight;
@@ -15,22 +16,20 @@ mod crash;
 mod damage;
 mod days;
 mod demo;
+mod denial_of_service;
 mod emergency;
 mod event_log;
 mod feature;
 mod folder;
 mod full_disk;
 mod helpers;
-mod live_copy;
+mod login_storm;
 mod logins;
 mod memory;
-mod newcomers;
 mod operator;
 mod packets;
-mod passing;
 mod poison;
 mod polling;
-mod proofs;
 mod raw;
 mod reload;
 mod replace;
@@ -38,10 +37,11 @@ mod reset_watcher;
 mod resources;
 mod site;
 mod slow;
+mod snapshots;
 mod standbys;
-mod storm;
-mod strangers;
+mod state_sync;
 mod streams;
+mod transient_faults;
 mod tutorial;
 mod upgrade;
 

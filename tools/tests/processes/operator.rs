@@ -1,7 +1,8 @@
-//! Operator's commands for instruments, sessions and auctions of a running venue, and the views which show them.
+//! Operator commands for the instruments, sessions and auctions of a running venue, and the
+//! corresponding views.
 
 use crate::admin::{admin, bad, good, json, socket};
-use crate::common::{Fixture, plan, run, stop_in_order};
+use crate::common::{Fixture, plan, run, stop_cleanly};
 use crate::raw::{Raw, bid, order};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_api::admin::client::AdminClient;
@@ -9,7 +10,7 @@ use lockstep_api::admin::protocol::{BookView, Command, ShowBook};
 use lockstep_record::Side;
 use serde_json::Value;
 
-/// A venue which records positions, trades and protections.
+/// A venue that records positions, trades and protections.
 fn guarded() -> VenueOptions {
     VenueOptions {
         bounds: "positions_max = 64\ntrades_max = 64\nprotections_max = 8".to_owned(),
@@ -17,13 +18,13 @@ fn guarded() -> VenueOptions {
     }
 }
 
-/// Runs a command which the state machine must refuse with this reason.
+/// Runs a command that the state machine must reject with this reason.
 #[track_caller]
 fn refused(folder: &VenueDir, arguments: &[&str], why: &str) {
     let output = admin(folder, arguments);
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    assert_eq!(output.status.code(), Some(1), "{arguments:?}: {said}");
-    assert!(said.contains(why), "{said} should say {why:?}");
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert_eq!(output.status.code(), Some(1), "{arguments:?}: {printed}");
+    assert!(printed.contains(why), "{printed} should contain {why:?}");
 }
 
 #[test]
@@ -36,11 +37,11 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     let called = ["start-auction", "AAPL", "volatility", "--duration", "1h"];
     assert!(good(folder, &called).contains("state=V"));
     buyer.message(&bid(1));
-    buyer.hear_of(b'A', 1);
+    buyer.receive_for(b'A', 1);
     let orders = json(folder, &["show", "orders", "1"]);
     assert_eq!(orders["orders"][0]["cross_type"], "N");
     seller.message(&order(1, Side::Sell, 9_900));
-    seller.hear_of(b'A', 1);
+    seller.receive_for(b'A', 1);
     let shown = json(folder, &["show", "instrument", "AAPL"]);
     assert_eq!(shown["state"], "volatility_auction");
     assert!(shown["call_ends"].as_u64().expect("a time") > 0);
@@ -83,8 +84,8 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     assert!(good(folder, &["show", "instrument", "AAPL"]).contains("closed 23:59:59.999"));
     // The operator ends the auction call, and the orders trade.
     good(folder, &["set-state", "trading", "AAPL"]);
-    buyer.hear_of(b'E', 1);
-    seller.hear_of(b'E', 1);
+    buyer.receive_for(b'E', 1);
+    seller.receive_for(b'E', 1);
     let day = json(folder, &["show", "statistics", "AAPL"]);
     assert_eq!(
         (&day[0]["open_price"], &day[0]["volume"]),
@@ -119,12 +120,12 @@ fn an_operator_calls_auctions_and_sees_their_results() {
     );
     bad(folder, &["show", "positions"], 2, "--firm");
     bad(folder, &["show", "positions", "--firm", "7"], 1, "firm 7");
-    stop_in_order(venue);
+    stop_cleanly(venue);
     in_the_journal(folder);
 }
 
-/// `journal inspect` finds everything that was done with the instrument, by its symbol, and each kind of record by its
-/// name.
+/// Checks that `journal inspect` finds all records of an instrument by its symbol, and names their
+/// kinds.
 fn in_the_journal(folder: &VenueDir) {
     let journal = folder.journal();
     let journal = journal.to_str().expect("UTF-8");
@@ -193,13 +194,13 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
         "--indication-interval",
         "500ms",
     ];
-    let said = good(folder, &all);
+    let printed = good(folder, &all);
     for part in [
         "+tick_band=10.00:0.05",
         "+static_collar=10%",
         "+collar_action=V",
     ] {
-        assert!(said.contains(part), "{said} should name {part}");
+        assert!(printed.contains(part), "{printed} should name {part}");
     }
     let definition = |folder| json(folder, &["show", "instrument", "AAPL"])["definition"].clone();
     let mut wanted = definition(folder);
@@ -229,8 +230,8 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
     // If the file sets a rule to another value, the reload shows the change.
     let text = std::fs::read_to_string(folder.config()).expect("read");
     let more = "symbol = \"AAPL\"\nstatic_collar = \"7%\"";
-    let said = text.replace("symbol = \"AAPL\"", more);
-    std::fs::write(folder.config(), said).expect("write");
+    let printed = text.replace("symbol = \"AAPL\"", more);
+    std::fs::write(folder.config(), printed).expect("write");
     let shown = good(folder, &["reload"]);
     assert!(
         shown.ends_with("\n    static_collar 15% -> 7%\n"),
@@ -260,11 +261,11 @@ fn a_change_names_one_rule_and_keeps_the_rest() {
     assert_eq!(shown(folder)["self_trade_mode"], "oldest");
     assert_eq!(shown(folder)["cancel_on_disconnect"], true);
     let before = shown(folder);
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let venue = fixture.start();
     assert_eq!(definition(folder), wanted);
     assert_eq!(shown(folder), before);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Returns the columns after a name in a table.
@@ -278,7 +279,7 @@ fn row(text: &str, name: &str) -> Vec<String> {
 }
 
 #[test]
-fn limits_throttles_and_protections_are_seen_with_what_is_used() {
+fn limits_throttles_and_protections_show_usage() {
     let (fixture, venue) = Fixture::serving(guarded());
     let folder = &fixture.folder;
     good(
@@ -324,11 +325,11 @@ fn limits_throttles_and_protections_are_seen_with_what_is_used() {
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=4 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     let firm = json(folder, &["show", "firm", "1"]);
     let limits = &firm["limits"];
-    assert_eq!(limits["open_orders_max"], 9, "named first, and kept");
+    assert_eq!(limits["open_orders_max"], 9, "the earlier limit is kept");
     assert_eq!(
         (&limits["long_max"], &limits["order_quantity_max"]),
         (&5_000.into(), &500.into())
@@ -345,14 +346,14 @@ fn limits_throttles_and_protections_are_seen_with_what_is_used() {
     assert_eq!(protections[1]["tripped"], false);
     // One more bid exceeds the session's notional limit.
     client.message(&bid(5));
-    client.hear_of(b'A', 5);
+    client.receive_for(b'A', 5);
     client.message(&bid(6));
-    client.hear_of(b'J', 6);
+    client.receive_for(b'J', 6);
     let text = good(folder, &["show", "session", "1"]);
     assert_eq!(row(&text, "open_notional_max"), ["500.0000", "500.0000"]);
     assert_eq!(row(&text, "open_orders_max"), ["-", "5"]);
     for words in ["100 messages in 1m, 6 used", "group 7"] {
-        assert!(text.contains(words), "{text} should say {words:?}");
+        assert!(text.contains(words), "{text} should contain {words:?}");
     }
     let text = good(folder, &["show", "firm", "1"]);
     assert_eq!(row(&text, "order_quantity_max"), ["500"]);
@@ -362,12 +363,12 @@ fn limits_throttles_and_protections_are_seen_with_what_is_used() {
     );
     assert_eq!(json(folder, &["show", "bounds"])["positions_max"], 64);
     bad(folder, &["show", "session", "99"], 1, "session 99");
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// A book can have more levels than one answer of the engine and more than one request can show.
+/// A book can have more levels than fit in one engine query or one request.
 #[test]
-fn a_book_is_seen_to_its_last_level() {
+fn show_book_paginates_to_last_level() {
     const LEVELS: u32 = 1_150;
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
@@ -381,7 +382,7 @@ fn a_book_is_seen_to_its_last_level() {
         client.message(&order(LEVELS + more + 1, Side::Sell, 300_000));
     }
     client.message(&order(LEVELS + 601, Side::Sell, 310_000));
-    client.hear_of(b'A', LEVELS + 601);
+    client.receive_for(b'A', LEVELS + 601);
     let book = json(folder, &["show", "book", "AAPL", "--levels", "5000"]);
     let bids = book["bids"].as_array().expect("bids");
     let prices: Vec<u64> = bids
@@ -428,15 +429,16 @@ fn a_book_is_seen_to_its_last_level() {
     let book = ask(Some(u64::MAX), Some(0));
     assert_eq!(prices(&book.bids), [price(0), price(1), price(2)]);
     assert_eq!(prices(&book.asks), [300_000, 310_000]);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: if the state machine refused a definition from the configuration file at a start, only a counter showed it.
+/// Story: when the state machine rejected a definition from the configuration at start-up, only a
+/// counter showed it.
 #[test]
-fn a_start_says_which_definitions_were_refused() {
+fn start_up_logs_rejected_definitions() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let text = std::fs::read_to_string(folder.config()).expect("read");
     // MSFT is removed from the file, and a new instrument gets its symbol.
     let changed = text.replace("id = 2\nsymbol = \"MSFT\"", "id = 9\nsymbol = \"MSFT\"");
@@ -450,7 +452,7 @@ fn a_start_says_which_definitions_were_refused() {
             .len(),
         3
     );
-    let ended = stop_in_order(venue);
+    let ended = stop_cleanly(venue);
     assert!(
         ended.log.contains("a definition was refused"),
         "{}",

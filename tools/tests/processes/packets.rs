@@ -1,31 +1,31 @@
-//! Invalid input, tables P and M of docs/wire-protocol.md: the answer is the one in the table, the connection is
-//! closed, and all other clients are still served.
+//! Invalid input, tables P and M of docs/wire-protocol.md: the response is the one in the table,
+//! the connection is closed, and all other clients are still served.
 
-use crate::common::{Fixture, plan, stop_in_order, wait_until};
-use crate::raw::{Raw, Said, Witness, bid, login_packet, packet, typed};
+use crate::common::{Fixture, plan, stop_cleanly, wait_until};
+use crate::raw::{Packet, Raw, Witness, bid, login_packet, packet, typed};
 use lockstep_runtime::counters::CounterId;
 use lockstep_testkit::random::Random;
 
 /// Checks that the venue sends one debug message, closes the connection, and sends nothing else.
 #[track_caller]
 fn assert_debug_and_close(client: &mut Raw, what: &str) {
-    let said = client.said_to_the_end();
-    let is_debug = matches!(&said[..], [Said::Debug(text)] if !text.is_empty());
-    assert!(is_debug, "{what}: {said:?}");
+    let packets = client.receive_until_closed();
+    let is_debug = matches!(&packets[..], [Packet::Debug(text)] if !text.is_empty());
+    assert!(is_debug, "{what}: {packets:?}");
 }
 
 #[test]
 fn garbage_and_other_protocols_get_a_debug_message_and_are_closed() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut witness = Witness::new(venue.address, &fixture.folder);
-    let strangers: [&[u8]; 3] = [
+    let other_protocols: [&[u8]; 3] = [
         b"GET / HTTP/1.1\r\nHost: venue\r\n\r\n",
         b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03",
         b"8=FIX.4.4\x019=70\x0135=A\x01",
     ];
-    for stranger in strangers {
+    for request in other_protocols {
         let mut client = Raw::connect(venue.address);
-        client.send(stranger);
+        client.send(request);
         assert_debug_and_close(&mut client, "another protocol");
     }
     let mut random = Random::new(7);
@@ -36,11 +36,14 @@ fn garbage_and_other_protocols_get_a_debug_message_and_are_closed() {
             .map(|_| random.next() as u8)
             .collect();
         // The venue may have closed the connection after the first bytes.
-        if client.send_perhaps(&bytes) {
-            let _ = client.send_perhaps(&[0; 2]);
+        if client.try_send(&bytes) {
+            let _ = client.try_send(&[0; 2]);
         }
-        let said = client.said_to_the_end();
-        assert!(said.iter().all(|s| matches!(s, Said::Debug(_))), "{said:?}");
+        let packets = client.receive_until_closed();
+        assert!(
+            packets.iter().all(|s| matches!(s, Packet::Debug(_))),
+            "{packets:?}"
+        );
         closed += 1;
     }
     assert_eq!(closed, 200);
@@ -48,11 +51,11 @@ fn garbage_and_other_protocols_get_a_debug_message_and_are_closed() {
     wait_until("violations counted", || {
         fixture.counter(CounterId::Violations) >= 100
     });
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn truncated_packets_wait_and_are_understood_wherever_they_are_cut() {
+fn fragmented_packets_are_reassembled() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let login = login_packet(&fixture.folder.login(1, 1).expect("login"));
@@ -60,32 +63,32 @@ fn truncated_packets_wait_and_are_understood_wherever_they_are_cut() {
     let mut client = Raw::connect(venue.address);
     client.send(&login[..20]);
     client.shut_down_sending();
-    assert_eq!(client.said_to_the_end(), []);
+    assert_eq!(client.receive_until_closed(), []);
     witness.is_served();
     // Login and order arrive one byte at a time.
     let mut client = Raw::connect(venue.address);
     for byte in &login {
         client.send(std::slice::from_ref(byte));
     }
-    assert_eq!(client.said(), Said::Accepted(1));
+    assert_eq!(client.next_packet(), Packet::Accepted(1));
     for byte in &packet(&bid(1)) {
         client.send(std::slice::from_ref(byte));
         witness.is_served();
     }
-    client.hear_of(b'A', 1);
-    stop_in_order(venue);
+    client.receive_for(b'A', 1);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn a_half_packet_and_silence_ends_at_the_login_timer() {
+fn partial_login_packet_times_out() {
     let network = "login_timeout = \"300ms\"".to_owned();
     let (fixture, venue) = Fixture::serving(crate::venue::VenueOptions { network, ..plan() });
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let mut client = Raw::connect(venue.address);
     client.send(b"\x00\x2f");
-    assert_eq!(client.said_to_the_end(), []);
+    assert_eq!(client.receive_until_closed(), []);
     witness.is_served();
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
@@ -98,7 +101,7 @@ fn oversized_empty_and_misplaced_packets_get_a_debug_message_and_are_closed() {
             "P3 2,047 and the length field is 2,049",
             vec![0x07, 0xff, b'U'],
         ),
-        ("P3 the longest there is", vec![0xff, 0xff, b'U']),
+        ("P3 the maximum length", vec![0xff, 0xff, b'U']),
         ("P5 unknown type", typed(b'q', b"")),
         ("P6 a login too short", typed(b'L', &[b' '; 45])),
         ("P6 a login too long", typed(b'L', &[b' '; 47])),
@@ -120,11 +123,11 @@ fn oversized_empty_and_misplaced_packets_get_a_debug_message_and_are_closed() {
         }
         witness.is_served();
     }
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn noise_is_silent() {
+fn heartbeats_and_debug_packets_are_ignored() {
     let (fixture, venue) = Fixture::serving(plan());
     let noise = [
         typed(b'R', b""),
@@ -135,17 +138,17 @@ fn noise_is_silent() {
     let mut client = Raw::connect(venue.address);
     client.send(&noise);
     client.send(&login_packet(&fixture.folder.login(1, 1).expect("login")));
-    assert_eq!(client.said(), Said::Accepted(1));
+    assert_eq!(client.next_packet(), Packet::Accepted(1));
     client.send(&noise);
     client.message(&bid(1));
-    // The stream has the opening of the day and then the answer to the order, with nothing in between.
-    assert_eq!(client.hear().1[0], b'S');
-    assert_eq!(client.hear().1[0], b'A');
-    stop_in_order(venue);
+    // The stream has the start of day and then the response to the order, with nothing in between.
+    assert_eq!(client.receive().1[0], b'S');
+    assert_eq!(client.receive().1[0], b'A');
+    stop_cleanly(venue);
 }
 
 #[test]
-fn messages_of_invalid_form_get_a_debug_message_and_are_closed() {
+fn malformed_messages_get_debug_message_and_are_closed() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut witness = Witness::new(venue.address, &fixture.folder);
     let order = bid(1);
@@ -183,13 +186,13 @@ fn messages_of_invalid_form_get_a_debug_message_and_are_closed() {
     // The session is unchanged: the order number 1 is still free, and the invalid messages used no message numbers.
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     client.message(&order);
-    assert_eq!(client.hear().1[0], b'S');
-    assert_eq!(client.hear_of(b'A', 1).0, 2);
-    stop_in_order(venue);
+    assert_eq!(client.receive().1[0], b'S');
+    assert_eq!(client.receive_for(b'A', 1).0, 2);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn illegal_field_values_are_answered_by_the_state_machine_and_numbered() {
+fn invalid_field_values_get_sequenced_rejects() {
     let (fixture, venue) = Fixture::serving(plan());
     let mut client = Raw::logged_in(venue.address, &fixture.folder, 1, 1);
     // Offsets in Enter Order of OUCH 5.0: side 5, quantity 6, symbol 10, price 18, time in force 26.
@@ -201,12 +204,12 @@ fn illegal_field_values_are_answered_by_the_state_machine_and_numbered() {
         ("O10 time in force", 26, b"9", 0x0f),
         ("O18 off tick", 18, &10_001_u64.to_be_bytes(), 0x1d),
     ];
-    assert_eq!(client.hear().1[0], b'S');
+    assert_eq!(client.receive().1[0], b'S');
     for (user_ref, (what, at, bytes, reason)) in (1..).zip(wrong) {
         let mut message = bid(user_ref);
         message[at..at + bytes.len()].copy_from_slice(bytes);
         client.message(&message);
-        let (number, payload) = client.hear();
+        let (number, payload) = client.receive();
         assert_eq!(
             (number, payload[0]),
             (u64::from(user_ref) + 1, b'J'),
@@ -219,6 +222,6 @@ fn illegal_field_values_are_answered_by_the_state_machine_and_numbered() {
         );
     }
     client.message(&bid(7));
-    client.hear_of(b'A', 7);
-    stop_in_order(venue);
+    client.receive_for(b'A', 7);
+    stop_cleanly(venue);
 }

@@ -1,9 +1,9 @@
-//! A record whose application aborts the process: a venue on one machine, and a group.
+//! A record whose application aborts the process, on a single node and in a cluster.
 
 use crate::admin::{good, json};
 use crate::cluster::Cluster;
 use crate::common::{
-    Fixture, PATIENCE, assert_end, binary, plan, run, run_page, stop_in_order, wait_until,
+    Fixture, PATIENCE, assert_exit, binary, plan, run, run_page, stop_cleanly, wait_until,
 };
 use crate::raw::{Raw, Witness, bid};
 use crate::venue::{Ended, VenueDir, VenueProcess};
@@ -30,43 +30,43 @@ fn assert_refused(folder: &VenueDir, record: u64, why: &str) {
     let output = skip(folder, record);
     let error = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{error}");
-    assert!(error.contains(why), "{error} should say {why:?}");
+    assert!(error.contains(why), "{error} should contain {why:?}");
 }
 
 fn named(ended: &Ended) -> u64 {
     let (_, rest) = ended
         .log
-        .split_once("it applied record ")
+        .split_once("panicked while applying record ")
         .expect("a record is named");
     let digits = rest.split(|letter: char| !letter.is_ascii_digit()).next();
     digits.and_then(|text| text.parse().ok()).expect("a number")
 }
 
-/// Story: an order made an assertion fail, and each start ended at the same order. The venue was down until another program was
-/// built.
+/// Story: an order triggered an assertion, and every restart aborted at the same order. The venue
+/// was down until a new binary was built.
 #[test]
-fn a_venue_on_one_machine_goes_on_without_the_record_that_aborts_it() {
+fn single_node_skips_poison_record() {
     if !cfg!(debug_assertions) {
-        println!("SKIP: only debug builds can plant a poison record");
+        println!("SKIP: only debug builds can inject a poison record");
         return;
     }
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
+    client.receive_for(b'A', 1);
     client.message(&poison(2));
-    let ended = venue.ended(PATIENCE).expect("an end");
+    let ended = venue.ended(PATIENCE).expect("an exit");
     assert_eq!(ended.code(), None, "an abort: {}", ended.log);
     let record = named(&ended);
 
-    // Each start says it, and changes nothing.
+    // Each start reports the record and changes nothing.
     for _ in 0..2 {
         let names = [
             &*format!("record {record} (enter_order of session 1)"),
             "lockstep cluster skip",
         ];
-        assert_end(&fixture.serve_ends(), 30, &names);
+        assert_exit(&fixture.serve_until_exit(), 30, &names);
     }
     assert_refused(
         folder,
@@ -86,12 +86,12 @@ fn a_venue_on_one_machine_goes_on_without_the_record_that_aborts_it() {
     assert_refused(folder, record + 9_999, "never committed");
     good(folder, &["enable", "--session", "T1"]);
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    client.hear_of(b'J', 2);
+    client.receive_for(b'J', 2);
     client.message(&bid(3));
-    client.hear_of(b'A', 3);
-    let state = stop_in_order(venue).state().expect("a state");
+    client.receive_for(b'A', 3);
+    let state = stop_cleanly(venue).state().expect("a state");
 
-    // Every later replay leaves the record out, and the log says who decided it.
+    // Every later replay skips the record, and the log names the operator who decided it.
     let data = folder.data();
     let data = data.to_str().expect("UTF-8");
     let replayed = run(&["journal", "replay", data, "--json"]);
@@ -113,7 +113,7 @@ fn a_venue_on_one_machine_goes_on_without_the_record_that_aborts_it() {
         "{records}"
     );
     let venue = fixture.start();
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let output = run(&[
         "journal",
         "inspect",
@@ -132,7 +132,7 @@ fn status(folder: &VenueDir) -> Value {
     serde_json::from_slice(&output.stdout).unwrap_or_default()
 }
 
-/// A supervisor starts what has ended.
+/// Restarts the nodes that have exited, as a supervisor would.
 fn supervise(group: &mut Cluster) {
     for at in 0..group.nodes.len() {
         let process = group.nodes[at].process.as_mut();
@@ -140,31 +140,32 @@ fn supervise(group: &mut Cluster) {
             process.is_some_and(|process| VenueProcess::is_running(process).expect("a child"));
         if !runs {
             group.nodes[at].process = None;
-            // It may end again before it listens.
+            // It may exit again before it listens.
             let _ = group.start(at);
         }
     }
 }
 
-/// The same in a group: the record aborts one node after the other, then all of them wait for an operator.
+/// In a cluster, the record aborts one node after another, and then all of them wait for an
+/// operator.
 #[test]
-fn a_group_goes_on_without_the_record_that_aborts_its_nodes() {
+fn cluster_skips_poison_record() {
     if !cfg!(debug_assertions) {
-        println!("SKIP: only debug builds can plant a poison record");
+        println!("SKIP: only debug builds can inject a poison record");
         return;
     }
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let group = Cluster::create(binary(), temporary.path(), 3, &plan(), CLUSTER);
-    let mut group = group.expect("three folders");
+    let mut group = group.expect("three nodes");
     (0..3).for_each(|at| group.start(at).expect("a node listens"));
     let leader = |group: &Cluster| {
-        let told = status(&group.nodes[0].folder)["leader"].as_u64();
-        told.map(|node| node as usize - 1)
+        let leader_id = status(&group.nodes[0].folder)["leader"].as_u64();
+        leader_id.map(|node| node as usize - 1)
     };
     let serves = |group: &Cluster, at: usize| {
         let config = group.nodes[at].folder.config();
         let config = config.to_str().expect("UTF-8");
-        // Only a leader that serves clients takes commands.
+        // Only a serving leader accepts commands.
         run(&["admin", "--config", config, "resume", "--all"])
             .status
             .success()
@@ -176,7 +177,7 @@ fn a_group_goes_on_without_the_record_that_aborts_its_nodes() {
     let folder = group.nodes[first].folder.clone();
     let mut client = Raw::logged_in(group.nodes[first].clients, &folder, 1, 1);
     client.message(&poison(1));
-    client.said_to_the_end();
+    client.receive_until_closed();
 
     let waits = |group: &Cluster, at: usize| {
         let view = status(&group.nodes[at].folder);
@@ -202,5 +203,5 @@ fn a_group_goes_on_without_the_record_that_aborts_its_nodes() {
     });
     let at = leader(&group).expect("a leader");
     Witness::new(group.nodes[at].clients, &folder).is_served();
-    group.await_converged(PATIENCE).expect("one state");
+    group.await_converged(PATIENCE).expect("equal states");
 }

@@ -1,7 +1,7 @@
 //! Cluster commands poll the leader until their change is complete. Whatever happens between two requests, they cause one change.
 
 use crate::common::{PATIENCE, binary, succeed, wait_until};
-use crate::replace::{NODES, cluster, status};
+use crate::replace::{NODES, cluster_command, status};
 use crate::standbys::three_nodes;
 use crate::venue::VenueDir;
 use lockstep_api::admin::protocol::ClusterPolicy;
@@ -37,7 +37,7 @@ fn run_stepped(leader: &VenueDir, arguments: &[&str], mut between: impl FnMut())
         client.write_all(&response).expect("the command waits");
         false
     });
-    running.finish().expect("its end")
+    running.finish().expect("an exit")
 }
 
 fn read_frame(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
@@ -52,7 +52,7 @@ fn read_frame(stream: &mut UnixStream) -> io::Result<Vec<u8>> {
 /// The ids of all nodes, once the changes that were requested so far are committed.
 fn nodes(leader: &VenueDir) -> Vec<u64> {
     // It changes nothing, and waits while another change is in progress.
-    succeed(&mut cluster(leader, &["policy", "durable"]));
+    succeed(&mut cluster_command(leader, &["policy", "durable"]));
     let members = status(leader).members;
     members.iter().map(|member| member.node).collect()
 }
@@ -62,7 +62,7 @@ fn nodes(leader: &VenueDir) -> Vec<u64> {
 #[test]
 fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
     for add in [&["add", "--standby"][..], &["add"]] {
-        let temporary = tempfile::tempdir().expect("temporary folder");
+        let temporary = tempfile::tempdir().expect("temporary directory");
         let (mut group, leader) = three_nodes(temporary.path());
         let leader = group.nodes[leader].folder.clone();
         let output = run_stepped(&leader, add, || {
@@ -73,9 +73,9 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
                 &nodes[NODES..]
             );
             if nodes.len() > group.nodes.len() {
-                let at = group.create_additional(4).expect("a new machine");
-                group.start(at).expect("it listens");
-                succeed(cluster(&leader, add).arg("4"));
+                let at = group.create_additional(4).expect("a new node");
+                group.start(at).expect("the node listens");
+                succeed(cluster_command(&leader, add).arg("4"));
             }
         });
         assert!(output.status.success(), "{output:?}");
@@ -86,14 +86,14 @@ fn add_adds_one_node_even_if_it_catches_up_between_two_requests() {
 /// Story: an operator removed a node that had been added by mistake. The `cluster add` that still waited for it added it again.
 #[test]
 fn add_does_not_undo_the_removal_of_its_node() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (group, leader) = three_nodes(temporary.path());
     let leader = &group.nodes[leader].folder;
     let mut is_removed = false;
     let output = run_stepped(leader, &["add", "4"], || {
         if nodes(leader).contains(&4) {
             assert!(!is_removed, "node 4 was added again");
-            succeed(&mut cluster(leader, &["remove", "4", "--yes"]));
+            succeed(&mut cluster_command(leader, &["remove", "4", "--yes"]));
             is_removed = true;
         }
     });
@@ -106,11 +106,11 @@ fn add_does_not_undo_the_removal_of_its_node() {
 /// Story: two operators set opposite policies. Each poll of one command reverted the change of the other.
 #[test]
 fn policy_does_not_undo_a_later_change() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (group, leader) = three_nodes(temporary.path());
     let leader = &group.nodes[leader].folder;
     let output = run_stepped(leader, &["policy", "replicated"], || {
-        succeed(&mut cluster(leader, &["policy", "durable"]));
+        succeed(&mut cluster_command(leader, &["policy", "durable"]));
         let log = std::fs::read_to_string(leader.log()).expect("the log");
         let is_change =
             |line: &&str| line.contains("the policy changes") && line.contains("Replicated");

@@ -1,4 +1,4 @@
-//! A client which can send any bytes and makes no assumptions about the answers.
+//! A low-level client that can send arbitrary bytes and makes no assumptions about the responses.
 
 use crate::common::PATIENCE;
 use crate::venue::VenueDir;
@@ -11,18 +11,18 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// What the venue sends, without heartbeats.
+/// A packet from the venue, other than a heartbeat, or the close of the connection.
 #[derive(Clone, PartialEq, Eq, Debug)]
-pub enum Said {
+pub enum Packet {
     /// Login accepted, with the number of the next message.
     Accepted(u64),
     /// Login rejected, with the reason code.
     Rejected(u8),
-    /// A numbered message.
+    /// A sequenced message.
     Message(u64, Vec<u8>),
     Debug(String),
     EndOfSession,
-    /// The connection was closed, in order or by a reset.
+    /// The connection was closed by a FIN or an RST.
     Closed,
 }
 
@@ -56,8 +56,8 @@ impl Raw {
         client.send(&login_packet(
             &folder.login(session, number).expect("login"),
         ));
-        match client.said() {
-            Said::Accepted(next) => assert!(number == 0 || next == number),
+        match client.next_packet() {
+            Packet::Accepted(next) => assert!(number == 0 || next == number),
             other => panic!("T{session} was not accepted: {other:?}"),
         }
         client
@@ -68,7 +68,7 @@ impl Raw {
     }
 
     /// Sends bytes. Returns false if the venue has closed the connection.
-    pub fn send_perhaps(&mut self, bytes: &[u8]) -> bool {
+    pub fn try_send(&mut self, bytes: &[u8]) -> bool {
         self.stream.write_all(bytes).is_ok()
     }
 
@@ -82,11 +82,11 @@ impl Raw {
         self.send(&LOGOUT_REQUEST);
     }
 
-    /// Closes the connection in order: reads all that the venue still sends. A socket that is dropped with unread bytes
-    /// resets the connection, which the venue calls a network error.
+    /// Closes the connection gracefully, after draining it. Closing a socket with unread bytes
+    /// would send an RST, which the venue reports as a network error.
     pub fn hang_up(mut self) {
         self.shut_down_sending();
-        self.said_to_the_end();
+        self.receive_until_closed();
     }
 
     pub fn shut_down_sending(&mut self) {
@@ -108,86 +108,86 @@ impl Raw {
         self.was_reset
     }
 
-    /// Returns what the venue sends next. Panics after half a minute of silence, or a minute of nothing but heartbeats.
-    pub fn said(&mut self) -> Said {
+    /// Returns the next packet. Panics after 30 s of silence, or after a minute of only heartbeats.
+    pub fn next_packet(&mut self) -> Packet {
         let until = Instant::now() + PATIENCE;
         loop {
-            if let Some(said) = self.take() {
-                return said;
+            if let Some(packet) = self.take() {
+                return packet;
             }
             assert!(Instant::now() < until, "the venue sends only heartbeats");
             let mut bytes = [0; 65_536];
             match self.stream.read(&mut bytes) {
-                Ok(0) => return Said::Closed,
+                Ok(0) => return Packet::Closed,
                 Ok(length) => self.buffer.extend_from_slice(&bytes[..length]),
                 Err(e) if e.kind() == ErrorKind::ConnectionReset => {
                     self.was_reset = true;
-                    return Said::Closed;
+                    return Packet::Closed;
                 }
-                Err(error) => panic!("the venue says nothing: {error}"),
+                Err(error) => panic!("no packet from the venue: {error}"),
             }
         }
     }
 
-    /// Returns the next numbered message and skips debug messages.
-    pub fn hear(&mut self) -> (u64, Vec<u8>) {
+    /// Returns the next sequenced message, skipping debug packets.
+    pub fn receive(&mut self) -> (u64, Vec<u8>) {
         loop {
-            match self.said() {
-                Said::Message(number, payload) => return (number, payload),
-                Said::Debug(_) => {}
-                other => panic!("a message was due: {other:?}"),
+            match self.next_packet() {
+                Packet::Message(number, payload) => return (number, payload),
+                Packet::Debug(_) => {}
+                other => panic!("expected a sequenced message: {other:?}"),
             }
         }
     }
 
-    /// Returns the next message with this type and UserRefNum, and skips the others.
-    pub fn hear_of(&mut self, letter: u8, user_ref: u32) -> (u64, Vec<u8>) {
+    /// Returns the next message with this type and UserRefNum, skipping all others.
+    pub fn receive_for(&mut self, letter: u8, user_ref: u32) -> (u64, Vec<u8>) {
         loop {
-            let (number, payload) = self.hear();
+            let (number, payload) = self.receive();
             if payload[0] == letter && user_ref_of(&payload) == Some(user_ref) {
                 return (number, payload);
             }
         }
     }
 
-    /// Returns everything the venue sends until the connection is closed.
-    pub fn said_to_the_end(&mut self) -> Vec<Said> {
+    /// Returns all packets until the connection is closed.
+    pub fn receive_until_closed(&mut self) -> Vec<Packet> {
         let mut all = Vec::new();
         loop {
-            match self.said() {
-                Said::Closed => return all,
-                said => all.push(said),
+            match self.next_packet() {
+                Packet::Closed => return all,
+                packet => all.push(packet),
             }
         }
     }
 
-    fn take(&mut self) -> Option<Said> {
+    fn take(&mut self) -> Option<Packet> {
         loop {
-            let frame = split_server(&self.buffer).expect("a sound venue")?;
+            let frame = split_server(&self.buffer).expect("a valid frame")?;
             let length = frame.length();
-            let said = match ServerPacket::from_frame(&frame).expect("a sound venue") {
+            let packet = match ServerPacket::from_frame(&frame).expect("a valid packet") {
                 ServerPacket::Heartbeat => {
                     self.heartbeats += 1;
                     None
                 }
                 ServerPacket::LoginAccepted(accepted) => {
                     self.next_number = accepted.number().expect("a number");
-                    Some(Said::Accepted(self.next_number))
+                    Some(Packet::Accepted(self.next_number))
                 }
-                ServerPacket::LoginRejected(reason) => Some(Said::Rejected(reason)),
+                ServerPacket::LoginRejected(reason) => Some(Packet::Rejected(reason)),
                 ServerPacket::Sequenced(payload) => {
                     self.next_number += 1;
-                    Some(Said::Message(self.next_number - 1, payload.to_vec()))
+                    Some(Packet::Message(self.next_number - 1, payload.to_vec()))
                 }
                 ServerPacket::Debug(text) => {
-                    Some(Said::Debug(String::from_utf8_lossy(text).into_owned()))
+                    Some(Packet::Debug(String::from_utf8_lossy(text).into_owned()))
                 }
-                ServerPacket::EndOfSession => Some(Said::EndOfSession),
+                ServerPacket::EndOfSession => Some(Packet::EndOfSession),
                 ServerPacket::Unsequenced(_) => panic!("this venue sends no unsequenced data"),
             };
             self.buffer.drain(..length);
-            if said.is_some() {
-                return said;
+            if packet.is_some() {
+                return packet;
             }
         }
     }
@@ -217,12 +217,12 @@ pub fn typed(letter: u8, payload: &[u8]) -> Vec<u8> {
     [&length.to_be_bytes()[..], &[letter], payload].concat()
 }
 
-/// Returns a day order to buy 100 shares of the first symbol at 1.0000.
+/// Returns a day order to buy 100 AAPL at 1.0000.
 pub fn bid(user_ref: u32) -> Vec<u8> {
     order(user_ref, lockstep_record::Side::Buy, 10_000)
 }
 
-/// Returns a day order for 100 shares of the first symbol; the price is in 1/10,000.
+/// Returns a day order for 100 AAPL; the price is in 1/10,000.
 pub fn order(user_ref: u32, side: lockstep_record::Side, price: u64) -> Vec<u8> {
     use lockstep_client::request::{LimitOrder, REQUEST_LENGTH_MAX, encode_enter, symbol};
     let order = LimitOrder {
@@ -246,9 +246,9 @@ pub fn cancel(user_ref: u32) -> Vec<u8> {
     message[..length].to_vec()
 }
 
-/// Returns the UserRefNum of an answer to an order.
+/// Returns the UserRefNum of a response to an order.
 pub fn user_ref_of(payload: &[u8]) -> Option<u32> {
-    match Outbound::parse(payload).expect("a sound message") {
+    match Outbound::parse(payload).expect("a valid message") {
         Outbound::Accepted(m) => Some(m.user_ref_num()),
         Outbound::Canceled(m) => Some(m.user_ref_num()),
         Outbound::Executed(m) => Some(m.user_ref_num()),
@@ -258,7 +258,7 @@ pub fn user_ref_of(payload: &[u8]) -> Option<u32> {
     }
 }
 
-/// A correct client on session T2. It shows that the other clients are still served.
+/// A well-behaved client on session T2, which shows that other clients are still served.
 pub struct Witness {
     client: Raw,
     user_ref: u32,
@@ -277,6 +277,6 @@ impl Witness {
     pub fn is_served(&mut self) {
         self.user_ref += 1;
         self.client.message(&bid(self.user_ref));
-        self.client.hear_of(b'A', self.user_ref);
+        self.client.receive_for(b'A', self.user_ref);
     }
 }

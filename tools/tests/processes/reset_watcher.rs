@@ -1,9 +1,9 @@
-//! Bypassed clients of a killed venue. Needs root; elsewhere the tests say SKIP.
+//! Bypassed clients of a killed venue. The tests need root and are skipped otherwise.
 
 use crate::bypass::{bypass_plan, wire};
 use crate::bypass_preflight::{FOR_FALLBACK, LAYOUT, assert_capabilities};
 use crate::cluster::Cluster;
-use crate::common::{Fixture, PATIENCE, binary, plan, stop_in_order, wait_until};
+use crate::common::{Fixture, PATIENCE, binary, plan, stop_cleanly, wait_until};
 use crate::flow::Flow;
 use crate::raw::{Raw, bid};
 use crate::replace::{self, CLUSTER, NODES};
@@ -24,12 +24,12 @@ fn bypassed_client(wire: &VirtualWire, folder: &VenueDir, venue: &VenueProcess) 
     let socket = folder.admin_socket();
     let mut admin = AdminClient::connect_within(&socket, PATIENCE).expect("the admin socket");
     let log_in = || Raw::logged_in(venue.address, folder, 1, 0);
-    let mut client = wire.as_client(log_in).expect("the clients' side");
+    let mut client = wire.as_client(log_in).expect("the client namespace");
     let mut user_ref = 0;
     wait_until("the session is bypassed", || {
         user_ref += 1;
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
         let view: BypassStatus = admin.ask(Command::ShowBypass, None).expect("a response");
         view.bypassed == 1 && view.packets_sent > 0
     });
@@ -59,8 +59,9 @@ fn wait_for_exit(process: u32) {
     });
 }
 
-/// Story: a leader was killed. Clients of the kernel knew after 3 ms. The kernel does not know the sequence numbers of bypassed
-/// connections, so their clients got nothing: a quiet one found out at its heartbeat after 900 ms, a sending one after 200 ms.
+/// Story: a leader was killed. Clients on the kernel path got an RST after 3 ms. The kernel does
+/// not have the sequence numbers of bypassed connections, so their clients got nothing: an idle one
+/// detected the failure at its heartbeat after 900 ms, a sending one after 200 ms.
 fn check_quiet_client_is_reset(driver: &str) {
     let Some(wire) = wire() else { return };
     let mut plan = bypass_plan("required");
@@ -76,11 +77,12 @@ fn check_quiet_client_is_reset(driver: &str) {
 /// Kills the venue while it has a quiet, bypassed client. Returns whether that client's connection ends with an RST.
 fn is_reset_by_kill(wire: &VirtualWire, folder: &VenueDir, venue: VenueProcess) -> bool {
     let (mut client, _) = bypassed_client(wire, folder, &venue);
-    // If the client's kernel sent an ACK after the kill, the venue's kernel would answer it with an RST.
+    // If the client's kernel sent an ACK after the kill, the venue's kernel would respond with an
+    // RST.
     venue.freeze().expect("SIGSTOP");
     std::thread::sleep(ACK_DELAY_MAX);
-    venue.kill().expect("an end");
-    client.said_to_the_end();
+    venue.kill().expect("an exit");
+    client.receive_until_closed();
     client.was_reset()
 }
 
@@ -94,9 +96,9 @@ fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
         ..plan()
     };
     wait_until("a kill while the session is bypassed", || {
-        let temporary = tempfile::tempdir().expect("temporary folder");
+        let temporary = tempfile::tempdir().expect("temporary directory");
         let group = Cluster::create(binary(), temporary.path(), NODES, &plan, CLUSTER);
-        let mut group = group.expect("three folders");
+        let mut group = group.expect("three nodes");
         // Only one process can use the NIC.
         let (folder, bypass) = (&mut group.nodes[0].folder, bypass_plan("required"));
         (folder.plan.listen, folder.plan.network) = (bypass.listen, bypass.network);
@@ -105,20 +107,20 @@ fn a_quiet_bypassed_client_of_a_killed_leader_is_reset() {
         wait_until("node 1 is the leader", || {
             for node in &group.nodes[1..] {
                 // A follower refuses this.
-                let _ = replace::cluster(&node.folder, &["transfer", "1"]).output_in_time();
+                let _ = replace::cluster_command(&node.folder, &["transfer", "1"]).output_in_time();
             }
             replace::status(&group.nodes[0].folder).leader == Some(1)
         });
         let leader = &mut group.nodes[0];
-        let venue = leader.process.take().expect("it runs");
+        let venue = leader.process.take().expect("a running process");
         // A new leader refuses logins until it has committed its first batch.
         let await_service = || {
             let mut flow = Flow::new(&leader.folder, 7).expect("clients");
             let found = flow.find_leader(&[venue.address], PATIENCE);
             found.expect("it serves");
-            flow.log_out(PATIENCE).expect("an end");
+            flow.log_out(PATIENCE).expect("logout");
         };
-        wire.as_client(await_service).expect("the clients' side");
+        wire.as_client(await_service).expect("the client namespace");
         assert_capabilities(&venue, FOR_FALLBACK);
         is_reset_by_kill(&wire, &leader.folder, venue)
     });
@@ -138,14 +140,14 @@ fn a_quiet_bypassed_client_of_a_killed_venue_is_reset_with_epoll() {
 }
 
 #[test]
-fn the_watcher_holds_nothing_spares_a_living_venue_and_exits_with_it() {
+fn watcher_is_unprivileged_inert_and_exits_with_venue() {
     let Some(wire) = wire() else { return };
     let (fixture, venue) = Fixture::serving(bypass_plan("required"));
     let (mut client, user_ref) = bypassed_client(&wire, &fixture.folder, &venue);
     let watcher = watcher_of(&venue);
     let descriptors = fs::read_dir(format!("/proc/{watcher}/fd")).expect("its descriptors");
     assert_eq!(descriptors.count(), 1, "only its AF_PACKET socket");
-    let capabilities = status(watcher, "CapPrm:").expect("it runs");
+    let capabilities = status(watcher, "CapPrm:").expect("a running process");
     assert_eq!(u64::from_str_radix(&capabilities, 16), Ok(0));
 
     for process in [watcher, venue.id()] {
@@ -157,12 +159,12 @@ fn the_watcher_holds_nothing_spares_a_living_venue_and_exits_with_it() {
     }
     signals::terminate(watcher).expect("SIGTERM");
     client.message(&bid(user_ref + 1));
-    client.hear_of(b'A', user_ref + 1);
+    client.receive_for(b'A', user_ref + 1);
     wait_until("the watcher waits again", || {
         status(watcher, "State:").is_some_and(|state| state.starts_with('S'))
     });
 
-    stop_in_order(venue);
-    client.said_to_the_end();
+    stop_cleanly(venue);
+    client.receive_until_closed();
     wait_for_exit(watcher);
 }

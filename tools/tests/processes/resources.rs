@@ -1,22 +1,22 @@
 //! Resources used while a venue serves: no thread allocates memory for an order, and memory does not grow.
 
 use crate::common::{
-    Fixture, PATIENCE, TWO_THREADS, from_environment, plan, segments, stop_in_order, wait_until,
+    Fixture, PATIENCE, TWO_THREADS, from_environment, plan, segments, stop_cleanly, wait_until,
 };
 use crate::flow::Flow;
 use crate::venue::VenueOptions;
 use lockstep_runtime::counters::CounterId;
 use std::time::Duration;
 
-/// Trades until the clients have sent so many more requests, and waits for all answers.
+/// Sends `requests` more requests and waits for all responses.
 fn trade(fixture: &Fixture, flow: &mut Flow, requests: u64) {
     let goal = flow.totals().requests + requests;
     flow.trade(Duration::from_secs(3600), 1_000_000, &mut |sums| {
         sums.requests < goal
     })
     .expect("flow");
-    flow.settle(PATIENCE).expect("answers");
-    fixture.wait_for_figures();
+    flow.settle(PATIENCE).expect("responses");
+    fixture.wait_for_process_counters();
 }
 
 #[test]
@@ -34,7 +34,7 @@ fn no_thread_of_serve_allocates_per_order() {
     flow.connect(venue.address, PATIENCE).expect("sessions");
     trade(&fixture, &mut flow, 20_000);
     wait_until("the next segment", || segments(&fixture.folder).len() >= 2);
-    fixture.wait_for_figures();
+    fixture.wait_for_process_counters();
     let (before, records) = (
         fixture.counter(CounterId::Allocations),
         fixture.counter(CounterId::Records),
@@ -45,25 +45,26 @@ fn no_thread_of_serve_allocates_per_order() {
     let allocations = fixture.counter(CounterId::Allocations) - before;
     println!("{allocations} allocations over {records} records");
     assert!(records >= 20_000);
-    // Helper threads list a folder every 5 or 10 s, which makes about ten allocations. There may be no others.
+    // Worker threads list a directory every 5 or 10 s, which takes about ten allocations. Nothing
+    // else may allocate.
     assert!(
         allocations * 200 <= records,
         "{allocations} over {records} records"
     );
-    // Shows that the counter works: the check of a password at a login allocates memory.
+    // Shows that the counter works: verifying a password allocates.
     drop(crate::raw::Raw::logged_in(
         venue.address,
         &fixture.folder,
         1,
         0,
     ));
-    fixture.wait_for_figures();
+    fixture.wait_for_process_counters();
     assert!(fixture.counter(CounterId::Allocations) > before);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn resident_memory_stays_over_a_long_run() {
+fn resident_memory_does_not_grow() {
     let operations = from_environment("LOCKSTEP_OPERATIONS", 60_000);
     // The log buffer and the segments are small, so the mapped pages of the log reach their maximum early.
     let plan = VenueOptions {
@@ -85,20 +86,20 @@ fn resident_memory_stays_over_a_long_run() {
     let records = fixture.counter(CounterId::Records);
     println!("resident {before} bytes, {after} after {records} records");
     assert!(records >= operations && before > 1 << 20);
-    // The number of live orders is limited, so memory is limited, too. If each order left something in memory, it would
-    // be at least 30 bytes.
+    // The number of live orders is bounded, so memory must be too. A leak would be at least 30
+    // bytes per order.
     let bound = before + (2 << 20) + operations / 2;
     assert!(
         after <= bound,
         "{before} bytes became {after} over {operations} requests"
     );
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: processes with a better nice value kept the helper thread from running on its core, until the journal had no
-/// next segment and stopped for seconds.
+/// Story: processes with a lower nice value starved the `segments` thread, until the journal had no
+/// next segment and stalled for seconds.
 #[test]
-fn the_helper_that_makes_segments_has_the_journal_s_nice_value() {
+fn segment_worker_has_nice_value_of_journal_thread() {
     let status = std::fs::read_to_string("/proc/self/status").expect("status");
     let allowed = status
         .lines()
@@ -126,13 +127,13 @@ fn the_helper_that_makes_segments_has_the_journal_s_nice_value() {
     wait_until("the helper's nice value", || {
         nice_of(venue.id(), "segments") == Some(expected)
     });
-    // A thread takes its name when it first runs, which may be later than the venue listens.
+    // A thread sets its name when it first runs, which may be after the venue listens.
     wait_until("the operator's thread", || {
         nice_of(venue.id(), "operator").is_some()
     });
     let others = nice_of(venue.id(), "operator");
-    assert_eq!(others, Some(own), "others keep theirs");
-    stop_in_order(venue);
+    assert_eq!(others, Some(own), "other threads keep their nice value");
+    stop_cleanly(venue);
 }
 
 fn nice_of(process: u32, name: &str) -> Option<i32> {

@@ -1,12 +1,12 @@
-//! Two sites, with real processes. The pages of docs/disaster.md about them are run as they are written.
+//! Two sites, with real processes. Runs the runbooks of docs/disaster.md exactly as written.
 
 use crate::admin;
 use crate::cluster::Cluster;
 use crate::common::{
-    PATIENCE, Page, assert_end, assert_succeeds, binary, plan, succeed, wait_until,
+    PATIENCE, Page, assert_exit, assert_succeeds, binary, plan, succeed, wait_until,
 };
 use crate::flow::Flow;
-use crate::replace::{CLUSTER, NODES, cluster, status};
+use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::venue::{VenueDir, VenueProcess};
 use lockstep_testkit::child::WithDeadline;
 use serde_json::Value;
@@ -16,7 +16,7 @@ use std::process::Command;
 use std::time::Duration;
 use tempfile::TempDir;
 
-/// The place of node 4, which is at site B.
+/// The index of node 4, which is at site B.
 const STANDBY: usize = 3;
 const RATE_PER_S: u64 = 1_000;
 
@@ -26,7 +26,7 @@ pub fn loss(old: &Path) -> Command {
     command
 }
 
-/// Runs a command that must be refused. Returns why it was.
+/// Runs a command that must fail. Returns its standard error.
 #[track_caller]
 fn fail(command: &mut Command) -> String {
     let output = command.output_in_time().expect("the binary runs");
@@ -35,7 +35,8 @@ fn fail(command: &mut Command) -> String {
     error
 }
 
-/// What `lockstep doctor` says of one thing. Of this host it may say anything.
+/// Returns the status of one `lockstep doctor` check. The other checks depend on the host and are
+/// ignored.
 fn diagnosis(folder: &VenueDir, name: &str) -> String {
     let mut doctor = Command::new(binary());
     doctor.args(["doctor", "--json", "--config"]);
@@ -52,15 +53,15 @@ struct Sites {
     _temporary: TempDir,
     group: Cluster,
     flow: Flow,
-    /// Its place in [`Cluster::nodes`].
+    /// Its index in [`Cluster::nodes`].
     leader: usize,
 }
 
 impl Sites {
     fn new() -> Self {
-        let temporary = tempfile::tempdir().expect("temporary folder");
+        let temporary = tempfile::tempdir().expect("temporary directory");
         let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
-        let mut group = group.expect("three folders");
+        let mut group = group.expect("three nodes");
         (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
         let flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
         let mut sites = Self {
@@ -83,16 +84,16 @@ impl Sites {
         self.leader = leader.expect("its node");
     }
 
-    /// Clients trade for a moment, and have every answer. Returns how many they have in all.
+    /// Trades briefly and waits for all responses. Returns the total number of messages received.
     fn trade(&mut self) -> u64 {
         let load = Duration::from_millis(300);
         let traded = self.flow.trade(load, RATE_PER_S, &mut |_| true);
         traded.expect("trading");
-        self.flow.settle(PATIENCE).expect("answers");
+        self.flow.settle(PATIENCE).expect("responses");
         self.flow.totals().acknowledgements
     }
 
-    /// Waits until the standbys lack nothing.
+    /// Waits until the standbys have no replication lag.
     fn await_converged(&self) {
         let leading = self.folder(self.leader);
         wait_until("the standbys", || {
@@ -107,73 +108,82 @@ impl Sites {
         let leading = self.folder(self.leader);
         let mut adding = page.next("the leader", &leading);
         let adding = adding.start().expect("bash");
-        wait_until("its place in the group", || {
+        wait_until("the standby is added", || {
             status(&leading).members.iter().any(|member| member.standby)
         });
         // An operator copies the files, and changes the configuration in an editor.
-        let at = self.group.create_additional(4).expect("a new machine");
+        let at = self.group.create_additional(4).expect("a new node");
         assert_eq!(at, STANDBY);
         let new = self.folder(at);
         fs::remove_dir_all(new.data()).expect("no journal yet");
         let meta = self.folder(0).journal().join("journal.meta");
         fs::copy(meta, new.path.join("journal.meta")).expect("a copy");
         succeed(&mut page.next("node 4", &new));
-        self.group.start(at).expect("it listens");
+        self.group.start(at).expect("the node listens");
         assert_succeeds(adding);
         self.await_converged();
-        let said = succeed(&mut page.next("the leader", &leading));
+        let printed = succeed(&mut page.next("the leader", &leading));
         let ready = "If this site were lost now, and standby 4 went on alone: ";
-        assert!(said.contains(ready), "{said}");
+        assert!(printed.contains(ready), "{printed}");
         page.close();
         assert_eq!(diagnosis(&leading, "standby 4"), "pass");
-        assert_eq!(diagnosis(&leading, "switch of sites"), "pass");
-        assert_eq!(diagnosis(&leading, "rehearsal"), "warn");
+        assert_eq!(diagnosis(&leading, "site switchover"), "pass");
+        assert_eq!(diagnosis(&leading, "switchover drill"), "warn");
     }
 
     fn move_there_and_back(&mut self) {
         let mut page = Page::open("Site A must be switched off");
         succeed(&mut page.next("the leader", &self.folder(self.leader)));
-        self.flow.wait_down(PATIENCE).expect("the old leader's end");
+        self.flow
+            .wait_down(PATIENCE)
+            .expect("the old leader disconnects");
         self.find_leader();
         assert_eq!(self.leader, STANDBY);
-        let repeated = succeed(&mut cluster(&self.folder(STANDBY), &["switch-site", "4"]));
+        let repeated = succeed(&mut cluster_command(
+            &self.folder(STANDBY),
+            &["switch-site", "4"],
+        ));
         assert!(repeated.contains("nothing was changed"), "{repeated}");
         for at in 0..NODES {
-            self.group.stop(at).expect("its end");
+            self.group.stop(at).expect("an exit");
         }
         self.trade();
-        (0..NODES).for_each(|at| self.group.start(at).expect("it listens"));
+        (0..NODES).for_each(|at| self.group.start(at).expect("the node listens"));
         self.await_converged();
         succeed(&mut page.next("node 4", &self.folder(STANDBY)));
         page.close();
-        self.flow.wait_down(PATIENCE).expect("the old leader's end");
+        self.flow
+            .wait_down(PATIENCE)
+            .expect("the old leader disconnects");
         self.find_leader();
         assert_ne!(self.leader, STANDBY);
         let leading = self.folder(self.leader);
-        assert_eq!(diagnosis(&leading, "rehearsal"), "pass");
+        assert_eq!(diagnosis(&leading, "switchover drill"), "pass");
     }
 
-    /// The link between the sites breaks, and then site A burns down. Returns how many messages only its clients know.
+    /// Breaks the link between the sites, then destroys site A. Returns the number of messages that
+    /// clients received but the standby does not have.
     fn burn_site_a(&mut self) -> u64 {
         let before = self.trade();
         self.await_converged();
         let leading = self.folder(self.leader);
         let node = &self.group.nodes[STANDBY];
-        let process = node.process.as_ref().expect("it runs");
+        let process = node.process.as_ref().expect("a running process");
         process.freeze().expect("a signal");
-        wait_until("the end of the link", || {
+        wait_until("the standby is disconnected", || {
             !status(&leading).members[STANDBY].connected
         });
         let lost = self.trade() - before;
         admin::good(&leading, &["--note", "strange prices", "halt", "AMZN"]);
-        (0..NODES).for_each(|at| self.group.kill(at).expect("its end"));
+        (0..NODES).for_each(|at| self.group.kill(at).expect("an exit"));
         let node = &self.group.nodes[STANDBY];
-        let process = node.process.as_ref().expect("it runs");
+        let process = node.process.as_ref().expect("a running process");
         process.thaw().expect("a signal");
         lost
     }
 
-    /// Gives a node of site A another number in its own file, and node 4 as the only other member.
+    /// Gives a node of site A a new id in its own configuration, with node 4 as the only other
+    /// member.
     fn renumber(&self, at: usize, number: usize) {
         let (this, other) = (self.folder(at), self.folder(STANDBY));
         let read = |folder: &VenueDir| fs::read_to_string(folder.config()).expect("a file");
@@ -198,10 +208,11 @@ impl Sites {
     }
 }
 
-/// Stories: after a fire nobody could say which orders were lost, and the members were asked to compare their own books. And at
-/// another venue the standby was there, and nobody had ever tried whether it could take over.
+/// Regressions: after a fire there was no list of the lost orders, and participants had to
+/// reconcile their own books. At another venue a standby existed, but a failover to it had never
+/// been tested.
 #[test]
-fn the_pages_about_two_sites_work_as_they_are_written() {
+fn two_site_runbooks_work_as_written() {
     let mut sites = Sites::new();
     sites.add_standby();
     sites.move_there_and_back();
@@ -209,16 +220,18 @@ fn the_pages_about_two_sites_work_as_they_are_written() {
     assert!(lost > 0);
 
     let mut page = Page::open("Site A is lost");
-    let (alone, old) = (sites.folder(STANDBY), sites.folder(sites.leader));
-    wait_until("the standby to notice", || status(&alone).leader.is_none());
-    let said = succeed(&mut page.next("node 4", &alone));
-    assert!(said.contains("node 4 goes on alone"), "{said}");
+    let (promoted, old) = (sites.folder(STANDBY), sites.folder(sites.leader));
+    wait_until("the standby loses its leader", || {
+        status(&promoted).leader.is_none()
+    });
+    let printed = succeed(&mut page.next("node 4", &promoted));
+    assert!(printed.contains("node 4 goes on alone"), "{printed}");
 
-    // Only the disk was saved. The last batches were in no later batch's commit.
-    let copy = alone.path.join("old-data");
+    // Only the disk was recovered. No later batch records the commit of its last batches.
+    let copy = promoted.path.join("old-data");
     fs::create_dir(&copy).expect("a folder");
     succeed(Command::new("cp").arg("-r").arg(old.journal()).arg(&copy));
-    let listed = succeed(&mut page.next("node 4", &alone));
+    let listed = succeed(&mut page.next("node 4", &promoted));
     let messages = listed.lines().filter(|line| line.contains(" #")).count();
     assert_eq!(messages as u64, lost, "{listed}");
     assert!(
@@ -232,85 +245,87 @@ fn the_pages_about_two_sites_work_as_they_are_written() {
             .contains("set_instrument_state"),
         "{listed}"
     );
-    assert!(listed.contains("\n1 decisions of operators"), "{listed}");
+    assert!(listed.contains("\n1 commands from operators"), "{listed}");
 
     let other = sites.folder((sites.leader + 1) % NODES);
     for (old, new, why) in [
-        (&alone.data(), &copy, "exchange the two folders"),
+        (&promoted.data(), &copy, "swap the two directories"),
         (&copy, &old.data(), "the same journal"),
-        (&copy, &other.data(), "that a node went on alone"),
+        (&copy, &other.data(), "shows a forced promotion"),
     ] {
         let error = fail(loss(old).arg("--new").arg(new));
         assert!(error.contains(why), "{error}");
     }
 
-    // Story: the old site heard that the group had gone on, and ended. Then the machine of the new site was restarted, and the old one was
-    // started by its supervisor: it traded again, and those orders were lost.
+    // Story: the old site was fenced and exited. Then the new site's host was restarted, and the
+    // supervisor started the old site: it traded again, and those orders were lost.
     let end = |folder: &VenueDir| {
         let process = VenueProcess::spawn(binary(), folder, &[]).expect("a process");
-        let ended = process.ended(PATIENCE).expect("an end");
-        assert_end(&ended, 29, &["has gone on without node", "cluster rejoin"]);
+        let ended = process.ended(PATIENCE).expect("an exit");
+        assert_exit(&ended, 29, &["has gone on without node", "cluster rejoin"]);
     };
     end(&other);
-    sites.group.kill(STANDBY).expect("its end");
+    sites.group.kill(STANDBY).expect("an exit");
     end(&other);
-    sites.group.start(STANDBY).expect("it listens");
-    wait_until("the only node to lead", || status(&alone).serving);
+    sites.group.start(STANDBY).expect("the node listens");
+    wait_until("the only node to lead", || status(&promoted).serving);
 
-    // Story: after a power cut of a healthy group, somebody typed `rejoin` on two of its nodes.
-    let error = fail(&mut cluster(&old, &["rejoin"]));
+    // Story: after a power failure of a healthy cluster, an operator ran `rejoin` on two of its
+    // nodes.
+    let error = fail(&mut cluster_command(&old, &["rejoin"]));
     assert!(
         error.contains("start its nodes: nothing is lost"),
         "{error}"
     );
 
-    // A node of the old site comes back under a new number.
+    // A node of the old site rejoins under a new id.
     end(&old);
-    let said = succeed(&mut page.next("a node of site A", &old));
-    assert!(said.contains("journal.aside-1"), "{said}");
-    let again = succeed(&mut cluster(&old, &["rejoin"]));
+    let printed = succeed(&mut page.next("a node of site A", &old));
+    assert!(printed.contains("journal.aside-1"), "{printed}");
+    let again = succeed(&mut cluster_command(&old, &["rejoin"]));
     assert!(
         again.contains("journal.aside-1"),
         "it was repeated: {again}"
     );
-    let error = fail(loss(&old.data()).arg("--new").arg(alone.data()));
+    let error = fail(loss(&old.data()).arg("--new").arg(promoted.data()));
     assert!(error.contains("journal.aside-N"), "{error}");
-    let error = fail(&mut cluster(&alone, &["rejoin"]));
+    let error = fail(&mut cluster_command(&promoted, &["rejoin"]));
     assert!(error.contains("already running"), "{error}");
     let refused = sites.group.start(sites.leader);
     assert!(
         refused.is_err(),
         "three such nodes would begin a second, empty venue"
     );
-    let mut adding = page.next("node 4", &alone);
+    let mut adding = page.next("node 4", &promoted);
     let adding = adding.start().expect("bash");
-    wait_until("its place in the group", || {
-        status(&alone).members.len() == 2
-    });
+    wait_until("the node is added", || status(&promoted).members.len() == 2);
     sites.renumber(sites.leader, 5);
-    sites.group.start(sites.leader).expect("it listens");
+    sites.group.start(sites.leader).expect("the node listens");
     assert_succeeds(adding);
-    assert_eq!(status(&alone).members.len(), 2, "one standby was added");
-    succeed(&mut page.next("node 4", &alone));
+    assert_eq!(status(&promoted).members.len(), 2, "one standby was added");
+    succeed(&mut page.next("node 4", &promoted));
     page.close();
-    let heard: Vec<_> = status(&old)
+    let notified: Vec<_> = status(&old)
         .fenced
         .iter()
         .map(|known| known.notified)
         .collect();
-    assert_eq!(heard.len(), NODES - 1, "one of them is back");
+    assert_eq!(notified.len(), NODES - 1, "one of them is back");
     wait_until("the old site to lead", || {
         let view = status(&old);
         view.leader == Some(5) && view.serving
     });
 
-    // What is kept for audit says the same as the copy did.
+    // The journal that was set aside gives the same report as the copy.
     let aside = old.data().join("journal.aside-1");
-    assert_eq!(succeed(loss(&aside).arg("--new").arg(alone.data())), listed);
+    assert_eq!(
+        succeed(loss(&aside).arg("--new").arg(promoted.data())),
+        listed
+    );
 
-    // The only journal that went on is not set aside by mistake.
-    sites.group.kill(STANDBY).expect("its end");
-    let error = fail(&mut cluster(&alone, &["rejoin"]));
+    // The only journal of the surviving timeline cannot be set aside by mistake.
+    sites.group.kill(STANDBY).expect("an exit");
+    let error = fail(&mut cluster_command(&promoted, &["rejoin"]));
     assert!(error.contains("may be the only good one"), "{error}");
-    assert!(alone.journal().join("journal.meta").exists());
+    assert!(promoted.journal().join("journal.meta").exists());
 }

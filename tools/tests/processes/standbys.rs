@@ -1,9 +1,9 @@
 //! Two standbys that are both promoted, with real processes.
 
 use crate::cluster::Cluster;
-use crate::common::{PATIENCE, assert_end, assert_succeeds, binary, plan, succeed, wait_until};
+use crate::common::{PATIENCE, assert_exit, assert_succeeds, binary, plan, succeed, wait_until};
 use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, cluster, status};
+use crate::replace::{CLUSTER, NODES, cluster_command, status};
 use crate::site::loss;
 use lockstep_api::admin::protocol::ClusterPolicy;
 use lockstep_testkit::child::WithDeadline;
@@ -11,19 +11,19 @@ use std::path::Path;
 
 pub fn three_nodes(path: &Path) -> (Cluster, usize) {
     let group = Cluster::create(binary(), path, NODES, &plan(), CLUSTER);
-    let mut group = group.expect("three folders");
+    let mut group = group.expect("three nodes");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let first = group.nodes[0].folder.clone();
     wait_until("a leader", || status(&first).leader.is_some());
     let leader = status(&first).leader.expect("a leader") as usize - 1;
-    // A leader takes commands only once it serves clients.
-    wait_until("its service", || {
+    // A leader accepts commands only once it serves clients.
+    wait_until("the leader serves", || {
         status(&group.nodes[leader].folder).serving
     });
     (group, leader)
 }
 
-/// The node at `at` goes on alone.
+/// Force-promotes the node at index `at`.
 fn promote(group: &Cluster, at: usize) {
     let folder = &group.nodes[at].folder;
     let arguments = [
@@ -36,7 +36,7 @@ fn promote(group: &Cluster, at: usize) {
         "unknown",
     ];
     wait_until("its promotion", || {
-        let promoted = cluster(folder, &arguments).output_in_time();
+        let promoted = cluster_command(folder, &arguments).output_in_time();
         promoted.expect("the binary runs").status.success()
     });
 }
@@ -44,81 +44,85 @@ fn promote(group: &Cluster, at: usize) {
 fn add_standby(group: &mut Cluster, leader: usize, number: usize) -> usize {
     let leading = group.nodes[leader].folder.clone();
     let arguments = ["add", "--standby", &number.to_string()];
-    let adding = cluster(&leading, &arguments).start();
+    let adding = cluster_command(&leading, &arguments).start();
     let adding = adding.expect("the binary runs");
-    wait_until("its place in the group", || {
+    wait_until("the standby is added", || {
         let members = status(&leading).members;
         members.iter().any(|member| member.node == number as u64)
     });
-    let at = group.create_additional(number).expect("a new machine");
-    group.start(at).expect("it listens");
+    let at = group.create_additional(number).expect("a new node");
+    group.start(at).expect("the node listens");
     assert_succeeds(adding);
     at
 }
 
-/// Story: a site burned, and two operators let a standby go on, each without the other. Both venues took orders for an hour. Then the link between them
-/// was mended.
+/// Story: after a site was lost, two operators independently force-promoted one standby each. Both
+/// venues accepted orders for an hour, until the link between them was repaired.
 #[test]
 fn the_orders_of_the_standby_that_was_promoted_later_are_listed() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut group, leader) = three_nodes(temporary.path());
     let standbys = [4, 5].map(|number| add_standby(&mut group, leader, number));
     let folder = group.nodes[leader].folder.clone();
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
-    group.await_converged(PATIENCE).expect("one state");
-    (0..NODES).for_each(|at| group.kill(at).expect("its end"));
+    client.receive_for(b'A', 1);
+    group.await_converged(PATIENCE).expect("equal states");
+    (0..NODES).for_each(|at| group.kill(at).expect("an exit"));
 
-    // The link between the standbys is cut: while one works, the other one is frozen.
+    // Simulates a partition between the standbys: while one runs, the other is frozen.
     let mut orders = 2;
     for (at, other, count) in [(standbys[0], standbys[1], 4), (standbys[1], standbys[0], 5)] {
-        let process = |at: usize| group.nodes[at].process.as_ref().expect("it runs");
+        let process = |at: usize| group.nodes[at].process.as_ref().expect("a running process");
         process(other).freeze().expect("a signal");
         process(at).thaw().expect("a signal");
         promote(&group, at);
         let folder = group.nodes[at].folder.clone();
-        // With their own records both get between 8 and 15, which counts as equally much.
+        // Including their own records, both have between 8 and 15 records, which ranks as equal.
         let mut client = Raw::logged_in(group.nodes[at].clients, &folder, 1, 0);
         for _ in 0..count {
             client.message(&bid(orders));
-            client.hear_of(b'A', orders);
+            client.receive_for(b'A', orders);
             orders += 1;
         }
     }
     let [earlier, later] = standbys;
-    let process = |at: usize| group.nodes[at].process.as_ref().expect("it runs");
+    let process = |at: usize| group.nodes[at].process.as_ref().expect("a running process");
     process(earlier).thaw().expect("a signal");
-    let process = group.nodes[later].process.take().expect("it runs");
-    let ended = process.ended(PATIENCE).expect("an end");
-    assert_end(&ended, 29, &["has gone on without node 5", "cluster loss"]);
+    let process = group.nodes[later]
+        .process
+        .take()
+        .expect("a running process");
+    let ended = process.ended(PATIENCE).expect("an exit");
+    assert_exit(&ended, 29, &["has gone on without node 5", "cluster loss"]);
     let (old, new) = (&group.nodes[later].folder, &group.nodes[earlier].folder);
     let listed = succeed(loss(&old.data()).arg("--new").arg(new.data()));
     // Its session began by restating the first order.
     let total = "\n6 messages to 1 sessions are lost: 5 accepted orders";
     assert!(listed.contains(total), "{listed}");
     wait_until("the other one to serve", || status(new).serving);
-    // The nodes of the lost site had nothing that the standbys lacked.
+    // The nodes of the lost site had nothing that was not on the standbys.
     let untouched = &group.nodes[0].folder;
     let listed = succeed(loss(&untouched.data()).arg("--new").arg(new.data()));
     assert!(listed.contains("Nothing is lost"), "{listed}");
 }
 
-/// Story: two nodes of site A died first. The leader wrote one more order, which only the standby got. The standby went on alone. Then the two came back while
-/// it was silent, and traded. `cluster loss` said that neither journal was of a node that went on alone.
+/// Story: two nodes of site A failed first. The leader wrote one more order, which only the standby
+/// received. The standby was force-promoted. Then the two nodes came back while it was unreachable,
+/// and traded. `cluster loss` reported that neither journal belonged to a force-promoted node.
 #[test]
-fn the_orders_of_an_old_site_that_had_less_and_traded_on_are_listed() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn loss_lists_orders_of_lagging_old_site_that_kept_trading() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut group, leader) = three_nodes(temporary.path());
     let standby = add_standby(&mut group, leader, 4);
     let folder = group.nodes[leader].folder.clone();
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
     client.message(&bid(1));
-    client.hear_of(b'A', 1);
-    group.await_converged(PATIENCE).expect("one state");
+    client.receive_for(b'A', 1);
+    group.await_converged(PATIENCE).expect("equal states");
     let followers: Vec<_> = (0..NODES).filter(|at| *at != leader).collect();
     for at in &followers {
-        group.kill(*at).expect("its end");
+        group.kill(*at).expect("an exit");
     }
     let records = |group: &Cluster| {
         let view = status(&group.nodes[standby].folder);
@@ -127,47 +131,54 @@ fn the_orders_of_an_old_site_that_had_less_and_traded_on_are_listed() {
     let before = records(&group);
     client.message(&bid(2));
     wait_until("the order at the standby", || records(&group) > before);
-    group.kill(leader).expect("its end");
+    group.kill(leader).expect("an exit");
     promote(&group, standby);
 
-    let silent = group.nodes[standby].process.as_ref().expect("it runs");
+    let silent = group.nodes[standby]
+        .process
+        .as_ref()
+        .expect("a running process");
     silent.freeze().expect("a signal");
     for at in &followers {
-        group.start(*at).expect("it listens");
+        group.start(*at).expect("the node listens");
     }
     let old = group.nodes[followers[0]].folder.clone();
     wait_until("the old site", || status(&old).leader.is_some());
     let leader = status(&old).leader.expect("a leader") as usize - 1;
     let leading = group.nodes[leader].folder.clone();
-    wait_until("its service", || status(&leading).serving);
+    wait_until("the leader serves", || status(&leading).serving);
     let mut client = Raw::logged_in(group.nodes[leader].clients, &leading, 1, 0);
     for order in 3..6 {
         client.message(&bid(order));
-        client.hear_of(b'A', order);
+        client.receive_for(b'A', order);
     }
-    let silent = group.nodes[standby].process.as_ref().expect("it runs");
+    let silent = group.nodes[standby]
+        .process
+        .as_ref()
+        .expect("a running process");
     silent.thaw().expect("a signal");
     for at in followers {
-        let process = group.nodes[at].process.take().expect("it runs");
-        let ended = process.ended(PATIENCE).expect("an end");
-        assert_end(&ended, 29, &["cluster loss"]);
+        let process = group.nodes[at].process.take().expect("a running process");
+        let ended = process.ended(PATIENCE).expect("an exit");
+        assert_exit(&ended, 29, &["cluster loss"]);
     }
     let new = group.nodes[standby].folder.data();
     let listed = succeed(loss(&leading.data()).arg("--new").arg(new));
     assert!(listed.contains("3 accepted orders"), "{listed}");
 }
 
-/// Story: a promotion changed the policy from `replicated` to `durable`, and with it the latency of every order, without a word.
+/// Story: a promotion silently changed the policy from `replicated` to `durable`, and with it the
+/// latency of every order.
 #[test]
 fn a_promotion_announces_that_it_changes_the_policy() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut group, leader) = three_nodes(temporary.path());
     let folder = group.nodes[leader].folder.clone();
-    succeed(&mut cluster(&folder, &["policy", "replicated"]));
+    succeed(&mut cluster_command(&folder, &["policy", "replicated"]));
     for at in (0..NODES).filter(|at| *at != leader) {
-        group.kill(at).expect("its end");
+        group.kill(at).expect("an exit");
     }
-    let mut promote = cluster(&folder, &["promote", "--force", "--fenced-by", "it burned"]);
+    let mut promote = cluster_command(&folder, &["promote", "--force", "--fenced-by", "it burned"]);
     promote.args(["--accept-loss", "unknown"]);
     let mut asked = String::new();
     wait_until("the request for confirmation", || {
@@ -175,8 +186,11 @@ fn a_promotion_announces_that_it_changes_the_policy() {
         asked = String::from_utf8_lossy(&output.stderr).into_owned();
         asked.contains("add --yes")
     });
-    for said in [asked, succeed(promote.arg("--yes"))] {
-        assert!(said.contains("from `replicated` to `durable`"), "{said}");
+    for printed in [asked, succeed(promote.arg("--yes"))] {
+        assert!(
+            printed.contains("from `replicated` to `durable`"),
+            "{printed}"
+        );
     }
     assert_eq!(status(&folder).policy, ClusterPolicy::Durable);
 }

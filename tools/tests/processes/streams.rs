@@ -1,9 +1,9 @@
-//! The outbound streams of a day are complete: for a client which connects late, while others trade, after a crash and
+//! The outbound streams of a day are complete: for a client that connects late, while others trade, after a crash and
 //! after the close.
 
 use crate::admin::good;
-use crate::common::{Fixture, LAYOUT, from_environment, plan, stop_in_order, wait_until};
-use crate::raw::{Raw, Said, Witness, bid, cancel, login_packet, packet, user_ref_of};
+use crate::common::{Fixture, LAYOUT, from_environment, plan, stop_cleanly, wait_until};
+use crate::raw::{Packet, Raw, Witness, bid, cancel, login_packet, packet, user_ref_of};
 use crate::venue::{VenueDir, VenueOptions};
 use lockstep_runtime::counters::CounterId;
 use lockstep_wire::soup::Login;
@@ -11,16 +11,16 @@ use std::net::SocketAddr;
 
 /// The number of messages and a hash of all of them.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-struct Heard {
+struct StreamDigest {
     count: u64,
     hash: u64,
 }
 
-impl Heard {
+impl StreamDigest {
     const NOTHING: Self = Self { count: 0, hash: 0 };
 
     fn add(&mut self, number: u64, payload: &[u8]) {
-        assert_eq!(number, self.count + 1, "a gap or a double");
+        assert_eq!(number, self.count + 1, "a gap or a duplicate");
         self.count = number;
         for &byte in payload {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x100_0000_01B3);
@@ -29,10 +29,10 @@ impl Heard {
 }
 
 /// Enters and cancels orders until the stream has `messages` messages, and reads all of them.
-fn trade(client: &mut Raw, heard: &mut Heard, messages: u64) {
+fn trade(client: &mut Raw, received: &mut StreamDigest, messages: u64) {
     const BURST: u32 = 200;
-    let mut user_ref = heard.count as u32;
-    while heard.count < messages {
+    let mut user_ref = received.count as u32;
+    while received.count < messages {
         let mut bytes = Vec::new();
         for _ in 0..BURST {
             user_ref += 1;
@@ -41,40 +41,41 @@ fn trade(client: &mut Raw, heard: &mut Heard, messages: u64) {
         }
         client.send(&bytes);
         for _ in 0..2 * BURST {
-            let (number, payload) = client.hear();
-            heard.add(number, &payload);
+            let (number, payload) = client.receive();
+            received.add(number, &payload);
         }
     }
 }
 
 /// Reads messages 1 to `last` on a new connection. The login may name the day or not.
-fn hear_all(address: SocketAddr, login: &Login, last: u64) -> (Raw, Heard) {
+fn receive_all(address: SocketAddr, login: &Login, last: u64) -> (Raw, StreamDigest) {
     let mut client = Raw::connect(address);
     client.send(&login_packet(login));
-    assert_eq!(client.said(), Said::Accepted(1));
-    let mut heard = Heard::NOTHING;
-    while heard.count < last {
-        let (number, payload) = client.hear();
-        heard.add(number, &payload);
+    assert_eq!(client.next_packet(), Packet::Accepted(1));
+    let mut received = StreamDigest::NOTHING;
+    while received.count < last {
+        let (number, payload) = client.receive();
+        received.add(number, &payload);
     }
-    (client, heard)
+    (client, received)
 }
 
 fn login(folder: &VenueDir, session: u32) -> Login {
     folder.login(session, 1).expect("login")
 }
 
-/// Memory which the venue may use in addition for a client that is far behind: its buffers, and what other clients need
-/// in the meantime.
+/// Additional memory that the venue may use while it serves a lagging client: that client's
+/// buffers, and what other clients need meanwhile.
 const RESIDENT_MORE_MAX: u64 = 8 << 20;
-/// Orders which the late client sends before it has received anything.
+/// Orders that the late client sends before it has received anything.
 const SENT_AHEAD: u32 = 50;
 
-/// A late client reads the whole day from the stream file, while another client trades, and sends orders itself. It
-/// receives exactly the bytes which the first client received live, followed by the answers to its own orders. Other
-/// clients do not wait for it, and the venue's memory does not grow with the length of the day.
+/// A late client reads the whole day from the stream file while another client trades, and sends
+/// orders itself. It receives exactly the bytes that the first client received live, followed by
+/// the responses to its own orders. Other clients do not wait for it, and the venue's memory does
+/// not grow with the length of the day.
 #[test]
-fn a_late_client_takes_the_whole_day_while_others_trade() {
+fn late_client_replays_whole_day_while_others_trade() {
     let messages = from_environment("LOCKSTEP_OPERATIONS", 100_000);
     // The witness sends nothing while the day is traded, which takes long on a busy machine.
     let network = "peer_timeout = \"1h\"".to_owned();
@@ -82,12 +83,12 @@ fn a_late_client_takes_the_whole_day_while_others_trade() {
     let folder = &fixture.folder;
     let mut witness = Witness::new(venue.address, folder);
     let mut live = Raw::logged_in(venue.address, folder, 1, 1);
-    let mut heard = Heard::NOTHING;
-    let (number, payload) = live.hear();
-    heard.add(number, &payload);
-    trade(&mut live, &mut heard, messages);
+    let mut received = StreamDigest::NOTHING;
+    let (number, payload) = live.receive();
+    received.add(number, &payload);
+    trade(&mut live, &mut received, messages);
     drop(live);
-    fixture.wait_for_figures();
+    fixture.wait_for_process_counters();
     let before = fixture.counter(CounterId::ResidentBytes);
     assert!(before > 1 << 20, "resident memory is not counted");
     let address = venue.address;
@@ -96,24 +97,24 @@ fn a_late_client_takes_the_whole_day_while_others_trade() {
         let late = scope.spawn(|| {
             let mut client = Raw::connect(address);
             client.send(&login_packet(&login(folder, 1)));
-            assert_eq!(client.said(), Said::Accepted(1));
+            assert_eq!(client.next_packet(), Packet::Accepted(1));
             let ahead = (next..next + SENT_AHEAD).flat_map(|user_ref| packet(&bid(user_ref)));
             client.send(&ahead.collect::<Vec<u8>>());
-            let mut all = Heard::NOTHING;
-            while all.count < heard.count {
-                let (number, payload) = client.hear();
+            let mut all = StreamDigest::NOTHING;
+            while all.count < received.count {
+                let (number, payload) = client.receive();
                 all.add(number, &payload);
             }
-            for (user_ref, number) in (next..next + SENT_AHEAD).zip(heard.count + 1..) {
-                let (found, payload) = client.hear();
+            for (user_ref, number) in (next..next + SENT_AHEAD).zip(received.count + 1..) {
+                let (found, payload) = client.receive();
                 assert_eq!((found, payload[0]), (number, b'A'));
                 assert_eq!(user_ref_of(&payload), Some(user_ref));
                 client.message(&cancel(user_ref));
             }
             for (user_ref, number) in
-                (next..next + SENT_AHEAD).zip(heard.count + 1 + u64::from(SENT_AHEAD)..)
+                (next..next + SENT_AHEAD).zip(received.count + 1 + u64::from(SENT_AHEAD)..)
             {
-                let (found, payload) = client.hear();
+                let (found, payload) = client.receive();
                 assert_eq!((found, payload[0]), (number, b'C'));
                 assert_eq!(user_ref_of(&payload), Some(user_ref));
             }
@@ -127,34 +128,34 @@ fn a_late_client_takes_the_whole_day_while_others_trade() {
         }
         (late.join().expect("the whole day"), most, served)
     });
-    fixture.wait_for_figures();
+    fixture.wait_for_process_counters();
     let most = most.max(fixture.counter(CounterId::ResidentBytes));
     println!(
         "{} messages; resident {before} bytes, at most {most}; {served} others",
         late.count
     );
-    assert_eq!(late, heard);
+    assert_eq!(late, received);
     assert!(late.count >= messages);
     assert!(fixture.counter(CounterId::MessagesReplayed) >= messages * 20);
     assert!(
         most <= before + RESIDENT_MORE_MAX,
         "{before} bytes became {most} for a day of {messages} messages"
     );
-    // After a crash, the venue creates the stream files again from the log, byte for byte the same.
-    venue.kill().expect("an end");
+    // After a crash, the venue rebuilds identical stream files from the log.
+    venue.kill().expect("an exit");
     let venue = fixture.start();
-    let (mut client, again) = hear_all(venue.address, &login(folder, 1), heard.count);
-    assert_eq!(again, heard);
+    let (mut client, again) = receive_all(venue.address, &login(folder, 1), received.count);
+    assert_eq!(again, received);
     // The stream continues where it was.
     let next = next + SENT_AHEAD;
     client.message(&bid(next));
-    let (number, _) = client.hear_of(b'A', next);
-    assert_eq!(number, heard.count + u64::from(2 * SENT_AHEAD) + 1);
-    stop_in_order(venue);
+    let (number, _) = client.receive_for(b'A', next);
+    assert_eq!(number, received.count + u64::from(2 * SENT_AHEAD) + 1);
+    stop_cleanly(venue);
 }
 
 #[test]
-fn after_the_close_a_login_that_names_the_day_gets_its_stream_and_its_end() {
+fn login_to_closed_day_gets_stream_and_end_of_session() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n"),
         ..plan()
@@ -163,20 +164,20 @@ fn after_the_close_a_login_that_names_the_day_gets_its_stream_and_its_end() {
     good(folder, &["open-day"]);
     let mut client = Raw::connect(venue.address);
     client.send(&login_packet(&login(folder, 1)));
-    let Said::Accepted(1) = client.said() else {
+    let Packet::Accepted(1) = client.next_packet() else {
         panic!("not accepted");
     };
-    let mut heard = Heard::NOTHING;
-    let (number, payload) = client.hear();
-    heard.add(number, &payload);
-    trade(&mut client, &mut heard, 100);
+    let mut received = StreamDigest::NOTHING;
+    let (number, payload) = client.receive();
+    received.add(number, &payload);
+    trade(&mut client, &mut received, 100);
     client.message(&bid(1_000_000));
     good(folder, &["show", "orders", "1"]);
     good(folder, &["--yes", "close-day"]);
-    for said in client.said_to_the_end() {
-        match said {
-            Said::Message(number, payload) => heard.add(number, &payload),
-            Said::EndOfSession => {}
+    for packet in client.receive_until_closed() {
+        match packet {
+            Packet::Message(number, payload) => received.add(number, &payload),
+            Packet::EndOfSession => {}
             other => panic!("{other:?}"),
         }
     }
@@ -192,24 +193,24 @@ fn after_the_close_a_login_that_names_the_day_gets_its_stream_and_its_end() {
         ..login(folder, 1)
     };
     let ended = |address| {
-        let (mut late, all) = hear_all(address, &named, heard.count);
-        assert_eq!(all, heard);
+        let (mut late, all) = receive_all(address, &named, received.count);
+        assert_eq!(all, received);
         late.message(&bid(7));
-        assert_eq!(late.said_to_the_end(), [Said::EndOfSession]);
+        assert_eq!(late.receive_until_closed(), [Packet::EndOfSession]);
         // A login without a day's name is a login to trade. There is no open day, so it is refused.
         let mut blank = Raw::connect(address);
         blank.send(&login_packet(&login(folder, 1)));
-        assert_eq!(blank.said_to_the_end(), [Said::Rejected(b'S')]);
+        assert_eq!(blank.receive_until_closed(), [Packet::Rejected(b'S')]);
     };
     ended(venue.address);
-    stop_in_order(venue);
+    stop_cleanly(venue);
     // The same is true after a restart and after a crash.
     let venue = fixture.start();
     ended(venue.address);
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     let venue = fixture.start();
     ended(venue.address);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Returns the name of the day from `show day`, in the format of a login.
@@ -227,16 +228,16 @@ fn named(date: &str) -> [u8; 10] {
 }
 
 /// Logs in with the name of a day, and returns everything the venue sends.
-fn ask(address: SocketAddr, login: &Login) -> Vec<Said> {
+fn ask(address: SocketAddr, login: &Login) -> Vec<Packet> {
     let mut client = Raw::connect(address);
     client.send(&login_packet(login));
-    client.said_to_the_end()
+    client.receive_until_closed()
 }
 
 /// Story: a client lost its connection a minute before midnight. When it reconnected, the next day had opened, and the
 /// venue refused the login to the earlier day. The client had no way to learn what had happened to its orders.
 #[test]
-fn what_a_client_missed_before_the_next_day_opened_can_still_be_fetched() {
+fn stream_of_earlier_day_can_be_fetched() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[day]\nopening = \"operator\"\n[streams]\nkeep_days = 2\n"),
         ..plan()
@@ -245,13 +246,13 @@ fn what_a_client_missed_before_the_next_day_opened_can_still_be_fetched() {
     good(folder, &["open-day", "--date", "20260105"]);
     let monday = session_name(folder);
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    let mut heard = Heard::NOTHING;
-    let (number, payload) = client.hear();
-    heard.add(number, &payload);
-    trade(&mut client, &mut heard, 5_000);
+    let mut received = StreamDigest::NOTHING;
+    let (number, payload) = client.receive();
+    received.add(number, &payload);
+    trade(&mut client, &mut received, 5_000);
     client.message(&bid(1_000_000));
-    let (number, payload) = client.hear();
-    heard.add(number, &payload);
+    let (number, payload) = client.receive();
+    received.add(number, &payload);
     drop(client);
     // The order and the stream end with the day, while the client is disconnected.
     good(folder, &["--yes", "close-day"]);
@@ -262,56 +263,60 @@ fn what_a_client_missed_before_the_next_day_opened_can_still_be_fetched() {
         ..folder.login(1, number).expect("login")
     };
     let all = |address: SocketAddr| {
-        let said = ask(address, &login(monday, 1));
-        assert_eq!(said.first(), Some(&Said::Accepted(1)));
-        assert_eq!(said.last(), Some(&Said::EndOfSession), "it is complete");
-        let mut all = Heard::NOTHING;
-        for said in &said[1..said.len() - 1] {
-            let Said::Message(number, payload) = said else {
-                panic!("{said:?}");
+        let packets = ask(address, &login(monday, 1));
+        assert_eq!(packets.first(), Some(&Packet::Accepted(1)));
+        assert_eq!(
+            packets.last(),
+            Some(&Packet::EndOfSession),
+            "it is complete"
+        );
+        let mut all = StreamDigest::NOTHING;
+        for packet in &packets[1..packets.len() - 1] {
+            let Packet::Message(number, payload) = packet else {
+                panic!("{packet:?}");
             };
-            if *number == heard.count + 1 {
-                assert_eq!(all, heard, "what was heard live, to the byte");
-                assert_eq!(payload[0], b'C', "the end of its order");
+            if *number == received.count + 1 {
+                assert_eq!(all, received, "the messages received live, byte for byte");
+                assert_eq!(payload[0], b'C', "the expiry of its order");
             }
             all.add(*number, payload);
         }
-        assert_eq!(all.count, heard.count + 2);
+        assert_eq!(all.count, received.count + 2);
         all
     };
     let complete = all(venue.address);
 
-    // In the meantime, the same session trades on the current day, with orders which are cancelled if the connection is
+    // In the meantime, the same session trades on the current day, with orders that are cancelled if the connection is
     // lost. The reader of the earlier day must not affect it.
     let mut live = Raw::logged_in(venue.address, folder, 1, 1);
-    live.hear();
+    live.receive();
     live.message(&bid(1));
-    live.hear_of(b'A', 1);
+    live.receive_for(b'A', 1);
     let mut reader = Raw::connect(venue.address);
-    reader.send(&login_packet(&login(monday, heard.count)));
+    reader.send(&login_packet(&login(monday, received.count)));
     // The venue ignores requests on the reader's connection, so it cannot trade.
     reader.send(&packet(&bid(77)));
-    let said = reader.said_to_the_end();
-    let numbers = said.iter().filter_map(|said| match said {
-        Said::Message(number, _) => Some(*number),
+    let packets = reader.receive_until_closed();
+    let numbers = packets.iter().filter_map(|packet| match packet {
+        Packet::Message(number, _) => Some(*number),
         _ => None,
     });
-    assert!(numbers.eq(heard.count..=complete.count), "{said:?}");
+    assert!(numbers.eq(received.count..=complete.count), "{packets:?}");
     live.message(&cancel(1));
     assert_eq!(
-        live.hear_of(b'C', 1).0,
+        live.receive_for(b'C', 1).0,
         3,
-        "its order was there, and no other"
+        "only its own order was entered"
     );
 
-    // If the client asks for the number after the last message, it receives only the end of the session. A higher
-    // number or another day is refused.
+    // A client that requests the number after the last message receives only End of Session. A
+    // higher number or another day is rejected.
     let next = complete.count + 1;
     assert_eq!(
         ask(venue.address, &login(monday, 0)),
-        [Said::Accepted(next), Said::EndOfSession]
+        [Packet::Accepted(next), Packet::EndOfSession]
     );
-    let refused = [Said::Rejected(b'S')];
+    let refused = [Packet::Rejected(b'S')];
     assert_eq!(ask(venue.address, &login(monday, next + 1)), refused);
     for never in ["20260104", "20260107", "20990101"] {
         assert_eq!(
@@ -322,10 +327,10 @@ fn what_a_client_missed_before_the_next_day_opened_can_still_be_fetched() {
     }
 
     // The same is true after a clean stop, and after a crash of the next run.
-    stop_in_order(venue);
+    stop_cleanly(venue);
     let venue = fixture.start();
     assert_eq!(all(venue.address), complete);
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     let venue = fixture.start();
     assert_eq!(all(venue.address), complete);
 
@@ -353,5 +358,5 @@ fn what_a_client_missed_before_the_next_day_opened_can_still_be_fetched() {
     }
     wait_until("the day is removed", || !file.exists());
     assert_eq!(ask(venue.address, &login(monday, 1)), refused);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }

@@ -17,7 +17,7 @@ fn blocks(language: &str) -> Vec<&'static str> {
         .collect()
 }
 
-/// Without a test, the commands in a document become wrong after some time.
+/// Documented commands go stale unless a test runs them.
 #[test]
 fn every_command_of_the_tutorial_works_as_written() {
     if Command::new("python3")
@@ -28,7 +28,7 @@ fn every_command_of_the_tutorial_works_as_written() {
         eprintln!("SKIP: the tutorial's client needs python3");
         return;
     }
-    let folder = tempfile::tempdir().expect("temporary folder");
+    let folder = tempfile::tempdir().expect("temporary directory");
     let port = TcpListener::bind("127.0.0.1:0")
         .and_then(|free| free.local_addr())
         .expect("a free port")
@@ -53,7 +53,7 @@ fn every_command_of_the_tutorial_works_as_written() {
                 "$(awk '/BETA01/ {print $2}' init.txt)",
             );
         match line.as_str() {
-            // The test keeps the values which the tutorial tells the reader to keep. Port and folder are replaced by
+            // The test keeps the values that the tutorial tells the reader to keep. Port and folder are replaced by
             // those of this machine.
             "lockstep init" => {
                 script += "lockstep init | tee init.txt\n";
@@ -77,9 +77,9 @@ fn every_command_of_the_tutorial_works_as_written() {
         .env("PATH", format!("{bin}:{path}"))
         .output_in_time()
         .expect("bash");
-    let said = String::from_utf8_lossy(&output.stdout);
+    let printed = String::from_utf8_lossy(&output.stdout);
     let errors = String::from_utf8_lossy(&output.stderr);
-    assert!(output.status.success(), "{said}\n{errors}");
+    assert!(output.status.success(), "{printed}\n{errors}");
     for expected in [
         "buyer: trade E",
         "AAPL    0.0100    1  halted",
@@ -87,16 +87,16 @@ fn every_command_of_the_tutorial_works_as_written() {
         "101.2500",
     ] {
         assert!(
-            said.contains(expected),
-            "no {expected:?} in\n{said}\n{errors}"
+            printed.contains(expected),
+            "no {expected:?} in\n{printed}\n{errors}"
         );
     }
-    let hashes: Vec<_> = said
+    let hashes: Vec<_> = printed
         .split(|c: char| !c.is_ascii_hexdigit())
         .filter(|word| word.len() == 64)
         .collect();
     assert!(
         hashes.len() >= 2 && hashes.iter().all(|hash| *hash == hashes[0]),
-        "the replay's hash is not the venue's: {hashes:?}\n{said}"
+        "the replay's hash is not the venue's: {hashes:?}\n{printed}"
     );
 }

@@ -14,7 +14,7 @@ const NODES: usize = 3;
 const RATE_PER_S: u64 = 1_000;
 const CLUSTER: &str = "heartbeat = \"50ms\"\nelection_timeout = \"1s\"";
 
-/// What the programs of the nodes have, as node `at` knows it.
+/// The capabilities of all nodes, as reported by node `at`.
 fn members(group: &Cluster, at: usize) -> Vec<Value> {
     let config = group.nodes[at].folder.config();
     let config = config.to_str().expect("UTF-8");
@@ -22,29 +22,30 @@ fn members(group: &Cluster, at: usize) -> Vec<Value> {
     serde_json::from_slice(&output.stdout).unwrap_or_default()
 }
 
-/// Story: one server of eight still had the old program when the new logic was switched on (Knight Capital, 2012). A node that
-/// has never said what it has holds an activation back, and the procedure works as written.
+/// Story: one of eight servers still ran the old binary when new logic was enabled (Knight Capital,
+/// 2012). A node that has never reported its capabilities blocks an activation, and the procedure
+/// works as written.
 #[test]
 fn the_procedure_works_as_written_under_load() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let group = Cluster::create(binary(), temporary.path(), NODES, &plan(), CLUSTER);
-    let mut group = group.expect("three folders");
+    let mut group = group.expect("three nodes");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let mut flow = Flow::new(&group.nodes[0].folder, 7).expect("clients");
     let address = flow
         .find_leader(&group.addresses(), PATIENCE)
         .expect("a leader");
     let leader = group.node_at(address).expect("one of the nodes");
-    let lacks_nothing =
+    let supports_all =
         |member: &Value| member["since"].is_u64() && member.get("unsupported").is_none();
     wait_until("the reports of all nodes", || {
         let members = members(&group, leader);
-        members.len() == NODES && members.iter().all(lacks_nothing)
+        members.len() == NODES && members.iter().all(supports_all)
     });
 
     let blocks = DOCUMENT.split("```sh\n").skip(1);
     let blocks: Vec<_> = blocks.filter_map(|part| part.split("```").next()).collect();
-    assert_eq!(blocks.len(), 2, "the change, and how to take it back");
+    assert_eq!(blocks.len(), 2, "the change and its rollback");
     let bin = binary().parent().expect("a folder").display().to_string();
     let path = std::env::var("PATH").unwrap_or_default();
     for block in blocks {
@@ -57,13 +58,13 @@ fn the_procedure_works_as_written_under_load() {
             .env("PATH", format!("{bin}:{path}"))
             .output_in_time()
             .expect("bash");
-        let said = String::from_utf8_lossy(&output.stdout);
+        let printed = String::from_utf8_lossy(&output.stdout);
         let errors = String::from_utf8_lossy(&output.stderr);
-        assert!(output.status.success(), "{said}\n{errors}");
+        assert!(output.status.success(), "{printed}\n{errors}");
         flow.trade(load, RATE_PER_S, &mut |_| true)
             .expect("trading");
     }
-    flow.settle(PATIENCE).expect("answers");
-    flow.log_out(PATIENCE).expect("the end of the day");
-    group.await_converged(PATIENCE).expect("one state");
+    flow.settle(PATIENCE).expect("responses");
+    flow.log_out(PATIENCE).expect("logout");
+    group.await_converged(PATIENCE).expect("equal states");
 }

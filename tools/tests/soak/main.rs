@@ -1,5 +1,5 @@
-//! Soak test: three trading days of one venue, whose process is killed many times, with broken connections and clients
-//! which do not read.
+//! Soak test: three trading days of one venue whose process is killed many times, with dropped
+//! connections and slow consumers.
 //!
 //! Policy, thread layout and network driver change from run to run. At the end of each day and at the end of the test,
 //! the venue's data must be exactly what the clients recorded.
@@ -18,16 +18,16 @@
 //! - The final state of the venue is the same as that of an independent replay, of `journal replay`, and of the
 //!   clients' records.
 
-mod life;
+mod run;
 mod slow;
 
 use audit::{compare_hashes, compare_traders, replay, replay_in_child};
 use flow::Flow;
-use life::{Life, Venues};
 use lockstep_client::{SessionEnd, Trader};
 use lockstep_testkit::child::WithDeadline;
 use lockstep_testkit::random::Random;
 use lockstep_testkit::{audit, flow, venue};
+use run::{Run, Venues};
 use slow::SlowReaders;
 use std::path::Path;
 use std::process::Command;
@@ -38,7 +38,7 @@ const TRADERS: u32 = 4;
 const SLOW: u32 = 2;
 const PATIENCE: Duration = Duration::from_secs(60);
 const RATE_PER_S: u64 = 5_000;
-/// Minimum numbers. With fewer events of a kind, a run proves nothing.
+/// A run with fewer events of any kind than these proves nothing.
 const KILLS_MIN: u32 = 3;
 const CUTS_MIN: u32 = 3;
 const ORDERS_A_DAY_MIN: u64 = 500;
@@ -61,14 +61,14 @@ fn seed_of_now() -> u64 {
     since.map_or(1, |since| since.as_nanos() as u64 % 1_000_000)
 }
 
-/// Counts what happened over all days.
+/// Event counts over all days.
 #[derive(Debug, Default)]
-struct Happened {
-    lives: u32,
+struct Counts {
+    runs: u32,
     kills: u32,
     stops: u32,
     cuts: u32,
-    /// Requests without an answer when a venue was killed.
+    /// Requests that were outstanding when the venue was killed.
     in_doubt: u64,
     messages: u64,
     verified: u64,
@@ -80,11 +80,11 @@ struct Soak {
     flow: Flow,
     slow: SlowReaders,
     random: Random,
-    happened: Happened,
+    counts: Counts,
 }
 
 #[test]
-fn three_days_of_kills_cuts_and_slow_readers_leave_the_clients_record_exact() {
+fn soak_with_kills_disconnects_and_slow_consumers() {
     let seconds = from_environment("LOCKSTEP_SOAK_SECONDS", || 20);
     let seed = from_environment("LOCKSTEP_SOAK_SEED", seed_of_now);
     println!("soak of {seconds} s, LOCKSTEP_SOAK_SEED={seed}");
@@ -93,13 +93,13 @@ fn three_days_of_kills_cuts_and_slow_readers_leave_the_clients_record_exact() {
         flow: Flow::of_first(&venues.folder, TRADERS, seed).expect("clients"),
         slow: SlowReaders::new(&venues.folder, TRADERS + 1, SLOW),
         random: Random::part(seed, 1),
-        happened: Happened::default(),
+        counts: Counts::default(),
         venues,
     };
     for day in 1..=DAYS {
         soak.day(day, Duration::from_secs(seconds) / DAYS);
     }
-    soak.prove();
+    soak.audit();
 }
 
 impl Soak {
@@ -107,133 +107,134 @@ impl Soak {
     /// on the last day, which stays open.
     fn day(&mut self, day: u32, load: Duration) {
         let begun = Instant::now();
-        let mut life = self.venues.start(&mut self.random);
-        self.happened.lives += 1;
-        life.open_day(day);
-        self.connect(&life);
+        let mut run = self.venues.start(&mut self.random);
+        self.counts.runs += 1;
+        run.open_day(day);
+        self.connect(&run);
         loop {
             let left = load.saturating_sub(begun.elapsed());
             let share = Duration::from_millis(700 + self.random.below(1_300));
-            self.trade(&life, share.min(left));
+            self.trade(&run, share.min(left));
             // The first days have a minimum number of kills, which does not depend on chance.
-            if left <= share && (self.happened.kills >= KILLS_MIN.min(day) || left.is_zero()) {
+            if left <= share && (self.counts.kills >= KILLS_MIN.min(day) || left.is_zero()) {
                 break;
             }
-            self.end(life);
-            life = self.venues.start(&mut self.random);
-            self.happened.lives += 1;
-            self.connect(&life);
+            self.end(run);
+            run = self.venues.start(&mut self.random);
+            self.counts.runs += 1;
+            self.connect(&run);
         }
         self.settle();
-        self.reread_streams(&life);
+        self.reread_streams(&run);
         if day < DAYS {
-            self.close_day(life, day);
+            self.close_day(run, day);
         } else {
             self.log_out();
-            self.venues.stop(life);
-            self.happened.stops += 1;
+            self.venues.stop(run);
+            self.counts.stops += 1;
         }
     }
 
-    fn connect(&mut self, life: &Life) {
-        let address = life.address();
+    fn connect(&mut self, run: &Run) {
+        let address = run.address();
         self.flow
             .connect(address, PATIENCE)
-            .expect("sessions survive");
+            .expect("sessions resume");
         self.slow.connect(address, PATIENCE);
     }
 
-    /// Creates load, breaks connections, and has clients which do not read.
-    fn trade(&mut self, life: &Life, duration: Duration) {
+    /// Generates load, drops connections, and runs the slow consumers.
+    fn trade(&mut self, run: &Run, duration: Duration) {
         let begun = Instant::now();
         while begun.elapsed() < duration {
             let slice = Duration::from_millis(20 + self.random.below(200));
             self.slow.send(&mut self.random);
             self.flow
                 .trade(slice, RATE_PER_S, &mut |_| true)
-                .expect("the venue tells nothing that cannot be");
+                .expect("consistent responses");
             if self.random.chance(300) {
                 let trader = self.random.below(u64::from(TRADERS)) as usize;
                 self.flow
                     .cut(trader, PATIENCE)
-                    .expect("a cut connection ends");
-                self.happened.cuts += 1;
+                    .expect("the connection closes");
+                self.counts.cuts += 1;
             }
             if self.random.chance(200) {
                 let reader = self.random.below(u64::from(SLOW)) as usize;
                 self.slow.cut(reader, PATIENCE);
-                self.happened.cuts += 1;
+                self.counts.cuts += 1;
             }
             if self.random.chance(500) {
                 self.slow.read(Duration::from_millis(self.random.below(50)));
             }
-            self.connect_without_waiting(life);
+            self.connect_without_waiting(run);
         }
     }
 
-    /// Reconnects clients whose connection was broken, while the others continue to trade.
-    fn connect_without_waiting(&mut self, life: &Life) {
-        let address = life.address();
+    /// Reconnects the disconnected clients while the rest continue to trade.
+    fn connect_without_waiting(&mut self, run: &Run) {
+        let address = run.address();
         self.flow.reconnect(address).expect("a socket");
         self.slow.reconnect(address);
     }
 
     /// Ends a run, mostly by SIGKILL under load.
-    fn end(&mut self, life: Life) {
+    fn end(&mut self, run: Run) {
         if self.random.chance(750) {
-            life.kill();
-            // On a fast machine, all answers may have been read before the kill: in one run, the fast traders had no
-            // unanswered request at any of nine kills. The slow readers always have some.
-            self.happened.kills += 1;
-            self.happened.in_doubt += self.slow.unanswered();
+            run.kill();
+            // On a fast host, all responses may have been read before the kill: in one run, the
+            // fast traders had no outstanding request at any of nine kills. The slow readers always
+            // have some.
+            self.counts.kills += 1;
+            self.counts.in_doubt += self.slow.unanswered();
             self.flow
                 .wait_down(PATIENCE)
                 .expect("connections end with the process");
             self.slow.wait_down(PATIENCE);
-            self.happened.in_doubt += self.flow.totals().unanswered;
+            self.counts.in_doubt += self.flow.totals().unanswered;
         } else {
             self.log_out();
-            self.venues.stop(life);
-            self.happened.stops += 1;
+            self.venues.stop(run);
+            self.counts.stops += 1;
         }
     }
 
     fn log_out(&mut self) {
-        self.flow.log_out(PATIENCE).expect("closed");
+        self.flow.log_out(PATIENCE).expect("logout");
         self.slow.log_out(PATIENCE);
     }
 
     fn settle(&mut self) {
         // A trader whose connection was broken a moment ago must reconnect first.
         self.flow.wait_ready(PATIENCE).expect("sessions come back");
-        self.flow.settle(PATIENCE).expect("answers");
+        self.flow.settle(PATIENCE).expect("responses");
         self.slow.settle(PATIENCE);
     }
 
     /// Each client receives the whole day again, from message 1.
-    fn reread_streams(&mut self, life: &Life) {
-        let remembered = self.flow.totals().acknowledgements;
+    fn reread_streams(&mut self, run: &Run) {
+        let recorded = self.flow.totals().acknowledgements;
         let same = self
             .flow
-            .reread_streams(life.address(), PATIENCE)
-            .expect("the same day again");
+            .reread_streams(run.address(), PATIENCE)
+            .expect("identical streams");
         assert!(
-            same >= remembered,
-            "{same} of {remembered} messages were told again"
+            same >= recorded,
+            "{same} of {recorded} messages were retransmitted"
         );
-        let (slow_remembered, slow_same) = self.slow.reread_streams(life.address(), PATIENCE);
+        let (slow_remembered, slow_same) = self.slow.reread_streams(run.address(), PATIENCE);
         assert!(slow_same >= slow_remembered);
-        self.happened.messages += remembered + slow_remembered;
-        self.happened.verified += same + slow_same;
+        self.counts.messages += recorded + slow_remembered;
+        self.counts.verified += same + slow_same;
         let orders = |trader: &Trader| trader.orders().tally().accepted;
         let sums: u64 = self.flow.traders().traders().iter().map(orders).sum();
         assert!(sums >= ORDERS_A_DAY_MIN, "only {sums} orders on this day");
-        self.happened.orders += sums + self.slow.traders().iter().map(orders).sum::<u64>();
-        self.flow.check_trades().expect("trades fit");
+        self.counts.orders += sums + self.slow.traders().iter().map(orders).sum::<u64>();
+        self.flow.check_trades().expect("consistent trades");
     }
 
-    fn close_day(&mut self, life: Life, day: u32) {
-        life.close_day();
+    fn close_day(&mut self, run: Run, day: u32) {
+        run.close_day();
         self.flow.wait_down(PATIENCE).expect("the day ends");
         self.slow.wait_down(PATIENCE);
         let ends = |trader: &Trader| trader.last_end();
@@ -246,31 +247,31 @@ impl Soak {
         {
             assert_eq!(ends(trader), Some(SessionEnd::EndOfSession), "day {day}");
         }
-        self.flow.check_trades().expect("trades fit");
+        self.flow.check_trades().expect("consistent trades");
         let left = self.flow.begin_day() + self.slow.begin_day();
         assert_eq!(left, 0, "day {day} ended with orders open");
         // Between two days, the venue is killed or stopped cleanly.
         if self.random.chance(500) {
-            life.kill();
-            self.happened.kills += 1;
+            run.kill();
+            self.counts.kills += 1;
         } else {
-            self.venues.stop(life);
-            self.happened.stops += 1;
+            self.venues.stop(run);
+            self.counts.stops += 1;
         }
     }
 
     /// Compares the clients' records with the state of the node, with a replay in this process, and with
     /// `journal replay`.
-    fn prove(&mut self) {
+    fn audit(&mut self) {
         let folder = &self.venues.folder;
-        let replayed = replay(&folder.journal()).expect("whole");
+        let replayed = replay(&folder.journal()).expect("an intact journal");
         let ended = self
             .venues
             .last_state()
-            .expect("the last life stopped cleanly");
-        compare_hashes(Some(ended), &replayed).expect("one state");
+            .expect("the last run stopped cleanly");
+        compare_hashes(Some(ended), &replayed).expect("equal states");
         let apart = replay_in_child(binary(), &folder.data()).expect("journal replay");
-        compare_hashes(Some(apart), &replayed).expect("one state");
+        compare_hashes(Some(apart), &replayed).expect("equal states");
         let verified = Command::new(binary())
             .args(["journal", "verify"])
             .arg(folder.data())
@@ -281,22 +282,22 @@ impl Soak {
         let fast = compare_traders(1, self.flow.traders().traders(), machine);
         let slow = compare_traders(TRADERS + 1, self.slow.traders(), machine);
         let (fast, slow) = (
-            fast.expect("the clients' state"),
-            slow.expect("the clients' state"),
+            fast.expect("matching client records"),
+            slow.expect("matching client records"),
         );
         assert!(fast.open_orders > 0, "{fast:?}");
-        let trades = self.flow.check_trades().expect("trades fit");
-        let happened = &self.happened;
-        println!("{happened:?}; {trades} trades; at the end {fast:?}, slow {slow:?}");
-        println!("lives: {}", self.venues.described());
+        let trades = self.flow.check_trades().expect("consistent trades");
+        let counts = &self.counts;
+        println!("{counts:?}; {trades} trades; at the end {fast:?}, slow {slow:?}");
+        println!("runs: {}", self.venues.described());
         assert!(trades > 100, "{trades} trades");
         assert!(
-            happened.kills >= KILLS_MIN && happened.cuts >= CUTS_MIN,
-            "{happened:?}"
+            counts.kills >= KILLS_MIN && counts.cuts >= CUTS_MIN,
+            "{counts:?}"
         );
         assert!(
-            happened.in_doubt > 0,
-            "no kill met an unanswered request: {happened:?}"
+            counts.in_doubt > 0,
+            "no request was outstanding at any kill: {counts:?}"
         );
         assert!(
             self.slow.fell_behind_max() > 0,

@@ -1,7 +1,7 @@
-//! Clients which send requests and do not read the answers.
+//! Slow consumers: clients that send requests without reading the responses.
 //!
-//! They enter and cancel bids far below the market, and the answers accumulate until the clients read them. These
-//! orders never trade, so they do not affect the records of the other clients.
+//! They enter and cancel bids far below the market, and the responses accumulate until the clients
+//! read them. These orders never trade, so they do not affect the other clients' records.
 
 use crate::venue::VenueDir;
 use lockstep_client::request::symbol;
@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 
 /// Maximum number of orders in one burst. Most of them are cancelled immediately.
 const BURST_MAX: u64 = 400;
-/// With more unanswered requests than this, no new burst is sent.
+/// No new burst is sent while more requests than this are outstanding.
 const UNANSWERED_MAX: usize = 8_000;
 /// A price far below all prices of the other clients.
 const PRICE: u64 = 10_000;
@@ -48,12 +48,12 @@ impl SlowReaders {
         self.traders.traders()
     }
 
-    /// Returns the largest number of unanswered requests at the start of a read.
+    /// Returns the largest number of outstanding requests at the start of a read.
     pub fn fell_behind_max(&self) -> usize {
         self.behind_max
     }
 
-    /// Returns the number of requests whose answers have not been read.
+    /// Returns the number of requests whose responses have not been read.
     pub fn unanswered(&self) -> u64 {
         self.traders.unanswered_count() as u64
     }
@@ -69,7 +69,7 @@ impl SlowReaders {
 
     pub fn cut(&mut self, trader: usize, at_most: Duration) {
         self.traders.cut_one(trader);
-        self.wait("cut", at_most, |traders| traders.is_down(trader));
+        self.wait("disconnected", at_most, |traders| traders.is_down(trader));
     }
 
     /// Sends a burst and reads nothing.
@@ -107,7 +107,7 @@ impl SlowReaders {
         self.behind_max = self.behind_max.max(self.traders.unanswered_count());
     }
 
-    /// Reads answers for this time.
+    /// Reads responses for `duration`.
     pub fn read(&mut self, duration: Duration) {
         let until = Instant::now() + duration;
         while Instant::now() < until {
@@ -116,10 +116,11 @@ impl SlowReaders {
     }
 
     pub fn settle(&mut self, at_most: Duration) {
-        self.wait("back", at_most, |traders| traders.are_ready());
+        self.wait("reconnected", at_most, |traders| traders.are_ready());
         for trader in 0..self.traders.traders().len() {
             let until = Instant::now() + at_most;
-            // If the venue has not yet read a burst, the send buffer is full. So reads until the request can be sent.
+            // The send buffer is full until the venue has read the last burst, so poll until the
+            // request can be sent.
             loop {
                 match self.traders.settle(trader) {
                     Err(RequestError::Send(SendError::Full { .. })) if Instant::now() < until => {
@@ -129,27 +130,27 @@ impl SlowReaders {
                 }
             }
         }
-        self.wait("answered", at_most, |traders| {
+        self.wait("settled", at_most, |traders| {
             traders.unanswered_count() == 0
         });
     }
 
     /// Receives the whole day again from message 1, and checks that every message is the same as the first time.
     pub fn reread_streams(&mut self, address: SocketAddr, at_most: Duration) -> (u64, u64) {
-        let (remembered, before) = self.totals();
+        let (recorded, before) = self.totals();
         self.traders.cut();
         self.wait_down(at_most);
         self.traders.rewind();
         self.connect(address, at_most);
-        let heard = |traders: &Traders<AnyDriver>| {
+        let received = |traders: &Traders<AnyDriver>| {
             let verified: u64 = traders.traders().iter().map(|t| t.verified_count()).sum();
             verified - before
         };
-        self.wait("told again", at_most, |traders| {
-            heard(traders) >= remembered
+        self.wait("caught up", at_most, |traders| {
+            received(traders) >= recorded
         });
         self.settle(at_most);
-        (remembered, heard(&self.traders))
+        (recorded, received(&self.traders))
     }
 
     fn totals(&self) -> (u64, u64) {
@@ -157,7 +158,7 @@ impl SlowReaders {
             .traders()
             .iter()
             .fold((0, 0), |(count, same), t| {
-                (count + t.memory().count(), same + t.verified_count())
+                (count + t.history().count(), same + t.verified_count())
             })
     }
 
@@ -176,7 +177,7 @@ impl SlowReaders {
 
     fn poll(&mut self) {
         let work = self.traders.poll(&mut |_, _| {});
-        if work.expect("the venue tells nothing that cannot be") == 0 {
+        if work.expect("consistent responses") == 0 {
             self.traders.wait(Duration::from_millis(1));
         }
     }
@@ -184,8 +185,10 @@ impl SlowReaders {
     fn described(&self) -> String {
         let one = |trader: &Trader| {
             let (phase, end) = (trader.phase(), trader.last_end());
-            let (unanswered, heard) = (trader.outbox().len(), trader.memory().count());
-            format!("{phase:?}, {unanswered} unanswered, {heard} heard, last end {end:?}; ")
+            let (unanswered, received) = (trader.outbox().len(), trader.history().count());
+            format!(
+                "{phase:?}, {unanswered} outstanding, {received} received, last disconnect {end:?}; "
+            )
         };
         self.traders().iter().map(one).collect()
     }

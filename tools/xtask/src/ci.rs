@@ -245,7 +245,7 @@ fn interop(sh: &Shell) -> Result<()> {
 }
 
 fn trials(sh: &Shell) -> Result<()> {
-    cmd!(sh, "python3 tools/trials/judge_test.py").run()?;
+    cmd!(sh, "python3 tools/trials/checker_test.py").run()?;
     let names = [
         "parallel_events",
         "changing_variables",

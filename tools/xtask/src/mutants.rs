@@ -107,7 +107,7 @@ fn for_each<'a>(
     Ok(())
 }
 
-/// A patch, and what its header says.
+/// A patch and the fields of its header.
 struct Mutant {
     name: String,
     patch: PathBuf,
@@ -159,7 +159,7 @@ impl Mutant {
         let command = cmd!(sh, "git apply -C1 {option...} {patch}").quiet();
         command
             .run()
-            .context("the patch no longer applies: put the bug into today's code and make it again")
+            .context("the patch no longer applies: reintroduce the bug in the current code and regenerate the patch")
     }
 
     /// Builds the simulator for this mutant's scenario from the shell's directory, and returns its path.
@@ -236,7 +236,7 @@ impl Mutant {
         }
         bail!(
             "survived {} seeds of {} from seed {first}: none violated one of {:?} (others violated: {unlisted:?}). \
-             The simulator lacks a fault or a check",
+             The simulator is missing a fault or a check",
             self.seeds_max,
             self.scenario,
             self.invariants
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn the_output_of_both_simulators_is_understood() {
+    fn parses_output_of_both_simulators() {
         let repeat = "repeat it with LOCKSTEP_GROUP_SEED=12 LOCKSTEP_GROUP_LIVES=1";
         for (output, invariant) in [
             (

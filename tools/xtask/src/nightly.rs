@@ -1,4 +1,4 @@
-//! `cargo xtask nightly`: the long checks. Each part can run alone, in about 30 minutes or less on two cores.
+//! `cargo xtask nightly`: the long checks. Each part can run separately, in about 30 minutes or less on two cores.
 
 use crate::ci::{expected_skips, run_trials};
 use crate::step::Step;

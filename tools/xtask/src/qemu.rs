@@ -30,7 +30,7 @@ const FILTER: &str = "bypass reset_watcher";
 /// The demo needs Linux 6.6 to lose packets, and its latency measurement takes too long on one emulated core.
 const EXCLUDED: &str = "the_demo_compares_kernel_and_bypass";
 const TIMEOUT: &str = "30m";
-/// Programs that the tests run, and that BusyBox lacks or only imitates.
+/// Tools that the tests run, and that BusyBox omits or implements only partly.
 const TOOLS: &[&str] = &["ip", "nft", "prlimit", "setpriv", "ss"];
 /// The modules that the guest can load, below the package's `kernel` directory.
 const MODULES: &[&str] = &["drivers/net", "lib", "net"];
@@ -46,7 +46,7 @@ fn run(sh: &Shell, metapackage: &str, version: (u32, u32)) -> Result<()> {
     let kernel = add_kernel(sh, metapackage, version, &directory, &root)?;
     add_tools(sh, &root)?;
     let tests = build_tests(sh)?;
-    // The tests know the binary by its absolute path.
+    // The tests refer to the binary by its absolute path.
     let lockstep = profile_dir(sh, "debug")?.join("lockstep");
     for binary in tests.iter().chain([&lockstep]) {
         add_file(sh, binary, &root)?;
@@ -215,8 +215,8 @@ fn machine(kernel: &Path, timeout: &str, accelerator: &str) -> Vec<String> {
     line.split(' ').chain(boot).map(str::to_owned).collect()
 }
 
-/// KVM if the kernel really boots with it, up to its panic for want of a root file system. In some virtual machines
-/// `/dev/kvm` exists, but a guest hangs.
+/// Returns KVM if the kernel boots with it as far as the panic about the missing root file system.
+/// In some virtual machines `/dev/kvm` exists, but a guest hangs.
 fn accelerator(sh: &Shell, kernel: &Path) -> &'static str {
     const KVM: &str = "-accel kvm";
     /// The guest's clock advances by 2 ns per instruction and skips idle time. So the timeouts of TCP and of the tests

@@ -13,7 +13,7 @@ use xshell::{Shell, cmd};
 const RECORD: &str = "bench/ratchet.txt";
 const RECORD_TOLERANCE_PERCENT: f64 = 3.0;
 const REVISION_TOLERANCE_PERCENT: f64 = 0.3;
-/// A larger gain must be recorded: it may also mean that a function which should be counted was renamed or inlined.
+/// A larger gain must be recorded: it may also mean that a function that should be counted was renamed or inlined.
 const GAIN_PERCENT_MAX: f64 = 10.0;
 
 struct Bench {
@@ -22,7 +22,7 @@ struct Bench {
     /// The option that sets the operations per round, and its value.
     size: (&'static str, u32),
     options: &'static [&'static str],
-    /// Count only inside these functions; everywhere if empty. This leaves out reports which search a histogram of
+    /// Count only inside these functions; everywhere if empty. This leaves out reports that search a histogram of
     /// times, and so execute more instructions on a busy machine.
     functions: &'static [&'static str],
 }

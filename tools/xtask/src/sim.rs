@@ -95,7 +95,8 @@ pub fn simulator(sh: &Shell) -> Result<PathBuf> {
     Ok(profile_dir(sh, "sim")?.join("examples/sim"))
 }
 
-/// A number that follows from the commit's id: each commit tries something new, and a rerun repeats it.
+/// A number derived from the commit id, so that each commit tests new seeds and a rerun repeats
+/// them.
 pub fn commit_number(sh: &Shell) -> Result<u64> {
     let commit = cmd!(sh, "git rev-parse HEAD").read()?;
     let prefix = commit.get(..7).context("git printed no commit id")?;
@@ -140,7 +141,8 @@ fn run_batch(simulator: &Path, scenario: &str, first: u64, seeds: u64) -> Result
     Ok(output.status.success())
 }
 
-/// Fails if the simulator has a scenario that [`SCENARIOS`] lacks, because nothing would run it.
+/// Fails if a scenario of the simulator is missing from [`SCENARIOS`], because nothing would run
+/// it.
 fn check_table(sh: &Shell, simulator: &Path) -> Result<()> {
     let command = cmd!(sh, "{simulator} --scenario ?").ignore_status();
     let refusal = command.read_stderr()?;
@@ -158,7 +160,8 @@ fn check_table(sh: &Shell, simulator: &Path) -> Result<()> {
     Ok(())
 }
 
-/// The shipped binary simulates too. It has no poison records, and must say so instead of passing without them.
+/// The shipped binary includes the simulator. It cannot inject poison records, and must fail
+/// instead of passing without them.
 fn check_shipped_binary(sh: &Shell) -> Result<()> {
     let lockstep = release_binary(sh)?;
     cmd!(sh, "{lockstep} sim --seeds 15 --report").run()?;

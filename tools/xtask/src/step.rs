@@ -1,4 +1,4 @@
-//! Named checks, which run together or alone.
+//! Named checks, which run together or individually.
 
 use anyhow::{Context, Result, ensure};
 use clap::Args;

@@ -8,7 +8,7 @@
 use crate::protocol::control::ClockReport;
 use lockstep_raft::NodeId;
 use lockstep_runtime::clock::{
-    LEAP_NS_MAX, OFFSET_NS_MAX, SKEW_NS_MAX, SteadyClock, compare_with_log, signed_span,
+    CLOCK_STEP_NS_MAX, OFFSET_NS_MAX, SKEW_NS_MAX, SteadyClock, compare_with_log, signed_span,
 };
 use lockstep_runtime::platform::Platform;
 use std::sync::Arc;
@@ -30,7 +30,9 @@ pub struct TimeStep {
 impl TimeStep {
     /// Returns the limit that the step exceeds, if only the host's clock vouches for it.
     pub fn exceeded_limit_ns(&self) -> Option<i64> {
-        let limit_ns = self.step_ns.clamp(-LEAP_NS_MAX.cast_signed(), STEP_NS_MAX);
+        let limit_ns = self
+            .step_ns
+            .clamp(-CLOCK_STEP_NS_MAX.cast_signed(), STEP_NS_MAX);
         (self.skew_ns.is_none() && limit_ns != self.step_ns).then_some(limit_ns)
     }
 }

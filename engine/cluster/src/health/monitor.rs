@@ -9,7 +9,7 @@ use crate::protocol::control::{ControlMessage, LogReport};
 use crate::replication::log::ReplicatedLog;
 use crate::transport::{PeerEvent, Peers};
 use jiff::Timestamp;
-use lockstep_journal::folder::{Acknowledged, MemberJournals, NodeNumbers};
+use lockstep_journal::folder::{Acknowledged, NodeIds, PeerJournals};
 use lockstep_net::Connections;
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_pipeline::status::Status;
@@ -313,7 +313,7 @@ impl HealthMonitor {
         &mut self,
         now: Now,
         log: &ReplicatedLog,
-        journals: &MemberJournals,
+        journals: &PeerJournals,
         peers: &mut Peers,
         to: &mut Connections,
     ) {
@@ -322,7 +322,7 @@ impl HealthMonitor {
             self.position_sent_ns = now_ns;
             let members = log.raft.membership();
             if !members.is_voter(self.node) {
-                let mut unreached = NodeNumbers::default();
+                let mut unreached = NodeIds::default();
                 // Standbys may get their votes together.
                 let voters = members.voters.iter().chain(members.standbys.iter());
                 let voters = voters.filter(|node| *node != self.node);

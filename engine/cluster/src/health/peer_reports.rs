@@ -5,7 +5,7 @@
 
 use crate::protocol::control::{ControlMessage, LogReport, StateDigest};
 use lockstep_journal::filling::Copied;
-use lockstep_journal::folder::NodeNumbers;
+use lockstep_journal::folder::NodeIds;
 use lockstep_pipeline::digests::DigestHistory;
 use lockstep_raft::NodeId;
 
@@ -18,7 +18,7 @@ pub struct PeerReport {
     pub node: NodeId,
     pub position: Option<LogReport>,
     /// The voters that it has never reached, if it has no vote; `None`: it has not said so yet.
-    unreached: Option<NodeNumbers>,
+    unreached: Option<NodeIds>,
     /// How far it has copied the files of another node, before it starts; `None`: it copies nothing.
     pub copied: Option<Copied>,
     /// A digest of a batch that this node has not applied yet.
@@ -135,7 +135,7 @@ impl PeerReports {
         }
     }
 
-    pub fn handle_unreached(&mut self, from: NodeId, nodes: NodeNumbers) {
+    pub fn handle_unreached(&mut self, from: NodeId, nodes: NodeIds) {
         if let Some(other) = self.find(from) {
             other.unreached = Some(nodes);
         }
@@ -154,7 +154,7 @@ impl PeerReports {
     }
 
     /// The voters that a node without a vote has never reached, if it has said so.
-    pub fn unreached(&self, node: NodeId) -> Option<NodeNumbers> {
+    pub fn unreached(&self, node: NodeId) -> Option<NodeIds> {
         let other = self.others.iter().find(|other| other.node == node);
         other?.unreached
     }

@@ -14,7 +14,7 @@ pub const REJOINED_NAME: &str = "rejoined";
 pub fn configured_membership(config: &Config) -> Membership {
     let members = config.cluster.nodes.iter();
     let members: Vec<_> = members.map(|member| NodeId(member.node)).collect();
-    let Some(membership) = Membership::of_voters(&members) else {
+    let Some(membership) = Membership::with_voters(&members) else {
         unreachable!("the configuration was checked");
     };
     membership.with_policy(match config.acknowledge.policy {
@@ -66,12 +66,12 @@ pub fn refuse_previous_node_id(config: &Config) -> Result<(), Fatal> {
 pub fn may_bootstrap(
     config: &Config,
     was: Option<NodeId>,
-    knows_group: bool,
+    knows_membership: bool,
 ) -> Result<bool, Fatal> {
     let node = config.cluster.node;
     match was {
         None => Ok(true),
-        Some(was) if was.0 != node || knows_group => Ok(false),
+        Some(was) if was.0 != node || knows_membership => Ok(false),
         Some(_) => {
             let what = format!(
                 "cluster.node = {node}: this machine comes from a site that was lost, and needs a new number. `lockstep cluster add` on \

@@ -322,7 +322,7 @@ impl Promotion {
 
     /// The record of the new membership. It says who has forced it, and how the others were cut off.
     pub fn record(&self, membership: &Membership) -> Vec<u8> {
-        let parts = [(PartTag::CUT_OFF, self.fenced_by.as_bytes().to_vec())];
+        let parts = [(PartTag::FENCING, self.fenced_by.as_bytes().to_vec())];
         members::signed_record(membership, &parts, &self.identity)
     }
 }

@@ -2,7 +2,7 @@
 //! them, and activates no feature that a node lacks.
 
 use lockstep_core::image::IMAGE_VERSION;
-use lockstep_core::{REGISTRY, known_features};
+use lockstep_core::{REGISTRY, supported_features};
 use lockstep_record::command::ReportMember;
 use lockstep_runtime::platform::Platform;
 use zerocopy::little_endian::U16;
@@ -15,12 +15,12 @@ const FEATURES_SENT: usize = 32;
 const _: () = assert!(REGISTRY.len() <= FEATURES_SENT);
 
 /// Of the program that runs, which need not be the file that is now in its place.
-pub fn of_this_program(node: u64, platform: &dyn Platform) -> ReportMember {
+pub fn of_this_binary(node: u64, platform: &dyn Platform) -> ReportMember {
     ReportMember {
         node,
         program: platform.program(),
-        features: known_features(&platform.capacity()),
-        release: BuildVersion::of_this_program().0,
+        features: supported_features(&platform.capacity()),
+        release: BuildVersion::of_this_binary().0,
         image_version: IMAGE_VERSION as u16,
     }
 }
@@ -30,7 +30,7 @@ pub fn of_this_program(node: u64, platform: &dyn Platform) -> ReportMember {
 pub struct BuildVersion(pub [u16; 3]);
 
 impl BuildVersion {
-    pub fn of_this_program() -> Self {
+    pub fn of_this_binary() -> Self {
         let parts = [
             env!("CARGO_PKG_VERSION_MAJOR"),
             env!("CARGO_PKG_VERSION_MINOR"),

@@ -6,7 +6,7 @@ use super::capabilities::CapabilitiesBody;
 use crate::fencing::fenced_nodes::{FenceState, FencedNode};
 use crate::fencing::timeline::TimelineRank;
 use lockstep_journal::filling::{Copied, PieceAt};
-use lockstep_journal::folder::{Acknowledged, NodeNumbers};
+use lockstep_journal::folder::{Acknowledged, NodeIds};
 use lockstep_pipeline::addresses::{CLIENTS_LENGTH_MAX, NodeAddress};
 use lockstep_pipeline::audit::Fragment;
 use lockstep_pipeline::logins::LoginMac;
@@ -50,7 +50,7 @@ pub enum ControlMessage {
     /// Where a member of the group is.
     Address(GossipAddress),
     /// The voters that the sender, which has no vote, has never reached. With a vote it would not count before it has.
-    Unreached(NodeNumbers),
+    Unreached(NodeIds),
     /// How far the sender, a new node, has copied the files of another one.
     Copied(Copied),
     /// A node that a promotion has cut off.

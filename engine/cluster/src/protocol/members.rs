@@ -3,14 +3,14 @@
 //! A batch of the kind `Membership` has one record, which only consensus reads. It takes effect when it is committed.
 
 use lockstep_api::config::definition::record;
-use lockstep_journal::folder::{GroupMembers, NodeNumbers};
+use lockstep_journal::folder::{NodeIds, StoredMembership};
 use lockstep_raft::{AcknowledgePolicy, Membership, NodeId, NodeSet};
 use lockstep_record::batch::BatchKind;
 use lockstep_record::command::SetMembers;
 use lockstep_record::{Body, PartTag, Record};
 use thiserror::Error;
 
-const _: () = assert!(size_of::<NodeNumbers>() == 8 * lockstep_raft::VOTERS_MAX);
+const _: () = assert!(size_of::<NodeIds>() == 8 * lockstep_raft::VOTERS_MAX);
 
 /// The records of a batch of the kind `Membership` are not valid.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
@@ -58,7 +58,7 @@ pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable>
     let (record, _) = Record::parse(aligned).map_err(|_| Unreadable)?;
     let body = record.body::<SetMembers>().ok_or(Unreadable)?;
     let body = SetMembers::from_archived(body);
-    let membership = of_stored(&GroupMembers {
+    let membership = of_stored(&StoredMembership {
         index: 0,
         voters: body.voters,
         leaving_voters: body.leaving_voters,
@@ -78,14 +78,14 @@ pub fn of_batch(kind: u8, body: &[u8]) -> Result<Option<Membership>, Unreadable>
 }
 
 /// `index`: of the batch that brought the membership; 0 = it is that of the group's first start.
-pub fn to_stored(index: u64, membership: &Membership) -> GroupMembers {
+pub fn to_stored(index: u64, membership: &Membership) -> StoredMembership {
     let numbers = |set: &NodeSet| {
-        let mut numbers = NodeNumbers::default();
+        let mut numbers = NodeIds::default();
         let slots = numbers.iter_mut().zip(set.iter());
         slots.for_each(|(slot, node)| *slot = node.0);
         numbers
     };
-    GroupMembers {
+    StoredMembership {
         index,
         voters: numbers(&membership.voters),
         leaving_voters: numbers(&membership.leaving_voters),
@@ -106,10 +106,10 @@ fn bits(membership: &Membership) -> u8 {
 }
 
 /// `None`: the node has never been part of a group.
-pub fn of_stored(stored: &GroupMembers) -> Option<Membership> {
+pub fn of_stored(stored: &StoredMembership) -> Option<Membership> {
     let learners = stored.learners.iter().enumerate();
     let standbys = learners.filter(|(position, _)| stored.standbys & 1 << position != 0);
-    let mut numbers = NodeNumbers::default();
+    let mut numbers = NodeIds::default();
     let slots = numbers.iter_mut().zip(standbys);
     slots.for_each(|(slot, (_, node))| *slot = *node);
     let membership = Membership {
@@ -126,14 +126,14 @@ pub fn of_stored(stored: &GroupMembers) -> Option<Membership> {
 }
 
 /// What the group acknowledges by.
-pub fn policy(stored: &GroupMembers) -> AcknowledgePolicy {
+pub fn policy(stored: &StoredMembership) -> AcknowledgePolicy {
     match stored.is_replicated {
         true => AcknowledgePolicy::Replicated,
         false => AcknowledgePolicy::Durable,
     }
 }
 
-pub fn set(numbers: &NodeNumbers) -> NodeSet {
+pub fn set(numbers: &NodeIds) -> NodeSet {
     let nodes = numbers.iter().filter(|number| **number != 0);
     let nodes: Vec<_> = nodes.map(|number| NodeId(*number)).collect();
     // There is room for all of them, and none is 0.
@@ -141,19 +141,19 @@ pub fn set(numbers: &NodeNumbers) -> NodeSet {
 }
 
 /// Whether `node` votes now, or did before a change that is in progress.
-pub fn is_voter(group: &GroupMembers, node: NodeId) -> bool {
+pub fn is_voter(group: &StoredMembership, node: NodeId) -> bool {
     let voters = [group.voters, group.leaving_voters];
     voters.iter().flatten().any(|voter| *voter == node.0)
 }
 
-pub fn is_member(group: &GroupMembers, node: NodeId) -> bool {
+pub fn is_member(group: &StoredMembership, node: NodeId) -> bool {
     is_voter(group, node) || group.learners.contains(&node.0)
 }
 
 /// Whether the node has a history of its own, by which others may refuse it. While a new node is being filled, it knows the group only as
 /// it was before the node came in, perhaps before the loss of a site.
-pub fn has_timeline(group: &GroupMembers, node: NodeId) -> bool {
-    group.is_group() && is_member(group, node)
+pub fn has_timeline(group: &StoredMembership, node: NodeId) -> bool {
+    group.is_cluster() && is_member(group, node)
 }
 
 #[cfg(test)]
@@ -163,7 +163,7 @@ mod tests {
 
     #[test]
     fn a_membership_is_what_was_stored_of_it() {
-        let group = Membership::of_voters(&[1, 2, 3].map(NodeId)).unwrap();
+        let group = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
         let learner = group.with(MembershipChange::AddLearner(NodeId(4))).unwrap();
         let joint = learner.with(MembershipChange::Replace {
             old: NodeId(2),
@@ -184,6 +184,6 @@ mod tests {
             assert_eq!(of_batch(1, &record), Ok(None));
             assert_eq!(of_batch(kind, &record[..40]), Err(Unreadable));
         }
-        assert_eq!(of_stored(&GroupMembers::default()), None);
+        assert_eq!(of_stored(&StoredMembership::default()), None);
     }
 }

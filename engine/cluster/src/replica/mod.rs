@@ -273,7 +273,7 @@ impl<D: Driver> Consensus for Replica<D> {
         self.persist()?;
         self.check_removed(now)?;
         let is_durable = self.log.raft.policy() == AcknowledgePolicy::Durable;
-        self.host.status.set_may_write_late(!is_durable);
+        self.host.status.set_may_defer_writes(!is_durable);
         match self.log.poll_read() {
             Some(ReadResponse::Batches(found)) => self.handle_batches_read(found),
             Some(ReadResponse::Piece(read)) => self.peers.handle_piece(read),
@@ -403,7 +403,7 @@ impl<D: Driver> Consensus for Replica<D> {
 
     fn park(&mut self, mut timeout: Duration) -> bool {
         let (published, durable) = self.log.positions();
-        let writes = !self.host.status.may_write_late() && durable < published;
+        let writes = !self.host.status.may_defer_writes() && durable < published;
         if writes {
             timeout = timeout.min(WRITE_PARK_MAX);
         }

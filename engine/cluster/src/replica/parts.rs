@@ -11,7 +11,7 @@ use crate::protocol::control::GossipAddress;
 use crate::replication::catch_up::{ReadRequest, ReadResponse};
 use crate::replication::hard_state::{PersistentState, WriteResult};
 use crate::transport::{self, LinkCounters, PeerEndpoint, StandbyCounters};
-use lockstep_journal::folder::GroupMembers;
+use lockstep_journal::folder::StoredMembership;
 use lockstep_journal::{Follower, Lineage, LogTail};
 use lockstep_net::{Limits, Waker};
 use lockstep_pipeline::digests::DigestHistory;
@@ -88,7 +88,7 @@ pub(crate) struct PersistInputs {
 #[derive(Debug)]
 pub(crate) struct MembershipState {
     /// The membership in effect. The hard state may still have an earlier one.
-    pub current: GroupMembers,
+    pub current: StoredMembership,
     /// Whether this node may bootstrap a new cluster. One that comes from a fenced site may only join.
     pub may_bootstrap: bool,
     /// The recovered log names this node as a member, even if the hard state does not: it was restored from a backup.

@@ -6,7 +6,7 @@ use super::Replica;
 use super::parts::PersistInputs;
 use crate::protocol::members;
 use crate::replication::hard_state::PersistentState;
-use lockstep_journal::folder::MemberJournals;
+use lockstep_journal::folder::PeerJournals;
 use lockstep_net::Driver;
 use lockstep_pipeline::journal::storage_fatal;
 use lockstep_raft::HardState;
@@ -84,7 +84,7 @@ impl<D: Driver> Replica<D> {
     #[cold]
     fn adopt_membership(&mut self, index: u64) {
         self.membership.current = members::to_stored(index, self.log.raft.membership());
-        self.peers.set_group(self.membership.current);
+        self.peers.set_membership(self.membership.current);
         self.update_fenced_peers();
         // A node that has just joined may have missed the list.
         self.send_fenced_nodes(None);
@@ -144,7 +144,7 @@ impl<D: Driver> Replica<D> {
             || membership.is_voter(self.node) && !self.knows_all_voters(&stored.journals)
     }
 
-    fn knows_all_voters(&self, journals: &MemberJournals) -> bool {
+    fn knows_all_voters(&self, journals: &PeerJournals) -> bool {
         let mut voters = self.log.raft.membership().voters.iter();
         voters.all(|voter| voter == self.node || journals.get(voter.0).is_some())
     }

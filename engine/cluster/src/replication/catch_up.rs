@@ -11,7 +11,7 @@ use lockstep_journal::storage::Storage;
 use lockstep_journal::{Checksum, LogTail};
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::event_log::Warnings;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use std::time::Duration;
 
 /// An answer with at least this number of bytes is complete.
@@ -242,14 +242,14 @@ where
         self.requests.wake_this_thread();
     }
 
-    fn do_work(&mut self, now: Now) -> Turn {
+    fn do_work(&mut self, now: Now) -> Wake {
         if let Some(request) = self.requests.take() {
             let answer = self.answer(&request, now);
             self.requests.respond(answer);
         }
         match self.offer.close_idle(now.monotonic_ns) {
-            true => Turn::After(IDLE_PAUSE),
-            false => Turn::WhenCalled,
+            true => Wake::After(IDLE_PAUSE),
+            false => Wake::WhenWoken,
         }
     }
 }

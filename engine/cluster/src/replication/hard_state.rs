@@ -3,12 +3,12 @@
 use crate::fencing::fenced_nodes::FencedNodes;
 use crate::mailbox::{self, Requester, Responder};
 use lockstep_journal::folder::{
-    self, AcknowledgementPolicy, GroupMembers, HardStateFile, MemberJournals,
+    self, AcknowledgementPolicy, HardStateFile, PeerJournals, StoredMembership,
 };
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_raft::{HardState, Restriction};
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 
 /// What a member must remember over a restart.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -21,9 +21,9 @@ pub struct PersistentState {
     /// See [`folder::HardState::loss_term`]. A node that accepts a loss stores it in the same write as the end of its `restriction`.
     pub loss_term: u64,
     /// Of the others.
-    pub journals: MemberJournals,
+    pub journals: PeerJournals,
     /// Who belongs to the group. Without voters: this node has not met all of them yet.
-    pub group: GroupMembers,
+    pub group: StoredMembership,
     /// Nodes that must hear that the group has gone on without them.
     pub fenced: FencedNodes,
 }
@@ -100,11 +100,11 @@ where
         self.requests.wake_this_thread();
     }
 
-    fn do_work(&mut self, _: Now) -> Turn {
+    fn do_work(&mut self, _: Now) -> Wake {
         if let Some(state) = self.requests.take() {
             let stored = self.store(state);
             self.requests.respond(stored);
         }
-        Turn::WhenCalled
+        Wake::WhenWoken
     }
 }

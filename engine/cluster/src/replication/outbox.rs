@@ -96,7 +96,7 @@ impl Outbox {
                 }
             }
             _ => {
-                if connections.send_room(to) >= HEAD_LENGTH {
+                if connections.send_capacity(to) >= HEAD_LENGTH {
                     self.frames += 1;
                     self.sent_ns = self.now_ns;
                     connections.send(to, &frame::encode(self.frames, message, 0));
@@ -112,7 +112,7 @@ impl Outbox {
         to: ConnectionId,
         connections: &mut Connections,
     ) {
-        if connections.send_room(to) >= HEAD_LENGTH {
+        if connections.send_capacity(to) >= HEAD_LENGTH {
             self.frames += 1;
             self.sent_ns = self.now_ns;
             connections.send(to, &frame::encode_control(self.frames, control, 0));
@@ -141,7 +141,7 @@ impl Outbox {
         log: &mut ReplicatedLog,
         connections: &mut Connections,
     ) -> usize {
-        let room = connections.send_room(to);
+        let room = connections.send_capacity(to);
         let fits = |read: &mut ReadPiece| {
             HEAD_LENGTH + read.piece.bytes.len() + SHORT_MESSAGES_BYTES <= room
         };
@@ -238,7 +238,7 @@ impl Outbox {
         log: &ReplicatedLog,
         connections: &mut Connections,
     ) -> Sent {
-        let room = connections.send_room(to);
+        let room = connections.send_capacity(to);
         let room = room.saturating_sub(SHORT_MESSAGES_BYTES + HEAD_LENGTH);
         let batch = |index| log.window.get(index).or_else(|| self.from_disk.get(index));
         let (mut last, mut length) = (append.previous.0, 0);
@@ -297,7 +297,7 @@ impl Outbox {
     ) {
         self.now_ns = now_ns;
         if now_ns.saturating_sub(self.sent_ns) >= after_ns
-            && connections.send_room(to) >= HEADER_LENGTH
+            && connections.send_capacity(to) >= HEADER_LENGTH
         {
             self.frames += 1;
             self.sent_ns = now_ns;

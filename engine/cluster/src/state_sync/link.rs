@@ -5,7 +5,7 @@ use crate::protocol::control::{ControlMessage, SentPiece};
 use crate::protocol::frame::{self, Content, FRAME_LENGTH_MAX};
 use crate::replication::catch_up::checksum;
 use lockstep_journal::filling::{Copied, PieceAt};
-use lockstep_journal::folder::MemberStart;
+use lockstep_journal::folder::NodeStart;
 use lockstep_raft::NodeId;
 use lockstep_runtime::platform::SharedPlatform;
 use std::io::{ErrorKind, Read, Write};
@@ -168,7 +168,7 @@ impl Link {
             .map_err(text)?;
         stream.set_write_timeout(Some(TIMEOUT)).map_err(text)?;
         let random = platform.random_id().map_err(text)?;
-        let ours = identity.hello(to, random, MemberStart::default());
+        let ours = identity.hello(to, random, NodeStart::default());
         stream.write_all(&ours.encode()).map_err(text)?;
         let mut hello = [0; HELLO_LENGTH];
         read_whole(&mut stream, &mut hello, platform)?;

@@ -17,7 +17,7 @@ use crate::replication::outbox::PIECES_AHEAD_MAX;
 use link::{Link, LocalNode, Refusal, SharedCopied};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_journal::filling::{Filling, Piece, PieceAt, is_begun};
-use lockstep_journal::folder::{LOCK_NAME, MemberStart, read_meta};
+use lockstep_journal::folder::{LOCK_NAME, NodeStart, read_meta};
 use lockstep_journal::seal::SealKey;
 use lockstep_journal::storage::{DirectStorage, Storage, StorageError};
 use lockstep_pipeline::journal::storage_fatal;
@@ -90,7 +90,7 @@ pub fn run(
             group: members::to_stored(0, &configured_membership(config)),
             lineage: None,
             records_log2: 0,
-            start: MemberStart::default(),
+            start: NodeStart::default(),
             key: key.clone(),
         },
         platform: Arc::clone(platform),

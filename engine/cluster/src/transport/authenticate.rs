@@ -337,7 +337,7 @@ impl Peers {
             self.end(old, CloseReason::Local, log);
         }
         self.peers[at].version = Some(theirs.version);
-        self.peer_membership_index = self.peer_membership_index.max(theirs.group_index);
+        self.peer_membership_index = self.peer_membership_index.max(theirs.membership_index);
         self.peer_set_version += 1;
         if !self.is_same_journal(self.peers[at].endpoint.node, theirs.journal_id) {
             return self.reject_journal(id, at, to);
@@ -365,7 +365,7 @@ impl Peers {
         let peer = &mut self.peers[at];
         (peer.connection, peer.is_up, peer.received_ns) = (Some(id), true, self.now_ns);
         (peer.frames_in, peer.is_paused, peer.last_error) = (0, false, None);
-        (peer.group_index, peer.start) = (theirs.group_index, theirs.start);
+        (peer.membership_index, peer.start) = (theirs.membership_index, theirs.start);
         peer.ring_length = theirs.ring_length();
         peer.outbox.begin(self.now_ns);
         let node = peer.endpoint.node;

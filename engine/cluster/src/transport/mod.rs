@@ -15,7 +15,7 @@ use crate::protocol::members;
 use crate::replication::catch_up::{ReadBatches, ReadPiece};
 use crate::replication::log::{BufferSpace, MessageOutcome, ReplicatedLog};
 use crate::replication::outbox::{Outbox, SEND_BUFFER_BYTES};
-use lockstep_journal::folder::{Acknowledged, GroupMembers, MemberJournals, MemberStart};
+use lockstep_journal::folder::{Acknowledged, NodeStart, PeerJournals, StoredMembership};
 use lockstep_net::{
     Close, CloseReason, ConnectionId, Connections, Driver, Handler, Limits, ListenerId,
 };
@@ -129,8 +129,8 @@ struct Peer {
     /// When we may connect again, or ask; 0 = not said.
     retry_ns: u64,
     /// The batch that changed the group's members last, as it said when it connected.
-    group_index: u64,
-    start: MemberStart,
+    membership_index: u64,
+    start: NodeStart,
     /// Its latest report. [`Peers::journals`] has it after the next checkpoint.
     acknowledged: Option<Acknowledged>,
     /// Of its log buffer, if it has said so.
@@ -212,7 +212,7 @@ pub struct Peers {
     peers: Vec<Peer>,
     connections: Vec<Connection>,
     /// Which journal each member had when this node first met it.
-    journals: MemberJournals,
+    journals: PeerJournals,
     /// Rises whenever [`Self::journals`] or [`Self::peer_membership_index`] may have changed.
     peer_set_version: u64,
     /// When [`Self::checkpoint_acknowledged`] is due.
@@ -247,12 +247,12 @@ pub struct Peers {
 impl LinkCounters {
     pub fn new(counters: &Counters) -> Self {
         Self {
-            up: counters.counter(CounterId::MembersConnected),
-            refused: counters.counter(CounterId::MembersRefused),
+            up: counters.counter(CounterId::PeersConnected),
+            refused: counters.counter(CounterId::PeerRejections),
             standbys: StandbyCounters {
                 ready: counters.counter(CounterId::StandbysReady),
-                lag_records: counters.counter(CounterId::StandbyLacksRecords),
-                lag_ms: counters.counter(CounterId::StandbyLacksMs),
+                lag_records: counters.counter(CounterId::StandbyLagRecords),
+                lag_ms: counters.counter(CounterId::StandbyLagMs),
             },
         }
     }
@@ -280,8 +280,8 @@ impl Peer {
             is_up: false,
             is_fenced: false,
             retry_ns: 0,
-            group_index: 0,
-            start: MemberStart::default(),
+            membership_index: 0,
+            start: NodeStart::default(),
             acknowledged: None,
             ring_length: None,
             received_ns: 0,
@@ -301,7 +301,7 @@ impl Peers {
     pub fn new(
         identity: Identity,
         members: &[PeerEndpoint],
-        journals: MemberJournals,
+        journals: PeerJournals,
         platform: SharedPlatform,
         counters: LinkCounters,
     ) -> Self {
@@ -334,7 +334,7 @@ impl Peers {
     }
 
     /// To be stored: a member that comes with another journal later has lost its own.
-    pub fn journals(&self) -> &MemberJournals {
+    pub fn journals(&self) -> &PeerJournals {
         &self.journals
     }
 
@@ -397,7 +397,7 @@ impl Peers {
     }
 
     /// Who belongs to the group. Other nodes are told it when they connect.
-    pub fn set_group(&mut self, group: GroupMembers) {
+    pub fn set_membership(&mut self, group: StoredMembership) {
         self.identity.group = group;
     }
 
@@ -517,7 +517,9 @@ impl Peers {
                 }
             }
             let is_silent = now_ns.saturating_sub(peer.received_ns) > SILENCE_NS_MAX;
-            let has_left = !self.identity.admits(peer.endpoint.node, peer.group_index);
+            let has_left = !self
+                .identity
+                .admits(peer.endpoint.node, peer.membership_index);
             if peer.is_up && (is_silent || has_left) {
                 driver.close(connection, Close::Now);
             }

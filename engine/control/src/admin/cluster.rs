@@ -28,7 +28,7 @@ const TRANSFER_TIMEOUTS: u64 = 10;
 const PROBE_TIMEOUT_NS: u64 = 5_000_000_000;
 
 impl CommandContext {
-    pub(super) async fn group_status(&mut self) -> Result<ClusterStatus, Problem> {
+    pub(super) async fn cluster_status(&mut self) -> Result<ClusterStatus, Problem> {
         let alone = "this node runs alone: `cluster.nodes` of its configuration is empty";
         let group = self.group.as_mut();
         let group = group.ok_or_else(|| Problem::new(ProblemCode::NotFound, alone))?;
@@ -39,7 +39,7 @@ impl CommandContext {
     }
 
     pub(super) async fn show_cluster(&mut self) -> Result<ClusterView, Problem> {
-        let status = self.group_status().await?;
+        let status = self.cluster_status().await?;
         let applied = self.status.applied();
         let consensus = &status.consensus;
         let members = consensus.membership.nodes();
@@ -82,7 +82,7 @@ impl CommandContext {
         accepted: AcceptedLoss,
         identity: &str,
     ) -> Result<(), Problem> {
-        self.group_status().await?;
+        self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         match group.ask(AdminRequest::AcceptLoss(accepted)).await {
             Some(AdminResponse::AcceptLoss(Ok(()))) => {
@@ -104,7 +104,7 @@ impl CommandContext {
         new: Option<u64>,
         is_standby: bool,
     ) -> Result<MembershipChange, Problem> {
-        self.group_status().await?;
+        self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let question = AdminRequest::Join(JoinRequest {
             old: old.map(NodeId),
@@ -121,7 +121,7 @@ impl CommandContext {
 
     /// Takes the next step to remove a node from the group.
     pub(super) async fn remove_node(&mut self, node: u64) -> Result<MembershipChange, Problem> {
-        self.group_status().await?;
+        self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let progress = match group.ask(AdminRequest::Remove(NodeId(node))).await {
             Some(AdminResponse::Remove(Ok(progress))) => progress,
@@ -138,7 +138,7 @@ impl CommandContext {
         identity: &str,
     ) -> Result<PolicyView, Problem> {
         let SetPolicy { policy, dry_run } = asked;
-        self.group_status().await?;
+        self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let wanted = match policy {
             ClusterPolicy::Durable => AcknowledgePolicy::Durable,
@@ -176,7 +176,7 @@ impl CommandContext {
         asked: &PromoteNode,
         identity: &str,
     ) -> Result<PromotionView, Problem> {
-        let status = self.group_status().await?;
+        let status = self.cluster_status().await?;
         let group = self.group.as_mut().ok_or_else(timed_out)?;
         let request = PromotionRequest {
             fenced_by: asked.fenced_by.clone(),
@@ -207,7 +207,7 @@ impl CommandContext {
         to: u64,
         identity: &str,
     ) -> Result<SwitchView, Problem> {
-        let status = self.group_status().await?;
+        let status = self.cluster_status().await?;
         let mut request = SwitchRequest {
             to: NodeId(to),
             since_ns: status.now_ns,
@@ -268,7 +268,7 @@ impl CommandContext {
         asked: &TransferLeadership,
         identity: &str,
     ) -> Result<TransferView, Problem> {
-        let status = self.group_status().await?;
+        let status = self.cluster_status().await?;
         let node = status.consensus.node.0;
         if asked.to == Some(node) && self.status.leading().is_some() {
             return Ok(TransferView {
@@ -436,7 +436,7 @@ fn member_view(
         standby: consensus.membership.standbys.contains(node),
         connected: true,
         error: None,
-        version: Some(BuildVersion::of_this_program().to_string()),
+        version: Some(BuildVersion::of_this_binary().to_string()),
         last: None,
         stored: None,
         sequence: None,

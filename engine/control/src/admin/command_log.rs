@@ -126,11 +126,11 @@ pub fn not_permitted(context: &mut CommandContext, peer: &Peer, problem: &Proble
     if problem.code != ProblemCode::NotPermitted {
         return;
     }
-    if let Some(left_out_before) = context.refusals.take(context.platform.wall_ns()) {
-        let (user, left_out_before) = (user_name(peer.uid), u64::from(left_out_before));
+    if let Some(suppressed) = context.refusals.take(context.platform.wall_ns()) {
+        let (user, suppressed) = (user_name(peer.uid), u64::from(suppressed));
         tracing::warn!(
             user,
-            left_out_before,
+            suppressed,
             "admin command of a user without permission"
         );
     }

@@ -238,7 +238,7 @@ impl CommandContext {
             data_directory: self.config.data.directory.display().to_string(),
             policy: match self.config.acknowledge.policy {
                 // The configuration only says what a new group begins with.
-                _ if self.group.is_some() => match self.status.may_write_late() {
+                _ if self.group.is_some() => match self.status.may_defer_writes() {
                     true => "replicated".to_owned(),
                     false => "durable".to_owned(),
                 },

@@ -18,7 +18,7 @@ use lockstep_api::admin::protocol::{
 };
 use lockstep_api::config::{DayConfig, definition};
 use lockstep_core::{
-    Feature, GUARDS_MAX, Guard, Guarded, Guards, MEMBERS_MAX, Member, StateMachine, WITH_THE_DAY,
+    AT_DAY_OPEN, Feature, GUARDS_MAX, Guard, Guarded, Guards, MEMBERS_MAX, Member, StateMachine,
 };
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
@@ -60,7 +60,7 @@ pub(super) fn activate(wanted: &FeatureValue, instrument: u32) -> Result<Vec<u8>
         parts.push((PartTag::FEATURE_NO_GUARDS, vec![1]));
     }
     let without = wanted.without.iter();
-    parts.extend(without.map(|node| (PartTag::FEATURE_WITHOUT, node.to_le_bytes().to_vec())));
+    parts.extend(without.map(|node| (PartTag::FEATURE_EXEMPT_NODE, node.to_le_bytes().to_vec())));
     let body = feature.activation_for(InstrumentId(instrument), value);
     Ok(definition::record(&body, &parts, ""))
 }
@@ -121,7 +121,7 @@ fn at_part(at: FeatureTime) -> (PartTag, Vec<u8>) {
 
 fn timestamp_of(at: FeatureTime) -> Timestamp {
     match at {
-        FeatureTime::DayOpen => WITH_THE_DAY,
+        FeatureTime::DayOpen => AT_DAY_OPEN,
         // 0 would mean the next day. The state machine refuses 1, because this time is over.
         FeatureTime::Time(at) => Timestamp(at.max(1)),
     }
@@ -129,7 +129,7 @@ fn timestamp_of(at: FeatureTime) -> Timestamp {
 
 fn time_of(at: Timestamp) -> FeatureTime {
     match at {
-        WITH_THE_DAY => FeatureTime::DayOpen,
+        AT_DAY_OPEN => FeatureTime::DayOpen,
         at => FeatureTime::Time(at.0),
     }
 }
@@ -190,7 +190,7 @@ fn judge(machine: &StateMachine, wanted: &FeatureValue) -> Result<Judged, Proble
         ),
         Some(instrument) => (
             machine.value_for(feature.number, instrument),
-            machine.check_own_value(feature, instrument, value),
+            machine.check_override(feature, instrument, value),
         ),
     };
     let unknown = unknown_node(machine.members(), &wanted.without).map(|_| Refusal::FeatureNode);
@@ -221,7 +221,7 @@ fn judge_for_venue(
     let guards: Vec<_> = guards.collect();
     let guards = Guards::read(guards.iter().map(|guard| &guard[..]));
     let stated = guards.filter(|guards| wanted.no_guards || !guards.is_empty());
-    machine.judge_activation(feature, value, stated, wanted.at.map(timestamp_of))?;
+    machine.validate_activation(feature, value, stated, wanted.at.map(timestamp_of))?;
     guards.map(|_| ()).ok_or(Refusal::FeatureGuard)
 }
 

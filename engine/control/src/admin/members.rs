@@ -26,7 +26,7 @@ impl CommandContext {
         let Ok(known) = known(&self.queries).await else {
             return false;
         };
-        let Ok(status) = self.group_status().await else {
+        let Ok(status) = self.cluster_status().await else {
             return false;
         };
         let Some(watch) = &mut self.watch else {
@@ -49,7 +49,7 @@ impl CommandContext {
         if members.is_empty() {
             // It runs alone, and the log need not know its program.
             let node = self.config.cluster.node;
-            let report = capabilities::of_this_program(node, &*self.platform);
+            let report = capabilities::of_this_binary(node, &*self.platform);
             return Ok(vec![member_view(&Member::reporting(report))]);
         }
         Ok(members.iter().map(member_view).collect())
@@ -101,7 +101,7 @@ fn member_view(member: &Member) -> NodeCapabilities {
         image_version: report.image_version,
         since,
         unsupported: names(&|feature| !member.has(feature)),
-        excepted: names(&|feature| member.is_excepted(feature)),
+        excepted: names(&|feature| member.is_exempt(feature)),
     }
 }
 
@@ -123,14 +123,14 @@ pub(super) fn explained(member: &Member, feature: &Feature) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use lockstep_runtime::platform::MachineByHand;
+    use lockstep_runtime::platform::SimulatedMachine;
     use std::path::Path;
 
     #[test]
     fn the_log_gets_only_what_it_lacks() {
-        let platform = MachineByHand::new(1, 1, Path::new("none"));
-        let group = Membership::of_voters(&[1, 2, 3].map(NodeId)).unwrap();
-        let report = |node| capabilities::of_this_program(node, &platform);
+        let platform = SimulatedMachine::new(1, 1, Path::new("none"));
+        let group = Membership::with_voters(&[1, 2, 3].map(NodeId)).unwrap();
+        let report = |node| capabilities::of_this_binary(node, &platform);
         let nodes = |reports: Vec<ReportMember>| reports.iter().map(|r| r.node).collect::<Vec<_>>();
         let lacks = lacking(&[], &group, [report(2), report(1), report(9)].into_iter());
         assert_eq!(nodes(lacks), [2, 1]);
@@ -146,8 +146,8 @@ mod tests {
 
     #[test]
     fn the_operator_learns_which_member_to_update() {
-        let platform = MachineByHand::new(1, 1, Path::new("none"));
-        let mut member = Member::reporting(capabilities::of_this_program(3, &platform));
+        let platform = SimulatedMachine::new(1, 1, Path::new("none"));
+        let mut member = Member::reporting(capabilities::of_this_binary(3, &platform));
         let feature = Feature::of_name("quantity_max").unwrap();
         let said = explained(&member, feature);
         assert!(

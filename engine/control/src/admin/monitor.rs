@@ -51,7 +51,7 @@ impl ClusterMonitor {
 mod tests {
     use super::*;
     use lockstep_cluster::protocol::capabilities;
-    use lockstep_runtime::platform::{MachineByHand, SharedPlatform};
+    use lockstep_runtime::platform::{SharedPlatform, SimulatedMachine};
     use std::path::Path;
     use std::sync::Arc;
 
@@ -59,8 +59,8 @@ mod tests {
     /// committed, and so `cluster status` and `transfer` hung when they were needed.
     #[test]
     fn a_report_is_written_once_while_it_is_on_its_way() {
-        let platform: SharedPlatform = Arc::new(MachineByHand::new(1, 1, Path::new("none")));
-        let report = |node| capabilities::of_this_program(node, &*platform);
+        let platform: SharedPlatform = Arc::new(SimulatedMachine::new(1, 1, Path::new("none")));
+        let report = |node| capabilities::of_this_binary(node, &*platform);
         let other = ReportMember {
             release: [9, 9, 9],
             ..report(3)

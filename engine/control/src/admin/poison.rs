@@ -20,7 +20,7 @@ impl CommandContext {
         }
         if self.group.is_some() {
             let held = self.status.held_index().map_or(u64::MAX, |index| index.0);
-            let status = self.group_status().await?;
+            let status = self.cluster_status().await?;
             let has = |state: Option<_>| state.is_some_and(|index| index >= held);
             let mut others = status.peer_reports.iter();
             let other = others.find(|other| has(other.state.map(|state| state.index)));

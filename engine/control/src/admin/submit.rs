@@ -172,7 +172,7 @@ mod tests {
     use lockstep_record::event::{Control, Refusal};
     use lockstep_record::{LogIndex, PartTag, Record, Sequence};
     use lockstep_runtime::agent::Now;
-    use lockstep_runtime::helper::Turn;
+    use lockstep_runtime::helper::Wake;
     use lockstep_runtime::task::Task;
 
     /// With more records than may be in flight, each gets its own result, and each has the identity.
@@ -193,14 +193,14 @@ mod tests {
             told.send(results).unwrap();
         });
         let mut sequence = 0;
-        while operator.do_work(Now { monotonic_ns: 0 }) != Turn::Over {
+        while operator.do_work(Now { monotonic_ns: 0 }) != Wake::Over {
             while let Some(frame) = out.peek() {
                 let (record, _) = Record::parse(frame.payload).unwrap();
                 let find = |tag| record.parts().find(tag).unwrap();
                 assert_eq!(find(PartTag::OPERATOR).value, b"uid 5");
                 let request = find(PartTag::OPERATOR_REQUEST).u64().unwrap();
                 sequence += 1;
-                sender.send(&Control::OperatorAnswered {
+                sender.send(&Control::OperatorResult {
                     request,
                     sequence: Sequence(sequence),
                     refusal: sequence.is_multiple_of(3).then_some(Refusal::NoDay),

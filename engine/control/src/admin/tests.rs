@@ -22,7 +22,7 @@ impl EventSink for Told {
     fn deliver(&mut self, _: &Delivery, _: Event<'_>) {}
 
     fn control(&mut self, control: &Control) {
-        if let Control::OperatorAnswered { refusal, .. } = control {
+        if let Control::OperatorResult { refusal, .. } = control {
             self.0.push(*refusal);
         }
     }

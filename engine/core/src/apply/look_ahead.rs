@@ -19,7 +19,7 @@ use lockstep_record::command::{
 use lockstep_record::{FirmId, InstrumentId, Kind, RECORD_HEADER_LENGTH, SessionId, Side};
 
 /// A record takes its first step this many records before it is applied. For [`Far`].
-const FAR_DISTANCE: usize = book::prefetcher::Ahead::DISTANCE;
+const FAR_DISTANCE: usize = book::prefetcher::Prefetcher::DISTANCE;
 /// With [`Near`], a record takes its first step this many records before it is applied.
 const NEAR_DISTANCE: usize = 2;
 /// [`Near`] is used if `open_orders_max` is below this. `Far` costs about 120 instructions per

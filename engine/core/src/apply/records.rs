@@ -407,7 +407,7 @@ impl StateMachine {
         let part = record.parts().find(PartTag::OPERATOR_REQUEST);
         let request = part.and_then(|part| part.u64()).unwrap_or(0);
         if request != 0 {
-            out.control(&Control::OperatorAnswered {
+            out.control(&Control::OperatorResult {
                 request,
                 sequence: self.position.sequence,
                 refusal,
@@ -503,10 +503,10 @@ const OPERATOR_PARTS: &[PartTag] = &[
     PartTag::FEATURE_AT,
     PartTag::FEATURE_GUARD,
     PartTag::FEATURE_NO_GUARDS,
-    PartTag::FEATURE_WITHOUT,
+    PartTag::FEATURE_EXEMPT_NODE,
     PartTag::FEATURE_PLAN,
     PartTag::FEATURE_LAST,
     PartTag::FEATURE_LETTERS,
     PartTag::FEATURE_VALUE,
-    PartTag::CUT_OFF,
+    PartTag::FENCING,
 ];

@@ -1,16 +1,18 @@
 //! `OrderBooks`: the books of many instruments in one pool, as the state machine uses them.
 
 use super::pool::{Book, OrderPool, lane};
-use super::{Ahead, BookBounds, BookError, Coming, LiveOrder, OrderKey, Side, TradeSink, depth};
+use super::{
+    BookCapacity, BookError, LiveOrder, OrderKey, PrefetchHint, Prefetcher, Side, TradeSink, depth,
+};
 use crate::table::NONE;
 use alloc::vec::Vec;
 
 /// The books of many instruments, numbered from 0. A key can be live in only one of them.
 ///
 /// ```
-/// use lockstep_core::book::{BookBounds, BookError, OrderBooks, OrderKey, Side, Trade};
+/// use lockstep_core::book::{BookCapacity, BookError, OrderBooks, OrderKey, Side, Trade};
 ///
-/// let mut books = OrderBooks::new(BookBounds { orders_max: 1_000, levels_max: 100 }, 2);
+/// let mut books = OrderBooks::new(BookCapacity { orders_max: 1_000, levels_max: 100 }, 2);
 /// let mut sink = |_: &Trade| {};
 /// let key = |number| OrderKey { owner: 7, number };
 /// books.add(0, key(1), Side::Sell, 100, 30, &mut sink).unwrap();
@@ -40,7 +42,7 @@ impl OrderBooks {
     ///
     /// If a capacity exceeds [`super::ORDERS_MAX`] or [`super::LEVELS_MAX`], or if `books` is 0 or
     /// above 2^30.
-    pub fn new(bounds: BookBounds, books: u32) -> Self {
+    pub fn new(bounds: BookCapacity, books: u32) -> Self {
         assert!(
             (1..=1 << 30).contains(&books),
             "the number of books must be between 1 and 2^30, got {books}"
@@ -118,13 +120,13 @@ impl OrderBooks {
             .replace_at(book, slot, bucket, new, tick, quantity, sink)
     }
 
-    /// Hints an upcoming operation, like [`super::OrderBook::announce`]. `book` is the book of a
+    /// Hints an upcoming operation, like [`super::OrderBook::prefetch_for`]. `book` is the book of a
     /// new order; for other operations it may be any number.
     #[inline(always)]
-    pub fn announce(&self, ahead: &mut Ahead, book: u32, hint: &Coming) {
+    pub fn prefetch_for(&self, ahead: &mut Prefetcher, book: u32, hint: &PrefetchHint) {
         let last = self.books.len() - 1;
         let at = |id: u32| &self.books[(id as usize).min(last)].0;
-        ahead.announce::<true>(&self.pool, (book, hint), at);
+        ahead.prefetch_for::<true>(&self.pool, (book, hint), at);
     }
 
     /// Side, price and open quantity of a live order in any book.

@@ -9,9 +9,9 @@
 //! memory is allocated on construction.
 //!
 //! ```
-//! use lockstep_core::book::{BookBounds, OrderBook, OrderKey, Side, Trade};
+//! use lockstep_core::book::{BookCapacity, OrderBook, OrderKey, Side, Trade};
 //!
-//! let mut book = OrderBook::new(BookBounds { orders_max: 1_000, levels_max: 100 });
+//! let mut book = OrderBook::new(BookCapacity { orders_max: 1_000, levels_max: 100 });
 //! let mut trades = Vec::new();
 //! let mut sink = |trade: &Trade| trades.push(*trade);
 //! let key = |number| OrderKey { owner: 1, number };
@@ -36,7 +36,6 @@ mod operations;
 pub(crate) mod pool;
 pub(crate) mod prefetcher;
 pub(crate) mod ranking;
-mod sizes;
 pub(crate) mod take;
 pub(crate) mod uncross;
 
@@ -44,7 +43,7 @@ pub use books::OrderBooks;
 pub use ladder::{LEVELS_MAX, TICK_MAX};
 pub use lockstep_record::Side;
 pub use pool::ORDERS_MAX;
-pub use prefetcher::{Ahead, Coming};
+pub use prefetcher::{PrefetchHint, Prefetcher};
 pub use take::Limit;
 
 use crate::table::NONE;
@@ -53,7 +52,7 @@ use thiserror::Error;
 
 /// The capacity of a book. An operation that would exceed it fails and leaves the book unchanged.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct BookBounds {
+pub struct BookCapacity {
     /// Live orders, at most [`ORDERS_MAX`].
     pub orders_max: u32,
     /// Occupied price levels of both sides together, at most [`LEVELS_MAX`].
@@ -117,10 +116,10 @@ pub enum BookError {
     /// The price is above [`TICK_MAX`].
     #[error("tick {0} is above the maximum, 2,147,483,647")]
     Tick(u32),
-    /// The book holds [`BookBounds::orders_max`] orders.
+    /// The book holds [`BookCapacity::orders_max`] orders.
     #[error("the book is full: orders_max is reached")]
     OrdersFull,
-    /// The order needs a new price level, and [`BookBounds::levels_max`] levels are occupied.
+    /// The order needs a new price level, and [`BookCapacity::levels_max`] levels are occupied.
     #[error("the book is full: levels_max is reached")]
     LevelsFull,
     /// The order was filled, cancelled or never added.
@@ -144,7 +143,7 @@ impl OrderBook {
     /// # Panics
     ///
     /// If a capacity exceeds [`ORDERS_MAX`] or [`LEVELS_MAX`].
-    pub fn new(bounds: BookBounds) -> Self {
+    pub fn new(bounds: BookCapacity) -> Self {
         let mut pool = OrderPool::new();
         pool.grow(bounds.orders_max, bounds.levels_max, 0);
         Self {
@@ -243,11 +242,11 @@ impl OrderBook {
             .replace_at(&mut self.book, slot, bucket, new, tick, quantity, sink)
     }
 
-    /// Prefetches for the operation that comes [`Ahead::DISTANCE`] operations after the next one. A
+    /// Prefetches for the operation that comes [`Prefetcher::DISTANCE`] operations after the next one. A
     /// wrong hint costs time but changes no result.
     #[inline(always)]
-    pub fn announce(&self, ahead: &mut Ahead, hint: &Coming) {
-        ahead.announce::<false>(&self.pool, (0, hint), |_| &self.book);
+    pub fn prefetch_for(&self, ahead: &mut Prefetcher, hint: &PrefetchHint) {
+        ahead.prefetch_for::<false>(&self.pool, (0, hint), |_| &self.book);
     }
 
     /// Price of the best level, in ticks. `None` if the side is empty.

@@ -5,15 +5,17 @@
 //! constant time. Prices are ticks and clients are an opaque (owner, number); this module is
 //! independent of sessions, days and protocols.
 
+mod sizes;
+
 use super::LiveOrder;
 use super::index::{Bucket, OrderIndex};
 use super::ladder::{Best, Key, Ladder, Level, LevelPool, TICK_MAX};
-use super::sizes::Sizes;
 use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
 use core::hint::select_unpredictable;
 use lockstep_prefetch::work;
 use lockstep_record::Side;
+use sizes::Sizes;
 
 /// Maximum number of live orders. Slots are `u32`, and `u32::MAX` is reserved for "no slot".
 pub const ORDERS_MAX: u32 = (1 << 27) - 1;

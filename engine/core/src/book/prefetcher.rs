@@ -16,7 +16,7 @@ use lockstep_prefetch::{prefetch, prefetch_line};
 
 /// Describes an upcoming operation, so that its memory can be prefetched.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Coming {
+pub struct PrefetchHint {
     /// Key of the order to cancel, reduce or replace, or of the new order.
     pub key: OrderKey,
     /// Side of a new order.
@@ -59,12 +59,12 @@ pub(crate) const RING: usize = 16;
 
 /// The prefetch pipeline: operations that were hinted and are not yet executed.
 #[derive(Clone, Debug)]
-pub struct Ahead {
+pub struct Prefetcher {
     ring: [Resolved; RING],
     hinted: usize,
 }
 
-impl Default for Ahead {
+impl Default for Prefetcher {
     fn default() -> Self {
         Self {
             ring: [UNRESOLVED; RING],
@@ -73,7 +73,7 @@ impl Default for Ahead {
     }
 }
 
-impl Ahead {
+impl Prefetcher {
     /// How many operations ahead of its execution an operation should be hinted.
     pub const DISTANCE: usize = 4 * STEP - 1;
 
@@ -84,10 +84,10 @@ impl Ahead {
     /// orders that it will match. In a single book those are usually cached, and the prefetch costs
     /// more than it saves.
     #[inline(always)]
-    pub(super) fn announce<'a, const MANY: bool>(
+    pub(super) fn prefetch_for<'a, const MANY: bool>(
         &mut self,
         pool: &OrderPool,
-        (id, hint): (u32, &Coming),
+        (id, hint): (u32, &PrefetchHint),
         book: impl Fn(u32) -> &'a Book,
     ) {
         let now = self.hinted;
@@ -232,7 +232,7 @@ impl OrderPool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::book::{BookBounds, BookError, OrderBooks, Trade};
+    use crate::book::{BookCapacity, BookError, OrderBooks, Trade};
     use alloc::vec::Vec;
     use proptest::prelude::*;
 
@@ -241,17 +241,17 @@ mod tests {
     type Command = (u8, u32, u32, u32);
 
     fn play(commands: &[Command], hinted: &[Command]) -> (Vec<Trade>, Vec<Option<u32>>) {
-        let bounds = BookBounds {
+        let bounds = BookCapacity {
             orders_max: 40,
             levels_max: 30,
         };
         let mut books = OrderBooks::new(bounds, BOOKS);
-        let (mut ahead, mut trades, mut left) = (Ahead::default(), Vec::new(), Vec::new());
+        let (mut ahead, mut trades, mut left) = (Prefetcher::default(), Vec::new(), Vec::new());
         let mut sink = |trade: &Trade| trades.push(*trade);
         for (at, &(what, book, number, tick)) in commands.iter().enumerate() {
             if let Some(hint) = hinted.get(at) {
                 let (book, hint) = hint_of(*hint);
-                books.announce(&mut ahead, book, &hint);
+                books.prefetch_for(&mut ahead, book, &hint);
             }
             let key = OrderKey { owner: 1, number };
             let side = if what & 1 == 0 { Side::Buy } else { Side::Sell };
@@ -272,8 +272,8 @@ mod tests {
         (trades, left)
     }
 
-    fn hint_of((what, book, number, tick): Command) -> (u32, Coming) {
-        let hint = Coming {
+    fn hint_of((what, book, number, tick): Command) -> (u32, PrefetchHint) {
+        let hint = PrefetchHint {
             key: OrderKey { owner: 1, number },
             side: if what & 1 == 0 { Side::Buy } else { Side::Sell },
             tick,
@@ -297,7 +297,7 @@ mod tests {
                 (0..8u8, any::<u32>(), any::<u32>(), any::<u32>()), 400),
         ) {
             let plain = play(&commands, &[]);
-            let right: Vec<_> = commands.iter().skip(Ahead::DISTANCE).copied().collect();
+            let right: Vec<_> = commands.iter().skip(Prefetcher::DISTANCE).copied().collect();
             prop_assert_eq!(&play(&commands, &right), &plain);
             prop_assert_eq!(&play(&commands, &noise), &plain);
         }

@@ -7,7 +7,7 @@
 use super::walk::{Reader, Walk, Writer, walk_flags};
 use super::{LoadError, StateMachine};
 use crate::error::ShortText;
-use crate::state::active::{Active, Earlier, FeatureState, Override, Planned, Since};
+use crate::state::active::{Active, FeatureState, Override, Planned, PreviousValue, Since};
 use crate::state::features::Features;
 use crate::state::guard::{FirmCount, GUARDS_MAX, Guard, Guarded, Guards};
 use crate::state::registry::{
@@ -70,7 +70,7 @@ impl StateMachine {
         if self.features.set_version == 0 {
             return;
         }
-        let own = self.active.own_values();
+        let own = self.active.overrides();
         let more = if own.is_empty() { 0 } else { OVERRIDES_FOLLOW };
         writer.put(self.active.iter().count() as u32 | more);
         for (feature, state) in self.active.iter() {
@@ -109,7 +109,7 @@ impl StateMachine {
                 instrument: InstrumentId(0),
                 value: 0,
                 since: NO_SINCE,
-                earlier: Earlier::Inactive,
+                earlier: PreviousValue::Inactive,
                 is_latest: false,
             };
             walk_override(reader, &mut own);
@@ -133,7 +133,7 @@ impl StateMachine {
 
     /// Checks that every instrument with an override is defined.
     pub(super) fn check_overrides(&self, reader: &Reader<'_>) -> Result<(), LoadError> {
-        let mut own = self.active.own_values().iter();
+        let mut own = self.active.overrides().iter();
         if own.all(|own| self.instruments.is_defined(own.instrument)) {
             Ok(())
         } else {
@@ -161,8 +161,8 @@ impl StateMachine {
                 let changed = state.active.is_none() || value != feature.default;
                 let planned = state.planned.and_then(|planned| planned.value);
                 let earlier = state.active.and_then(|active| match active.earlier {
-                    Earlier::Value(value) => Some(value),
-                    Earlier::Inactive | Earlier::Restored => None,
+                    PreviousValue::Value(value) => Some(value),
+                    PreviousValue::Inactive | PreviousValue::Restored => None,
                 });
                 let mut values = [Some(value), planned, earlier].into_iter().flatten();
                 let in_range = values.all(|value| feature.allows(value));
@@ -223,8 +223,8 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
     let mut now_final = active.is_some_and(|active| active.is_final);
     let earlier = active.map(|active| active.earlier).unwrap_or_default();
     let (mut had_value, mut is_restored) = (
-        matches!(earlier, Earlier::Value(_)),
-        earlier == Earlier::Restored,
+        matches!(earlier, PreviousValue::Value(_)),
+        earlier == PreviousValue::Restored,
     );
     let mut now_latest = active.is_some_and(|active| active.is_latest);
     let flags = [
@@ -258,7 +258,7 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
             since: NO_SINCE,
             guards: Guards::default(),
             is_final: false,
-            earlier: Earlier::Inactive,
+            earlier: PreviousValue::Inactive,
             is_latest: false,
         });
         (*is_final, *is_latest) = (now_final, now_latest);
@@ -293,16 +293,21 @@ fn walk_state(walk: &mut impl Walk, value: &mut u64, state: &mut FeatureState) {
 }
 
 /// Walks the previous value. The caller has already walked the two flags.
-fn walk_earlier(walk: &mut impl Walk, earlier: &mut Earlier, had_value: bool, is_restored: bool) {
+fn walk_earlier(
+    walk: &mut impl Walk,
+    earlier: &mut PreviousValue,
+    had_value: bool,
+    is_restored: bool,
+) {
     if is_restored {
-        *earlier = Earlier::Restored;
+        *earlier = PreviousValue::Restored;
     } else if had_value {
         let mut value = match *earlier {
-            Earlier::Value(value) => value,
-            Earlier::Inactive | Earlier::Restored => 0,
+            PreviousValue::Value(value) => value,
+            PreviousValue::Inactive | PreviousValue::Restored => 0,
         };
         walk.u64(&mut value);
-        *earlier = Earlier::Value(value);
+        *earlier = PreviousValue::Value(value);
     }
 }
 
@@ -318,8 +323,8 @@ fn walk_override(walk: &mut impl Walk, own: &mut Override) {
     walk.u32(&mut instrument.0);
     walk.u64(value);
     walk_since(walk, since);
-    let mut had_value = matches!(earlier, Earlier::Value(_));
-    let mut is_restored = *earlier == Earlier::Restored;
+    let mut had_value = matches!(earlier, PreviousValue::Value(_));
+    let mut is_restored = *earlier == PreviousValue::Restored;
     walk_flags(walk, [&mut had_value, &mut is_restored, &mut *is_latest]);
     if is_restored && (had_value || *is_latest) {
         walk.refuse("an override has contradictory flags");

@@ -5,7 +5,7 @@ use super::features::walk_since;
 use super::walk::{Reader, Walk, Writer, walk_flags};
 use super::{LoadError, StateMachine};
 use crate::state::active::Since;
-use crate::state::confirmation::{Asked, Confirmation, RECORD_MAX};
+use crate::state::confirmation::{Confirmation, RECORD_MAX, UnconfirmedChange};
 use crate::state::member::{MEMBERS_MAX, Member};
 use lockstep_record::command::ReportMember;
 
@@ -76,7 +76,7 @@ impl StateMachine {
             let mut since = Since::default();
             walk_since(reader, &mut since);
             reader.check()?;
-            let pending = Asked::new(record, since);
+            let pending = UnconfirmedChange::new(record, since);
             let pending = pending.filter(|_| since.sequence <= self.position.sequence);
             let pending = pending.ok_or_else(|| reader.invalid("the pending record is invalid"))?;
             self.confirmation.pending = Some(pending);

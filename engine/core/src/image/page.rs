@@ -21,7 +21,7 @@ const SKIPPED_MAX: u32 = 64;
 
 /// Where the next page begins. The default is the beginning of a pass.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct PagePlace {
+pub struct PageCursor {
     /// The next instrument id. The sessions follow the last instrument.
     instrument: u32,
     session: u32,
@@ -31,7 +31,7 @@ pub struct PagePlace {
 }
 
 /// Describes the contents of the page for log messages.
-impl fmt::Display for PagePlace {
+impl fmt::Display for PageCursor {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.session, self.reference) {
             (0, _) => write!(f, "an instrument from {} on", self.instrument),
@@ -49,7 +49,7 @@ impl fmt::Display for PagePlace {
 pub struct StatePage {
     pub sum: u64,
     /// Where the next page begins. At the end of a pass this is the default.
-    pub next: PagePlace,
+    pub next: PageCursor,
 }
 
 #[derive(Default)]
@@ -64,7 +64,7 @@ impl ImageSink for Sum {
 
 impl StateMachine {
     /// Checksums the page that begins at `cursor`.
-    pub fn page(&self, cursor: PagePlace) -> StatePage {
+    pub fn page(&self, cursor: PageCursor) -> StatePage {
         let mut sum = Sum::default();
         let mut writer = Writer::new(&mut sum);
         let next = if cursor.instrument < self.instruments.id_end() {
@@ -72,14 +72,14 @@ impl StateMachine {
         } else if cursor.session < self.sessions.id_end() {
             self.sum_session(cursor, &mut writer)
         } else {
-            PagePlace::default()
+            PageCursor::default()
         };
         writer.flush();
         StatePage { sum: sum.0, next }
     }
 
     /// Instrument id 0 does not exist; its page covers the venue-wide values.
-    fn sum_instrument(&self, from: u32, writer: &mut Writer<'_>) -> PagePlace {
+    fn sum_instrument(&self, from: u32, writer: &mut Writer<'_>) -> PageCursor {
         if from == 0 {
             walk_bounds(writer, &mut self.bounds.clone());
             walk_last_numbers(
@@ -99,20 +99,20 @@ impl StateMachine {
             walk_phase(writer, &mut self.instruments.phase(id).clone());
         }
         let next = found.map_or(end, |id| id + 1);
-        PagePlace {
+        PageCursor {
             instrument: next,
             session: u32::from(next >= self.instruments.id_end()),
-            ..PagePlace::default()
+            ..PageCursor::default()
         }
     }
 
-    fn sum_session(&self, cursor: PagePlace, writer: &mut Writer<'_>) -> PagePlace {
+    fn sum_session(&self, cursor: PageCursor, writer: &mut Writer<'_>) -> PageCursor {
         let end = self.sessions.id_end().min(cursor.session + SKIPPED_MAX);
         let is_defined = |id: &u32| self.sessions.find(SessionId(*id)).is_some();
-        let after = |session| PagePlace {
+        let after = |session| PageCursor {
             instrument: cursor.instrument,
             session,
-            ..PagePlace::default()
+            ..PageCursor::default()
         };
         let Some(id) = (cursor.session..end).find(is_defined) else {
             return after(end);
@@ -151,7 +151,7 @@ impl StateMachine {
         // session.
         match self.details.get(slot as usize).is_none() || orders == 0 {
             true => after(id.0 + 1),
-            false => PagePlace {
+            false => PageCursor {
                 session: id.0,
                 ..last
             },

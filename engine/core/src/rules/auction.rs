@@ -7,7 +7,7 @@ use crate::book::pool::Book;
 use crate::book::uncross::{Books, Equilibrium};
 use crate::rules::attribution::deliver_execution;
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookKind;
+use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::risk::trade::{Trade, TradeSide};
 use crate::state::session::{owner_ref, owner_session};

@@ -5,7 +5,7 @@
 
 use crate::error::ApplyError;
 use crate::rules::outbox::Outbox;
-use crate::state::confirmation::Asked;
+use crate::state::confirmation::UnconfirmedChange;
 use crate::state::machine::StateMachine;
 use lockstep_record::command::{
     ActivateFeature, ArchivedActivateFeature, ArchivedConfirmFeature, ArchivedFinaliseFeature,
@@ -27,7 +27,7 @@ impl StateMachine {
     }
 
     /// The change that awaits a second operator, unless it has expired.
-    pub fn asked_change(&self) -> Option<&Asked> {
+    pub fn pending_change(&self) -> Option<&UnconfirmedChange> {
         let now = self.position.timestamp.0;
         let pending = self.confirmation.pending.as_ref();
         pending.filter(|pending| now.saturating_sub(pending.since.timestamp.0) <= CONFIRMATION_TIME)
@@ -84,11 +84,11 @@ impl StateMachine {
         record: &Record<'_>,
         out: &mut Outbox<'_, S>,
     ) -> Result<(), Refusal> {
-        let by_other = |pending: &Asked| user(&pending.record()) != user(record);
-        if self.asked_change().is_some_and(by_other) {
-            return Err(Refusal::FeatureAsked);
+        let by_other = |pending: &UnconfirmedChange| user(&pending.record()) != user(record);
+        if self.pending_change().is_some_and(by_other) {
+            return Err(Refusal::FeaturePending);
         }
-        let pending = Asked::new(record.bytes(), self.since(out.timestamp));
+        let pending = UnconfirmedChange::new(record.bytes(), self.since(out.timestamp));
         self.confirmation.pending = Some(pending.ok_or(Refusal::Value)?);
         Ok(())
     }
@@ -101,12 +101,12 @@ impl StateMachine {
         body: &ArchivedConfirmFeature,
         out: &mut Outbox<'_, S>,
     ) -> Verdict {
-        let Some(pending) = self.asked_change().copied() else {
-            return Ok(Err(Refusal::FeatureNotAsked));
+        let Some(pending) = self.pending_change().copied() else {
+            return Ok(Err(Refusal::FeatureNotPending));
         };
         let wanted = pending.record();
         if target_of(&wanted).0 != body.feature.to_native() {
-            return Ok(Err(Refusal::FeatureNotAsked));
+            return Ok(Err(Refusal::FeatureNotPending));
         }
         if user(&wanted) == user(record) {
             return Ok(Err(Refusal::FeatureSameOperator));
@@ -130,8 +130,9 @@ impl StateMachine {
     /// Drops the pending change if it is for this feature and instrument (0 = the whole venue).
     /// Returns whether it did.
     pub(crate) fn drop_pending(&mut self, feature: u32, instrument: u32) -> bool {
-        let is_of = |pending: &Asked| target_of(&pending.record()) == (feature, instrument);
-        let is_pending = self.asked_change().is_some_and(is_of);
+        let is_of =
+            |pending: &UnconfirmedChange| target_of(&pending.record()) == (feature, instrument);
+        let is_pending = self.pending_change().is_some_and(is_of);
         if is_pending {
             self.confirmation.pending = None;
         }
@@ -140,7 +141,7 @@ impl StateMachine {
 
     /// Drops the pending change if its instrument no longer exists.
     pub(crate) fn drop_pending_for_retired(&mut self) {
-        let pending = self.asked_change();
+        let pending = self.pending_change();
         let instrument = pending.map_or(0, |pending| target_of(&pending.record()).1);
         if instrument != 0 && !self.instruments.is_defined(InstrumentId(instrument)) {
             self.confirmation.pending = None;

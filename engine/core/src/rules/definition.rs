@@ -6,9 +6,10 @@
 use crate::book::allocation::Allocation;
 use crate::book::ladder::TICK_MAX;
 use crate::rules::outbox::Outbox;
+use crate::state::features::PRICE_CEILING;
 use crate::state::firm::BLANK_FIRM;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{PRICE_CEILING, PRICE_MAX, QUANTITY_MAX};
+use crate::state::registry::{PRICE_MAX, QUANTITY_MAX};
 use crate::state::schedule::AuctionRules;
 use crate::state::session::PERMITTED_FIRMS_MAX;
 use crate::state::tick::TickTable;

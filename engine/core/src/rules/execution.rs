@@ -6,11 +6,10 @@
 
 use crate::book::Limit;
 use crate::book::allocation::{Allocation, AllocationRule};
-use crate::book::pool::OrderPool;
+use crate::book::pool::{Order, OrderPool};
 use crate::book::take::{Fill, FillSink, MatchAction};
 use crate::rules::admission::Admitted;
 use crate::rules::attribution::deliver_execution;
-use crate::rules::notional::live_cap;
 use crate::rules::outbox::Outbox;
 use crate::state::extension::{Draw, Extensions};
 use crate::state::firm::Firms;
@@ -524,4 +523,12 @@ impl StateMachine {
             }
         }
     }
+}
+
+/// The cap of a live order without a hidden reserve that was entered at the price `limit`. It is
+/// never below that price, because lowering a risk limit does not affect accepted orders.
+pub(crate) fn live_cap(risk: &Risk, counted: &Counted, order: &Order, limit: u64) -> u64 {
+    let floor = if Price(limit).is_market() { 0 } else { limit };
+    risk.price_cap(counted, order.open, order.executed)
+        .max(floor)
 }

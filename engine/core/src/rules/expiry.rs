@@ -2,7 +2,7 @@
 
 use crate::book::pool::LANES;
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookKind;
+use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::table::NONE;

@@ -7,12 +7,13 @@
 use crate::error::{ApplyError, ShortText};
 use crate::rules::outbox::Outbox;
 use crate::state::active::{
-    Active, Earlier, FeatureState, OVERRIDES_MAX, Override, Planned, Since, WITH_THE_DAY,
+    AT_DAY_OPEN, Active, FeatureState, OVERRIDES_MAX, Override, Planned, PreviousValue, Since,
 };
+use crate::state::features::PRICE_CEILING;
 use crate::state::guard::Guards;
 use crate::state::initial_quantity::PREPARATION;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{Feature, PRICE_CEILING, PRICE_MAX, QUANTITY_MAX, REGISTRY};
+use crate::state::registry::{Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
 use lockstep_record::command::{ArchivedActivateFeature, ArchivedFinaliseFeature};
 use lockstep_record::event::{Control, EventSink, FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, PartTag, Record, Timestamp};
@@ -29,7 +30,7 @@ impl StateMachine {
     /// Validates a venue-wide activation exactly as applying its record would. `guards` is `None`
     /// if the command does not mention guards. `at` is the time of a planned change; whether it has
     /// passed is not checked.
-    pub fn judge_activation(
+    pub fn validate_activation(
         &self,
         feature: &Feature,
         value: u64,
@@ -46,7 +47,7 @@ impl StateMachine {
         };
         if guards.has_bounds_of(&active.guards.in_force(self.position.timestamp)) {
             Err(Refusal::FeatureUnchanged)
-        } else if active.earlier == Earlier::Restored {
+        } else if active.earlier == PreviousValue::Restored {
             // A guard would have no change to revert.
             Err(Refusal::FeatureRestored)
         } else {
@@ -89,7 +90,7 @@ impl StateMachine {
     }
 
     /// Checks whether an instrument can take this override now.
-    pub fn check_own_value(
+    pub fn check_override(
         &self,
         feature: &Feature,
         instrument: InstrumentId,
@@ -127,7 +128,7 @@ impl StateMachine {
 
     /// Checks whether an instrument could still trade without this override. The check is advisory,
     /// for operators: a record that reverts the override is applied regardless.
-    pub fn check_without_own_value(&self, own: &Override) -> Result<(), Refusal> {
+    pub fn check_without_override(&self, own: &Override) -> Result<(), Refusal> {
         self.check_tradable_with(
             own.feature,
             own.instrument,
@@ -189,7 +190,7 @@ impl StateMachine {
         let removes = record.parts().find(PartTag::FEATURE_NO_GUARDS).is_some();
         let guards = Guards::of(record).filter(|guards| removes || !guards.is_empty());
         let at = planned_for(record);
-        let done = match at.and_then(|at| self.judge_activation(feature, value, guards, at)) {
+        let done = match at.and_then(|at| self.validate_activation(feature, value, guards, at)) {
             Ok(Changes::Guards) => {
                 self.change_guards(feature, guards.unwrap_or_default(), out);
                 return Ok(Ok(()));
@@ -244,7 +245,7 @@ impl StateMachine {
             since: active.since,
             guards: Guards::default(),
             is_final: true,
-            earlier: Earlier::Inactive,
+            earlier: PreviousValue::Inactive,
             is_latest: false,
         });
         let planned = None;
@@ -268,7 +269,7 @@ impl StateMachine {
         {
             return Err(Refusal::FeatureScope);
         }
-        self.check_own_value(feature, instrument, value)?;
+        self.check_override(feature, instrument, value)?;
         self.change_override(
             feature,
             instrument,
@@ -289,7 +290,7 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let before = self.value_for(feature.number, instrument);
         let had_own = self.active.own(feature, instrument).is_some();
-        if !had_own && self.active.own_values().len() == OVERRIDES_MAX {
+        if !had_own && self.active.overrides().len() == OVERRIDES_MAX {
             return Err(Refusal::Full);
         }
         self.active.supersede(feature);
@@ -335,11 +336,11 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let guards = Guards::of(record).ok_or(Refusal::FeatureGuard)?;
         let at = planned_for(record)?;
-        if at.is_some_and(|at| at != WITH_THE_DAY && at <= out.timestamp) {
+        if at.is_some_and(|at| at != AT_DAY_OPEN && at <= out.timestamp) {
             return Err(Refusal::FeatureTime);
         }
         let begins = value.is_some() && self.active.get(feature).active.is_none();
-        let at = if feature.migrates && begins && at != Some(WITH_THE_DAY) {
+        let at = if feature.migrates && begins && at != Some(AT_DAY_OPEN) {
             // The memory for the new field is allocated in the meantime.
             let prepared = Timestamp(out.timestamp.0.saturating_add(PREPARATION));
             at.max(Some(prepared))
@@ -415,7 +416,7 @@ impl StateMachine {
         now: Timestamp,
     ) -> Option<(&'static Feature, Planned)> {
         let is_due = |planned: &Planned| match planned.at {
-            WITH_THE_DAY => with_the_day,
+            AT_DAY_OPEN => with_the_day,
             at => !with_the_day && at <= now,
         };
         let planned = |feature| Some((feature, self.active.get(feature).planned.filter(is_due)?));
@@ -443,7 +444,7 @@ impl StateMachine {
     /// because their ids may be reused.
     pub(crate) fn end_retired_values<S: EventSink>(&mut self, out: &mut Outbox<'_, S>) {
         let (instruments, features) = (&self.instruments, &self.features);
-        let count = self.active.own_values().len();
+        let count = self.active.overrides().len();
         self.active.retain_overrides(|own| {
             let stays = instruments.is_defined(own.instrument);
             if !stays {
@@ -459,7 +460,7 @@ impl StateMachine {
             }
             stays
         });
-        if self.active.own_values().len() != count {
+        if self.active.overrides().len() != count {
             self.update_derived_features();
         }
         self.drop_pending_for_retired();
@@ -603,10 +604,10 @@ fn changed(value: Option<u64>) -> FeatureChange {
 }
 
 /// What a revert restores after a change. `before`: the value that was set in the same scope until then.
-fn earlier_after(why: FeatureChange, before: Option<u64>) -> Earlier {
+fn earlier_after(why: FeatureChange, before: Option<u64>) -> PreviousValue {
     match why {
-        FeatureChange::Activated => before.map_or(Earlier::Inactive, Earlier::Value),
-        _ => Earlier::Restored,
+        FeatureChange::Activated => before.map_or(PreviousValue::Inactive, PreviousValue::Value),
+        _ => PreviousValue::Restored,
     }
 }
 

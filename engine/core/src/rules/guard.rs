@@ -6,7 +6,7 @@
 use crate::book::Limit;
 use crate::rules::execution::Aggressor;
 use crate::rules::outbox::Outbox;
-use crate::state::active::Earlier;
+use crate::state::active::PreviousValue;
 use crate::state::guard::{Exceeded, Guarded, Guards};
 use crate::state::machine::StateMachine;
 use crate::state::registry::{DISPLAYS_MAX, Feature, PRICE_MAX, QUANTITY_MAX, REGISTRY};
@@ -134,14 +134,14 @@ impl StateMachine {
     fn previous_value(&self, feature: &Feature) -> Result<Option<u64>, Refusal> {
         let active = self.active.get(feature).active;
         match active.ok_or(Refusal::FeatureInactive)?.earlier {
-            Earlier::Value(value) => {
+            PreviousValue::Value(value) => {
                 self.check_activation(feature, value, None)?;
                 Ok(Some(value))
             }
             // No feature that can cause events is a prerequisite of another, or has feature-only
             // orders to cancel.
-            Earlier::Inactive => Ok(None),
-            Earlier::Restored => Err(Refusal::FeatureRestored),
+            PreviousValue::Inactive => Ok(None),
+            PreviousValue::Restored => Err(Refusal::FeatureRestored),
         }
     }
 }

@@ -23,7 +23,7 @@ impl StateMachine {
     /// The first node that blocks an activation: it has not reported the feature, and no operator
     /// has exempted it.
     pub fn blocking_node(&self, feature: &Feature) -> Option<&Member> {
-        let lacks = |member: &&Member| !member.has(feature) && !member.is_excepted(feature);
+        let lacks = |member: &&Member| !member.has(feature) && !member.is_exempt(feature);
         self.members.all().iter().find(lacks)
     }
 
@@ -66,7 +66,7 @@ impl StateMachine {
     ) -> Result<(), Refusal> {
         let is_member = |node| self.members.all().iter().any(|m| m.report.node == node);
         let parts = record.parts();
-        let mut excepted = parts.filter(|part| part.tag == PartTag::FEATURE_WITHOUT);
+        let mut excepted = parts.filter(|part| part.tag == PartTag::FEATURE_EXEMPT_NODE);
         if !excepted.all(|part| part.u64().is_some_and(is_member)) {
             return Err(Refusal::FeatureNode);
         }
@@ -97,5 +97,5 @@ impl StateMachine {
 
 fn names(record: &Record<'_>, node: u64) -> bool {
     let mut parts = record.parts();
-    parts.any(|part| part.tag == PartTag::FEATURE_WITHOUT && part.u64() == Some(node))
+    parts.any(|part| part.tag == PartTag::FEATURE_EXEMPT_NODE && part.u64() == Some(node))
 }

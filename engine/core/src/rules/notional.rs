@@ -5,35 +5,27 @@
 //! above its *cap*: the highest price at which its quantity fits the limits. Callers of the second check test
 //! `risk.tracking` first, so a venue without limits and positions pays one branch.
 
-use crate::book::pool::{LANES, Order, side_of};
+use crate::book::pool::{LANES, side_of};
 use crate::book::uncross::market_tick;
 use crate::book::{Limit, TICK_MAX};
 use crate::rules::admission::Admitted;
-use crate::rules::execution::{Aggressor, Outcome};
+use crate::rules::execution::{Aggressor, Outcome, live_cap};
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookKind;
+use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
 use crate::state::peg::PricedPeg;
-use crate::state::risk::{Counted, Risk};
+use crate::state::risk::Counted;
 use crate::state::session::owner_session;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use lockstep_record::event::{CancelReason, EventSink};
-use lockstep_record::{InstrumentId, Price, Side};
+use lockstep_record::{InstrumentId, Side};
 
 /// Rounds in which an auction is checked at its exact price. Each cancel can raise the price and
 /// require another round, so later rounds use twice the price, which limits their number to the
 /// bits of a price.
 const EXACT_ROUNDS: u32 = 8;
-
-/// The cap of a live order without a hidden reserve that was entered at the price `limit`. It is
-/// never below that price, because lowering a risk limit does not affect accepted orders.
-pub(crate) fn live_cap(risk: &Risk, counted: &Counted, order: &Order, limit: u64) -> u64 {
-    let floor = if Price(limit).is_market() { 0 } else { limit };
-    risk.price_cap(counted, order.open, order.executed)
-        .max(floor)
-}
 
 impl StateMachine {
     /// The price at which a new order with a valid `price` is checked against notional limits, in 1/10,000. It must not

@@ -4,9 +4,10 @@
 use crate::book::take::Limit;
 use crate::rules::execution::{Aggressor, Outcome};
 use crate::rules::outbox::Outbox;
+use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
 use crate::state::order::Detail;
-use crate::state::registry::{POST_ONLY_REPRICE, PRICE_CEILING, REPRICE_TICKS_MAX};
+use crate::state::registry::{POST_ONLY_REPRICE, REPRICE_TICKS_MAX};
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::event::{CancelReason, Event, EventSink, PriorityUpdate};
 use lockstep_record::{OrderReference, Price, Side};

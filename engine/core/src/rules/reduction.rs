@@ -4,9 +4,10 @@
 //! reduce it to a quantity of 1, and keep its queue position.
 
 use crate::state::active::FeatureState;
+use crate::state::features::QUANTITY_CEILING;
 use crate::state::initial_quantity::InitialQuantities;
 use crate::state::machine::StateMachine;
-use crate::state::registry::{Feature, QUANTITY_CEILING, REDUCED_PERCENT_MIN};
+use crate::state::registry::{Feature, REDUCED_PERCENT_MIN};
 
 /// The initial quantity that the migration gives an order: open plus executed. `None` if that is
 /// out of range, which means that the state is corrupt.

@@ -5,7 +5,7 @@
 
 use crate::rules::feature::planned_for;
 use crate::rules::outbox::Outbox;
-use crate::state::active::{Earlier, FeatureState, Override};
+use crate::state::active::{FeatureState, Override, PreviousValue};
 use crate::state::guard::Guards;
 use crate::state::machine::StateMachine;
 use crate::state::registry::Feature;
@@ -131,12 +131,12 @@ impl StateMachine {
         }
         let FeatureState { active, planned } = self.active.get(feature);
         let revert = match active.map(|active| active.earlier) {
-            Some(Earlier::Value(value)) if only_last => {
+            Some(PreviousValue::Value(value)) if only_last => {
                 self.check_activation(feature, value, None)?;
                 Revert::Restore(value)
             }
-            Some(Earlier::Restored) if only_last && planned.is_some() => Revert::DropPlan,
-            Some(Earlier::Restored) if only_last => return Err(Refusal::FeatureRestored),
+            Some(PreviousValue::Restored) if only_last && planned.is_some() => Revert::DropPlan,
+            Some(PreviousValue::Restored) if only_last => return Err(Refusal::FeatureRestored),
             _ if self.active.is_needed(feature, at) => return Err(Refusal::FeatureNeeded),
             Some(_) => Revert::End,
             None if planned.is_some() && at.is_none() => Revert::DropPlan,
@@ -156,12 +156,12 @@ impl StateMachine {
             |own: &Override| own.feature.needs == feature.number && own.instrument == instrument;
         let is_active = self.active.get(feature).active.is_some();
         match own.ok_or(Refusal::FeatureInactive)?.earlier {
-            Earlier::Value(value) if only_last => {
-                self.check_own_value(feature, instrument, value)?;
+            PreviousValue::Value(value) if only_last => {
+                self.check_override(feature, instrument, value)?;
                 Ok(Revert::Restore(value))
             }
-            Earlier::Restored if only_last => Err(Refusal::FeatureRestored),
-            _ if !is_active && self.active.own_values().iter().any(needs) => {
+            PreviousValue::Restored if only_last => Err(Refusal::FeatureRestored),
+            _ if !is_active && self.active.overrides().iter().any(needs) => {
                 Err(Refusal::FeatureNeeded)
             }
             _ => Ok(Revert::End),
@@ -172,8 +172,8 @@ impl StateMachine {
     fn is_undo(&self, feature: &Feature, instrument: InstrumentId, revert: Revert) -> bool {
         let restores = match revert {
             Revert::DropPlan => return true,
-            Revert::Restore(value) => Earlier::Value(value),
-            Revert::End => Earlier::Inactive,
+            Revert::Restore(value) => PreviousValue::Value(value),
+            Revert::End => PreviousValue::Inactive,
         };
         let venue = self
             .active

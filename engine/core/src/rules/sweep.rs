@@ -12,8 +12,8 @@
 
 use crate::book::pool::{LANES, side_of};
 use crate::rules::outbox::Outbox;
+use crate::state::book_kind::BookKind;
 use crate::state::features::Features;
-use crate::state::instrument::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::session::owner_session;
 use crate::state::sweep::{OrderFilter, Sweep};

@@ -3,9 +3,10 @@
 //! `docs/matching.md`, "Trading states", lists the orders that each state allows.
 
 use crate::rules::outbox::Outbox;
-use crate::state::instrument::BookKind;
+use crate::state::book_kind::BookKind;
+use crate::state::day::DAY_MS;
 use crate::state::machine::StateMachine;
-use crate::state::schedule::{DAY_MS, RANDOM_END_MS_MAX};
+use crate::state::schedule::RANDOM_END_MS_MAX;
 use crate::state::trading_state::TradingState;
 use crate::table::NONE;
 use TradingState::{Closed, ClosingAuction, Halted, Trading};

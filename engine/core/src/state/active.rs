@@ -10,7 +10,7 @@ use lockstep_record::{InstrumentId, Sequence, Timestamp};
 use sha2::{Digest as _, Sha256};
 
 /// Sentinel time of a change that takes effect when the next day opens.
-pub const WITH_THE_DAY: Timestamp = Timestamp(0);
+pub const AT_DAY_OPEN: Timestamp = Timestamp(0);
 
 const NEVER: Timestamp = Timestamp(u64::MAX);
 
@@ -23,7 +23,7 @@ pub struct Since {
 
 /// What a revert of a feature's last change restores.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub enum Earlier {
+pub enum PreviousValue {
     /// The feature was not active before.
     #[default]
     Inactive,
@@ -32,7 +32,7 @@ pub enum Earlier {
     Restored,
 }
 
-impl Earlier {
+impl PreviousValue {
     /// The venue's value before the last change. `None` if that change has already been reverted.
     pub fn value(self, feature: &Feature) -> Option<u64> {
         match self {
@@ -49,7 +49,7 @@ pub struct Active {
     pub guards: Guards,
     /// True if the value is permanent. A final feature has no guards.
     pub is_final: bool,
-    pub earlier: Earlier,
+    pub earlier: PreviousValue,
     /// An activation set this value, and no value of the feature has changed since, for the venue or for an instrument.
     pub is_latest: bool,
 }
@@ -61,8 +61,8 @@ pub struct Override {
     pub instrument: InstrumentId,
     pub value: u64,
     pub since: Since,
-    /// [`Earlier::Inactive`]: the instrument had the venue's value.
-    pub earlier: Earlier,
+    /// [`PreviousValue::Inactive`]: the instrument had the venue's value.
+    pub earlier: PreviousValue,
     /// See [`Active::is_latest`].
     pub is_latest: bool,
 }
@@ -75,7 +75,7 @@ pub const OVERRIDES_MAX: usize = 1_024;
 pub struct Planned {
     /// `None` reverts the feature.
     pub value: Option<u64>,
-    /// [`WITH_THE_DAY`], or a time.
+    /// [`AT_DAY_OPEN`], or a time.
     pub at: Timestamp,
     pub guards: Guards,
     /// The record that planned it.
@@ -86,7 +86,7 @@ impl Planned {
     /// Whether it takes effect no later than a change planned for `at`. The time of the day open is
     /// unknown, so a change at the open and a change at a fixed time are unordered.
     pub(crate) fn is_due_by(&self, at: Option<Timestamp>) -> bool {
-        at.is_some_and(|at| (self.at == WITH_THE_DAY) == (at == WITH_THE_DAY) && self.at <= at)
+        at.is_some_and(|at| (self.at == AT_DAY_OPEN) == (at == AT_DAY_OPEN) && self.at <= at)
     }
 }
 
@@ -143,10 +143,7 @@ impl ActiveFeatures {
         self.all[feature.number as usize - 1] = state;
         let planned = self.all.iter().filter_map(|state| state.planned);
         let times = planned.map(|planned| planned.at);
-        self.next = times
-            .filter(|at| *at != WITH_THE_DAY)
-            .min()
-            .unwrap_or(NEVER);
+        self.next = times.filter(|at| *at != AT_DAY_OPEN).min().unwrap_or(NEVER);
         let active = self.all.iter().filter_map(|state| state.active);
         self.is_guarded = active.into_iter().any(|a| a.guards.iter().next().is_some());
     }
@@ -172,7 +169,7 @@ impl ActiveFeatures {
         all.filter(|(_, state)| **state != FeatureState::default())
     }
 
-    pub fn own_values(&self) -> &[Override] {
+    pub fn overrides(&self) -> &[Override] {
         &self.own
     }
 

@@ -14,13 +14,13 @@ struct Bytes([u8; RECORD_MAX]);
 
 /// A record that has no effect until another operator has confirmed it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub struct Asked {
+pub struct UnconfirmedChange {
     bytes: Bytes,
     length: usize,
     pub since: Since,
 }
 
-impl Asked {
+impl UnconfirmedChange {
     /// Returns `None` unless `bytes` is exactly one record of at most `RECORD_MAX` bytes.
     pub fn new(bytes: &[u8], since: Since) -> Option<Self> {
         let mut pending = Self {
@@ -52,5 +52,5 @@ impl Asked {
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
 pub(crate) struct Confirmation {
     pub is_needed: bool,
-    pub pending: Option<Asked>,
+    pub pending: Option<UnconfirmedChange>,
 }

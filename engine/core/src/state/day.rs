@@ -3,8 +3,9 @@
 //! The node that opens a day applies the venue's time zone and calendar. The log holds the result,
 //! so that a replay needs neither.
 
-use crate::state::schedule::DAY_MS;
 use lockstep_record::Timestamp;
+
+pub(crate) const DAY_MS: u32 = 86_400_000;
 
 const NS_PER_MS: u64 = 1_000_000;
 

@@ -212,7 +212,7 @@ impl Digest {
                 let at = refusal.map_or(at.0, |why| why as u64);
                 (49, fold([which, *before, *after, at]))
             }
-            Control::OperatorAnswered {
+            Control::OperatorResult {
                 request,
                 sequence,
                 refusal,

@@ -6,7 +6,7 @@
 use crate::state::initial_quantity::InitialQuantities;
 use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;
-use lockstep_random::{mix, share};
+use lockstep_random::{mix, scale};
 use lockstep_record::{InstrumentId, Timestamp};
 
 /// Additional data of an order with a reserve or a deadline.
@@ -96,7 +96,7 @@ impl Draw {
         let bits = self.seed
             ^ self.reference.wrapping_mul(0x9E37_79B9_7F4A_7C15)
             ^ number.wrapping_mul(0xD1B5_4A32_D192_ED03);
-        share(mix(bits), span)
+        scale(mix(bits), span)
     }
 }
 

@@ -6,8 +6,10 @@
 //!
 //! These values apply to new requests. Existing orders are checked against `PRICE_CEILING` and
 //! `QUANTITY_CEILING`.
-
-use crate::state::registry::{PRICE_CEILING, QUANTITY_CEILING};
+/// Hard maximum of a limit price, in 1/10,000. It comes from OUCH, and no feature raises it.
+pub const PRICE_CEILING: u64 = 1_999_999_900;
+/// Hard maximum of an order's quantity. It comes from OUCH, and no feature raises it.
+pub const QUANTITY_CEILING: u32 = 999_999;
 
 /// The rules in force.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

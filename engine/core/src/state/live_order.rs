@@ -2,10 +2,10 @@
 //! totals.
 
 use crate::book::take::Limit;
-use crate::state::instrument::BookKind;
+use crate::state::book_kind::BookKind;
+use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
 use crate::state::peg::{Peg, PegInputs, PricedPeg};
-use crate::state::registry::PRICE_CEILING;
 use crate::state::risk::Counted;
 use crate::state::session::owner_session;
 use crate::state::sweep::OrderFilter;

@@ -61,15 +61,15 @@ impl Member {
         index.and_then(|index| self.report.features.get(index)) == Some(&fingerprint)
     }
 
-    pub fn is_excepted(&self, feature: &Feature) -> bool {
+    pub fn is_exempt(&self, feature: &Feature) -> bool {
         let (word, bit) = feature.word_and_bit();
         self.without[word] & bit != 0
     }
 
-    pub(crate) fn set_exempt(&mut self, feature: &Feature, is_excepted: bool) {
+    pub(crate) fn set_exempt(&mut self, feature: &Feature, is_exempt: bool) {
         let (word, bit) = feature.word_and_bit();
         let word = &mut self.without[word];
-        *word = (*word & !bit) | (u32::from(is_excepted) * bit);
+        *word = (*word & !bit) | (u32::from(is_exempt) * bit);
     }
 }
 
@@ -101,7 +101,7 @@ pub(crate) fn fingerprint(name: &[u8], body: &ActivateFeature) -> u8 {
 }
 
 /// The feature fingerprints of this binary, as a node reports them.
-pub fn known_features(capacity: &Capacity) -> [u8; FEATURES_MAX] {
+pub fn supported_features(capacity: &Capacity) -> [u8; FEATURES_MAX] {
     let mut known = [0; FEATURES_MAX];
     for feature in REGISTRY
         .iter()
@@ -171,7 +171,7 @@ mod tests {
         let feature = &REGISTRY[0];
         let mut member = Member::new(1);
         assert!(!member.has(feature), "it has not reported yet");
-        member.report.features = known_features(&Capacity::default());
+        member.report.features = supported_features(&Capacity::default());
         assert!(REGISTRY.iter().all(|feature| member.has(feature)));
         let others = [
             Feature {
@@ -194,7 +194,7 @@ mod tests {
 
     #[test]
     fn remaining_nodes_keep_their_reports() {
-        let mut body = SetMembers::of_voters([3, 1, 2, 0, 0, 0, 0]);
+        let mut body = SetMembers::with_voters([3, 1, 2, 0, 0, 0, 0]);
         let mut members = Members::NONE;
         members.set(&body);
         let nodes = |members: &Members| {

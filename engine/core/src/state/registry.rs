@@ -4,14 +4,9 @@
 //! log refers to them permanently. A wider range is therefore a new feature. `tests/features.rs`
 //! fails if a released entry changes.
 
-use crate::state::features::Features;
+use crate::state::features::{Features, PRICE_CEILING, QUANTITY_CEILING};
 use lockstep_record::command::{ActivateFeature, ArchivedActivateFeature};
 use lockstep_record::{Body, InstrumentId, PartTag};
-
-/// Hard maximum of a limit price, in 1/10,000. It comes from OUCH, and no feature raises it.
-pub const PRICE_CEILING: u64 = 1_999_999_900;
-/// Hard maximum of an order's quantity. It comes from OUCH, and no feature raises it.
-pub const QUANTITY_CEILING: u32 = 999_999;
 
 /// The type of a feature's value.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]

@@ -2,14 +2,12 @@
 
 use crate::book::TICK_MAX;
 use crate::book::pool::Book;
-use crate::state::day::DayTimes;
-use crate::state::instrument::BookKind;
+use crate::state::book_kind::BookKind;
+use crate::state::day::{DAY_MS, DayTimes};
 use crate::state::trading_state::TradingState;
 use alloc::vec::Vec;
 use lockstep_record::command::ArchivedSetSchedule;
 use lockstep_record::{PartTag, Record, Timestamp};
-
-pub(crate) const DAY_MS: u32 = 86_400_000;
 
 /// Longest random part of a call phase, in ms.
 pub(crate) const RANDOM_END_MS_MAX: u32 = 3_600_000;

@@ -9,13 +9,13 @@ use crate::view::OrderView;
 
 /// How a feature affects a live order.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum OrderTrial {
+pub enum DryRunResult {
     /// The order survives both activation and revert.
     Kept,
     /// The order cannot get the new field, so the feature must not be activated.
-    NoNewForm,
+    NotMigratable,
     /// The order is feature-only: reverting the feature cancels it.
-    NoOldForm,
+    FeatureOnly,
 }
 
 impl Feature {
@@ -27,25 +27,25 @@ impl Feature {
 
 impl StateMachine {
     /// Number of slots for live orders.
-    pub fn order_places(&self) -> u32 {
+    pub fn order_slots(&self) -> u32 {
         self.bounds.open_orders_max
     }
 
     /// Dry-runs a feature on the order in a slot. `None` if the slot is free.
-    pub fn try_order(&self, feature: &Feature, slot: u32) -> Option<OrderTrial> {
+    pub fn dry_run_order(&self, feature: &Feature, slot: u32) -> Option<DryRunResult> {
         let order = self.pool.order(slot);
         if order.open == 0 {
             return None;
         }
         Some(
             if feature.has_feature_only_orders() && self.is_feature_only(slot) {
-                OrderTrial::NoOldForm
+                DryRunResult::FeatureOnly
             } else if feature.migrates
                 && initial_quantity(self.open_of(slot), order.executed).is_none()
             {
-                OrderTrial::NoNewForm
+                DryRunResult::NotMigratable
             } else {
-                OrderTrial::Kept
+                DryRunResult::Kept
             },
         )
     }

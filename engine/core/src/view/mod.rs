@@ -14,7 +14,7 @@ pub use crate::state::risk::EntryState;
 pub use crate::state::schedule::{AuctionRules, Schedule};
 pub use crate::state::statistics::Statistics;
 pub use crate::state::trading_state::TradingState;
-pub use dry_run::OrderTrial;
+pub use dry_run::DryRunResult;
 pub use instruments::{AuctionView, InstrumentView, OutcomeView};
 pub use orders::{DepthView, LevelView, OrderView};
 pub use risk::{PositionView, ProtectionView, ThrottleView, TradeSideView, TradeView};

@@ -2,7 +2,7 @@
 
 use crate::book::TICK_MAX;
 use crate::book::pool::lane;
-use crate::state::instrument::BookKind;
+use crate::state::book_kind::BookKind;
 use crate::state::machine::StateMachine;
 use crate::state::session::{owner_ref, owner_session};
 use lockstep_record::event::UserRef;
@@ -81,7 +81,7 @@ impl StateMachine {
     /// Displayed price levels of one side that are worse than a price, best first (`None`: all levels). There need not
     /// be a level at that price. At most `orders_max` orders are visited to count them: the list ends before a level
     /// that would need more, but has at least one level.
-    pub fn depth_behind(
+    pub fn depth_after(
         &self,
         id: InstrumentId,
         side: Side,
@@ -199,7 +199,7 @@ impl StateMachine {
     }
 
     /// The session's live orders after a given one. If there is none, or it is no longer live, from the oldest on.
-    pub fn open_orders_behind(
+    pub fn open_orders_after(
         &self,
         id: SessionId,
         at: Option<UserRef>,

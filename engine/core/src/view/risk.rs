@@ -87,13 +87,13 @@ impl StateMachine {
 
     /// The tracked totals of a session's live orders. `None` while no limits or positions are in
     /// use.
-    pub fn session_counted(&self, id: SessionId) -> Option<Exposure> {
+    pub fn tracked_session_exposure(&self, id: SessionId) -> Option<Exposure> {
         let counted = self.risk.tracking && self.sessions.find(id).is_some();
         counted.then(|| self.risk.session(id).exposure)
     }
 
     /// The tracked totals of a firm's live orders. `None` while no limits or positions are in use.
-    pub fn firm_counted(&self, id: FirmId) -> Option<Exposure> {
+    pub fn tracked_firm_exposure(&self, id: FirmId) -> Option<Exposure> {
         let counted = self.risk.tracking && self.firms.is_defined(id);
         counted.then(|| self.risk.firm(id).account.exposure)
     }
@@ -182,7 +182,7 @@ impl StateMachine {
     }
 
     /// A trade that can be broken, or why it cannot.
-    pub fn known_trade(&self, match_number: MatchNumber) -> Result<TradeView, Refusal> {
+    pub fn breakable_trade(&self, match_number: MatchNumber) -> Result<TradeView, Refusal> {
         let trade = self.risk.trades.find(match_number.0, self.last_match)?;
         let side = |side: &TradeSide| TradeSideView {
             session: owner_session(side.owner),
@@ -204,7 +204,7 @@ impl StateMachine {
     }
 
     /// Match numbers of the trades that can be broken, in ascending order.
-    pub fn known_trades(&self) -> impl Iterator<Item = MatchNumber> + '_ {
+    pub fn breakable_trades(&self) -> impl Iterator<Item = MatchNumber> + '_ {
         let known = self.risk.trades.known();
         let unbroken = known.filter(|trade| trade.quantity != 0);
         unbroken.map(|trade| MatchNumber(trade.match_number))

@@ -69,8 +69,8 @@ impl StateMachine {
     }
 
     /// The per-instrument overrides, sorted by feature and instrument.
-    pub fn own_values(&self) -> &[Override] {
-        self.active.own_values()
+    pub fn overrides(&self) -> &[Override] {
+        self.active.overrides()
     }
 
     pub fn counters(&self) -> Counters {

@@ -89,7 +89,7 @@ impl Driver {
         let mut output = Recorder::default();
         records.with(|bytes| {
             self.machine
-                .apply_before(&batch, bytes, &self.next_batch, &mut output)
+                .apply_with_prefetch(&batch, bytes, &self.next_batch, &mut output)
         })?;
         Ok(output.0)
     }
@@ -117,7 +117,7 @@ impl Driver {
         let mut output = ByRecord(vec![Recorder::default()]);
         let applied = records.with(|bytes| {
             self.machine
-                .apply_before(&batch, bytes, &self.next_batch, &mut output)
+                .apply_with_prefetch(&batch, bytes, &self.next_batch, &mut output)
         });
         applied.map_err(|error| error.to_string())?;
         let whole = self.machine.check_invariants();

@@ -43,7 +43,7 @@ fn control_line(control: &Control) -> String {
         },
         Control::DayOpened { date, .. } => format!("day {date} opened"),
         Control::DayClosed { .. } => "day closed".into(),
-        Control::OperatorAnswered {
+        Control::OperatorResult {
             request, refusal, ..
         } => format!("operator's request {request}: {refusal:?}"),
         Control::FeatureChanged {

@@ -235,7 +235,7 @@ impl Pair {
     pub fn leaves_no_trace(&mut self, pick: u16) -> Result<(), String> {
         let feature = &REGISTRY[usize::from(pick) % REGISTRY.len()];
         // After another change, an instrument's override is no longer the latest change.
-        let mut own = self.driver.machine.own_values().iter();
+        let mut own = self.driver.machine.overrides().iter();
         let has_latest = own.any(|own| own.feature == feature && own.is_latest);
         if self.driver.machine.feature_state(feature) != FeatureState::default() || has_latest {
             return Ok(());

@@ -139,7 +139,7 @@ pub fn operator(request: impl Into<Request>) -> Command {
 
 /// The membership of a new cluster, in which all nodes are voters.
 pub fn members(voters: [u64; 7]) -> Command {
-    operator(SetMembers::of_voters(voters))
+    operator(SetMembers::with_voters(voters))
 }
 
 impl Command {

@@ -243,7 +243,7 @@ impl<'a> Builder<'a> {
     pub fn add_control(&mut self, ends: ControlEnds, state: Control) -> Commands {
         let (steps, commands) = (Steps::default(), Commands::default());
         let (status, stop) = (&self.status, &self.stop);
-        let report = || capabilities::of_this_program(self.config.cluster.node, &*self.platform);
+        let report = || capabilities::of_this_binary(self.config.cluster.node, &*self.platform);
         let context = CommandContext {
             config: self.config.clone(),
             queries: EngineQueries::new(ends.queries, steps.clone()).with_waker(ends.engine_waker),

@@ -55,7 +55,7 @@ impl<N: Network> Parts<N> {
             reserve_address: &mut reserve,
             uses_one_thread: self.uses_one_thread,
             decides: match config.cluster.is_enabled() {
-                true => Decides::InGroup,
+                true => Decides::InCluster,
                 false => Decides::Alone,
             },
         };

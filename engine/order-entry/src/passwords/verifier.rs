@@ -10,7 +10,7 @@ use crate::passwords::cache::Lookup;
 use lockstep_api::config::{HashCost, hash_password};
 use lockstep_net::{ConnectionId, Waker};
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use lockstep_wire::soup::{Password, User};
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -296,7 +296,7 @@ impl Helper for CacheWorker {
         "logins"
     }
 
-    fn do_work(&mut self, _: Now) -> Turn {
+    fn do_work(&mut self, _: Now) -> Wake {
         match self
             .next
             .take()
@@ -304,10 +304,10 @@ impl Helper for CacheWorker {
         {
             Ok(request) => {
                 self.shared.receive(request);
-                Turn::AtOnce
+                Wake::AtOnce
             }
-            Err(TryRecvError::Empty) => Turn::WhenCalled,
-            Err(TryRecvError::Disconnected) => Turn::Over,
+            Err(TryRecvError::Empty) => Wake::WhenWoken,
+            Err(TryRecvError::Disconnected) => Wake::Over,
         }
     }
 
@@ -324,23 +324,23 @@ impl Helper for HashWorker {
         "passwords"
     }
 
-    fn do_work(&mut self, _: Now) -> Turn {
+    fn do_work(&mut self, _: Now) -> Wake {
         let mut unhashed = self.shared.unhashed();
         if unhashed.is_closed {
-            return Turn::Over;
+            return Wake::Over;
         }
         if let Some(request) = unhashed.verified.pop_front() {
             drop(unhashed);
             self.shared.receive(request);
-            return Turn::AtOnce;
+            return Wake::AtOnce;
         }
         let is_live = |connection| self.shared.is_live(connection);
         let Some(taken) = unhashed.queue.take(is_live) else {
-            return Turn::WhenCalled;
+            return Wake::WhenWoken;
         };
         drop(unhashed);
         self.shared.hash(&taken, &mut self.decoy);
-        Turn::AtOnce
+        Wake::AtOnce
     }
 
     /// A login that waits for a hash ends the sleep, unless another login of the same user is being hashed.
@@ -492,13 +492,13 @@ mod tests {
         let (_verifier, cache_worker, mut hashing) = Verifier::new(parts);
         let mut hashing = hashing.remove(0);
         let now = Now { monotonic_ns: 0 };
-        assert_eq!(hashing.do_work(now), Turn::WhenCalled);
+        assert_eq!(hashing.do_work(now), Wake::WhenWoken);
         let sleeping = std::thread::spawn(move || {
             hashing.sleep(Duration::from_secs(3_600));
             hashing.do_work(now)
         });
         drop(cache_worker);
-        assert_eq!(sleeping.join().unwrap(), Turn::Over);
+        assert_eq!(sleeping.join().unwrap(), Wake::Over);
     }
 
     /// Regression: an attacker's wrong passwords locked out a participant with the same address.

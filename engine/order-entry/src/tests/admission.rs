@@ -5,7 +5,7 @@ use super::*;
 use lockstep_record::command::Login;
 use lockstep_runtime::agent::Now;
 use lockstep_runtime::counters::read_counter;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 
 const ATTACKER: &str = "192.0.2.66:9";
 /// This address is in the harness's `network.proxies`.
@@ -54,7 +54,7 @@ fn evicts_idle_connections_but_not_sessions() {
     // Connection 8 is equally idle, but its network has few connections.
     harness.accept_from(9, ATTACKER);
     assert_eq!(harness.closed(), [2, 3]);
-    assert_eq!(harness.counter(CounterId::ConnectionsMadeWay), 2);
+    assert_eq!(harness.counter(CounterId::ConnectionsEvicted), 2);
     assert_eq!(harness.feed(0, QUERY), QUERY.len(), "the session survives");
 }
 
@@ -107,7 +107,7 @@ fn cache_misses_are_evicted_before_new_connections() {
         harness.accept_cache_miss(slot);
     }
     assert!(!harness.closed().contains(&8), "{:?}", harness.closed());
-    assert_eq!(harness.counter(CounterId::ConnectionsMadeWay), 8);
+    assert_eq!(harness.counter(CounterId::ConnectionsEvicted), 8);
     harness.feed(8, &login_packet("alice", "secret", 1));
     assert_eq!(harness.wait_record().0, Kind::LOGIN);
 }
@@ -138,7 +138,7 @@ fn new_connection_waits_for_pending_cache_lookups() {
     let now = Now {
         monotonic_ns: harness.now_ns,
     };
-    assert_eq!(cache_worker.do_work(now), Turn::AtOnce);
+    assert_eq!(cache_worker.do_work(now), Wake::AtOnce);
     harness.now_ns += 1_000_000;
     harness.work();
     assert_eq!(harness.closed(), [1], "the login that missed the cache");
@@ -272,7 +272,7 @@ fn a_client_who_does_not_read_costs_nothing() {
         harness.work();
     }
     assert_eq!(harness.out.capacity_queries.get(), before);
-    assert_eq!(harness.counter(CounterId::SessionsBehind), 1);
+    assert_eq!(harness.counter(CounterId::SessionsReplaying), 1);
     harness.out.capacity.remove(&id(0).0);
     harness.work();
     assert!(harness.sent(0).len() >= 60, "it is served when it reads");

@@ -212,7 +212,7 @@ fn a_slot_that_is_behind_twice_is_counted_once() {
     assert!(harness.sent(0).ends_with(b"\0\x02SA"));
     let lagging = read_counter(
         &harness._directory.path().join("counters"),
-        CounterId::SessionsBehind,
+        CounterId::SessionsReplaying,
     );
     assert_eq!(lagging.unwrap(), 0);
 }

@@ -73,7 +73,7 @@ fn truncation_does_not_wait_for_write_timer() {
     let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
     let counters = Counters::create(&directory.path().join("counters")).unwrap();
     let mut agent = agent(&journal, &counters);
-    agent.status.set_may_write_late(true);
+    agent.status.set_may_defer_writes(true);
     let mut preparer = journal.preparer();
     while preparer.do_work() > 0 {}
     let mut ends = Vec::new();
@@ -109,7 +109,7 @@ fn deferred_writes_meet_deadline_at_every_rate() {
         let mut appender = buffer.appender(journal.folder.meta().lineage).unwrap();
         let counters = Counters::create(&directory.path().join("counters")).unwrap();
         let mut agent = agent(&journal, &counters);
-        agent.status.set_may_write_late(true);
+        agent.status.set_may_defer_writes(true);
         let mut preparer = journal.preparer();
         while preparer.do_work() > 0 {}
         let record =

@@ -25,7 +25,7 @@ fn member(voters: u64, policy: AcknowledgePolicy, has_data_loss: bool) -> RaftNo
             index: LogIndex(5),
             position: 5 * 64,
         },
-        membership: Membership::of_voters(&ids).unwrap().with_policy(policy),
+        membership: Membership::with_voters(&ids).unwrap().with_policy(policy),
         committed_membership: LogIndex(0),
         tail: Vec::new(),
         stored_position: 5 * 64,

@@ -105,7 +105,7 @@ pub struct World {
 impl World {
     pub fn new(voters: u64, policy: AcknowledgePolicy, seed: u64) -> Self {
         let ids: Vec<_> = (1..=voters).map(NodeId).collect();
-        let membership = Membership::of_voters(&ids).unwrap().with_policy(policy);
+        let membership = Membership::with_voters(&ids).unwrap().with_policy(policy);
         let mut world = Self {
             now: 0,
             random: Random::new(seed),

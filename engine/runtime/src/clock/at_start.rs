@@ -3,7 +3,7 @@
 //! A wrong clock does lasting damage: timestamps never go back, so after one batch from next year every later start
 //! finds its clock behind the log. Therefore the start checks both directions.
 
-use super::{CATCH_UP, LEAP_NS_MAX};
+use super::{CATCH_UP, CLOCK_STEP_NS_MAX};
 use jiff::Timestamp;
 use std::fmt;
 
@@ -29,7 +29,7 @@ pub fn compare_with_log(
     let refusal = ClockRefusal { clock_ns, log_ns };
     let behind_ns = log_ns.saturating_sub(clock_ns);
     let is_ahead = log_ns != 0 && clock_ns.saturating_sub(log_ns) > IDLE_NS_MAX;
-    if !accepted && (behind_ns > LEAP_NS_MAX || is_ahead) {
+    if !accepted && (behind_ns > CLOCK_STEP_NS_MAX || is_ahead) {
         return Err(refusal);
     }
     Ok((behind_ns != 0 || is_ahead).then(|| refusal.accepted()))
@@ -46,7 +46,7 @@ impl ClockRefusal {
             return format!("clock: {both}: accepted");
         }
         format!(
-            "clock: {both}: venue time goes on from the log's and runs slower by one part in {CATCH_UP}, until the \
+            "clock: {both}: venue time continues from the log's and runs slower by one part in {CATCH_UP}, until the \
              clock has caught up in {}",
             span(behind.saturating_mul(CATCH_UP))
         )
@@ -59,7 +59,7 @@ impl ClockRefusal {
             behind => (behind, "before"),
         };
         format!(
-            "this host's clock says {}, {} {word} the log's last batch ({})",
+            "this host's clock reads {}, {} {word} the log's last batch ({})",
             instant(self.clock_ns),
             span(apart),
             instant(self.log_ns)
@@ -74,14 +74,14 @@ impl fmt::Display for ClockRefusal {
             return write!(
                 f,
                 "If the clock is wrong, correct it first (`timedatectl`, `chronyc tracking`): what is written with it \
-                 cannot be taken back. If the venue really stood still for so long, start it with `--accept-clock`"
+                 cannot be undone. If the venue really was down that long, start it with `--accept-clock`"
             );
         }
         write!(
             f,
             "If the clock is wrong, correct it (`timedatectl`, `chronyc tracking`) and start again. If it is right, an \
-             earlier run wrote with a clock that was ahead: wait {}, or start with `--accept-clock`: venue time then goes \
-             on from the log's and runs slower until the clock has caught up, in {}",
+             earlier run wrote with a clock that was ahead: wait {}, or start with `--accept-clock`: venue time then continues \
+             from the log's and runs slower until the clock has caught up, in {}",
             span(self.behind_ns()),
             span(self.behind_ns().saturating_mul(CATCH_UP))
         )
@@ -134,7 +134,7 @@ mod tests {
     const HOUR: u64 = 3600 * SECOND_NS;
 
     #[test]
-    fn an_ordinary_start_says_nothing() {
+    fn ordinary_start_reports_nothing() {
         for log_ns in [0, NOW - 1, NOW - 29 * DAY_NS] {
             assert_eq!(compare_with_log(NOW, log_ns, false), Ok(None));
         }
@@ -145,7 +145,7 @@ mod tests {
     #[test]
     fn a_clock_behind_the_log_is_refused_with_both_times_and_the_remedy() {
         let refused = compare_with_log(NOW, NOW + HOUR, false).unwrap_err();
-        let said = refused.to_string();
+        let message = refused.to_string();
         let names = [
             "2026-12-17 18:30:05 UTC",
             "2026-12-17 19:30:05 UTC",
@@ -154,7 +154,7 @@ mod tests {
             "in 8 h",
         ];
         for name in names {
-            assert!(said.contains(name), "{name}: {said}");
+            assert!(message.contains(name), "{name}: {message}");
         }
         let accepted = compare_with_log(NOW, NOW + HOUR, true).unwrap().unwrap();
         assert!(accepted.contains("1 h before"), "{accepted}");
@@ -164,9 +164,9 @@ mod tests {
     #[test]
     fn a_clock_far_ahead_of_the_log_is_refused_before_it_writes() {
         let refused = compare_with_log(NOW + 365 * DAY_NS, NOW, false).unwrap_err();
-        let said = refused.to_string();
-        assert!(said.contains("365 d after"), "{said}");
-        assert!(said.contains("cannot be taken back"), "{said}");
+        let message = refused.to_string();
+        assert!(message.contains("365 d after"), "{message}");
+        assert!(message.contains("cannot be undone"), "{message}");
         assert!(
             compare_with_log(NOW + 365 * DAY_NS, NOW, true)
                 .unwrap()

@@ -4,7 +4,7 @@
 //! that timestamps follow time synchronisation. `lockstep_cluster::ClusterTime` decides where the offset comes from, and is the
 //! only writer.
 
-use super::{DRIFT, LEAP_NS_MAX};
+use super::{CLOCK_STEP_NS_MAX, DRIFT};
 use crate::platform::{Platform, SharedPlatform};
 use lockstep_core::Capacity;
 use lockstep_journal::BootId;
@@ -12,12 +12,12 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 
-/// Two clocks agree if they differ by no more.
+/// Two clocks agree if they differ by at most this.
 pub const SKEW_NS_MAX: u64 = 1_000_000_000;
-/// A host clock that is further from cluster time is ignored. The sequencer ends the process if what it sees adds up to
-/// `LEAP_NS_MAX`.
+/// A host clock that is further from cluster time is ignored. The sequencer exits if the steps that
+/// it sees add up to `CLOCK_STEP_NS_MAX`.
 pub const OFFSET_NS_MAX: u64 = 4_000_000_000;
-const _: () = assert!(OFFSET_NS_MAX < LEAP_NS_MAX / 2);
+const _: () = assert!(OFFSET_NS_MAX < CLOCK_STEP_NS_MAX / 2);
 /// Cluster time slews by at most one part in this many, well within what the sequencer takes for drift.
 const SLEW: u64 = 2 * DRIFT;
 /// No more time than this counts for one adjustment, so that a single late sample cannot move cluster time far.
@@ -179,21 +179,21 @@ impl Platform for SteadyClock {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::platform::MachineByHand;
+    use crate::platform::SimulatedMachine;
     use std::sync::Arc;
     use std::time::Duration;
 
     const S: u64 = 1_000_000_000;
     const HOUR: u64 = 3_600 * S;
 
-    struct Bed {
-        machine: Arc<MachineByHand>,
+    struct Fixture {
+        machine: Arc<SimulatedMachine>,
         clock: SteadyClock,
     }
 
-    impl Bed {
+    impl Fixture {
         fn new() -> Self {
-            let machine = MachineByHand::new(1, 100 * HOUR, Path::new("none"));
+            let machine = SimulatedMachine::new(1, 100 * HOUR, Path::new("none"));
             let machine = Arc::new(machine);
             let clock = SteadyClock::new(Arc::clone(&machine) as _);
             Self { machine, clock }
@@ -212,24 +212,24 @@ mod tests {
     /// Story: time synchronisation set the clocks of all nodes three hours forward. The leader ended its process, and the
     /// next one wrote the new time into the log. The trading day closed at noon, and venue time can never go back.
     #[test]
-    fn time_goes_on_as_before_when_the_clock_leaps() {
-        let bed = Bed::new();
-        bed.clock.establish();
-        for leap in [3 * HOUR.cast_signed(), -7 * HOUR.cast_signed()] {
-            bed.pass(HOUR);
-            let right = bed.machine.wall_ns();
-            bed.step(leap);
+    fn cluster_time_ignores_a_clock_step() {
+        let fixture = Fixture::new();
+        fixture.clock.establish();
+        for step_ns in [3 * HOUR.cast_signed(), -7 * HOUR.cast_signed()] {
+            fixture.pass(HOUR);
+            let right = fixture.machine.wall_ns();
+            fixture.step(step_ns);
             assert_eq!(
-                (bed.clock.wall_ns(), bed.clock.skew_ns()),
-                (right, Some(leap))
+                (fixture.clock.wall_ns(), fixture.clock.skew_ns()),
+                (right, Some(step_ns))
             );
-            bed.pass(S);
-            bed.clock.follow(right + S);
-            bed.clock.establish();
-            assert_eq!(bed.clock.wall_ns(), right + S);
-            bed.step(-leap);
+            fixture.pass(S);
+            fixture.clock.follow(right + S);
+            fixture.clock.establish();
+            assert_eq!(fixture.clock.wall_ns(), right + S);
+            fixture.step(-step_ns);
             assert_eq!(
-                (bed.clock.wall_ns(), bed.clock.skew_ns()),
+                (fixture.clock.wall_ns(), fixture.clock.skew_ns()),
                 (right + S, Some(0))
             );
         }
@@ -238,37 +238,38 @@ mod tests {
     /// A node that has stalled reads messages that are seconds old.
     #[test]
     fn a_late_sample_does_not_set_cluster_time_back() {
-        let bed = Bed::new();
-        bed.clock.follow(90 * HOUR);
-        bed.pass(HOUR);
-        bed.clock.follow(90 * HOUR);
-        assert_eq!(bed.clock.wall_ns(), 91 * HOUR - S / SLEW);
-        bed.clock.follow(91 * HOUR);
-        assert_eq!(bed.clock.wall_ns(), 91 * HOUR);
+        let fixture = Fixture::new();
+        fixture.clock.follow(90 * HOUR);
+        fixture.pass(HOUR);
+        fixture.clock.follow(90 * HOUR);
+        assert_eq!(fixture.clock.wall_ns(), 91 * HOUR - S / SLEW);
+        fixture.clock.follow(91 * HOUR);
+        assert_eq!(fixture.clock.wall_ns(), 91 * HOUR);
     }
 
     /// The monotonic clock of a suspended machine stops, so its wall clock seems to have made a step.
     #[test]
     fn a_machine_that_was_suspended_gets_cluster_time_from_the_leader() {
-        let bed = Bed::new();
-        bed.clock.establish();
-        bed.step(HOUR.cast_signed());
-        assert_eq!(bed.clock.wall_ns(), 100 * HOUR);
-        bed.clock.follow(101 * HOUR - S / 10);
-        assert_eq!(bed.clock.skew_ns(), Some(0));
+        let fixture = Fixture::new();
+        fixture.clock.establish();
+        fixture.step(HOUR.cast_signed());
+        assert_eq!(fixture.clock.wall_ns(), 100 * HOUR);
+        fixture.clock.follow(101 * HOUR - S / 10);
+        assert_eq!(fixture.clock.skew_ns(), Some(0));
     }
 
-    /// A leader's own timestamps agree with its clock whatever the clock does. Many small steps are a leap too.
+    /// A leader's own timestamps always agree with its clock, so many small steps must count like
+    /// one large step.
     #[test]
     fn small_steps_of_a_leader_s_clock_add_up() {
-        let bed = Bed::new();
-        bed.clock.establish();
+        let fixture = Fixture::new();
+        fixture.clock.establish();
         for _ in 0..3 {
-            bed.pass(S);
-            bed.step(1_500_000_000);
-            bed.clock.slew_to_host();
+            fixture.pass(S);
+            fixture.step(1_500_000_000);
+            fixture.clock.slew_to_host();
         }
-        bed.pass(HOUR);
-        assert_eq!(bed.clock.wall_ns() / S, (101 * HOUR + 3 * S) / S);
+        fixture.pass(HOUR);
+        assert_eq!(fixture.clock.wall_ns() / S, (101 * HOUR + 3 * S) / S);
     }
 }

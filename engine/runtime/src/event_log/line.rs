@@ -139,15 +139,15 @@ mod tests {
         Line::new(time, Level::WARN, "login refused")
             .with("user", "U1\n2026-01-01 INFO \u{1b}[2J\u{202e}\"x")
             .with("address", "[::1]:7")
-            .with("unsaid", 3u64)
+            .with("suppressed", 3u64)
     }
 
     #[test]
-    fn text_that_a_client_chose_stays_in_its_place() {
+    fn client_text_is_escaped() {
         assert_eq!(
             line().format(LogFormat::Text),
             "2026-01-02T09:30:00.123456Z WARN  login refused \
-             user=\"U1\\x0a2026-01-01 INFO \\x1b[2J\\u{202e}\\\"x\" address=[::1]:7 unsaid=3\n"
+             user=\"U1\\x0a2026-01-01 INFO \\x1b[2J\\u{202e}\\\"x\" address=[::1]:7 suppressed=3\n"
         );
     }
 
@@ -160,6 +160,6 @@ mod tests {
         assert_eq!(parsed["level"], "warn");
         assert_eq!(parsed["event"], "login refused");
         assert_eq!(parsed["user"], "U1\n2026-01-01 INFO \u{1b}[2J\u{202e}\"x");
-        assert_eq!(parsed["unsaid"], 3);
+        assert_eq!(parsed["suppressed"], 3);
     }
 }

@@ -1,16 +1,17 @@
-//! The event log for people: one line for each event, as text or JSON, to standard error or a file.
+//! The event log: one line per event, as text or JSON, to standard error or a file.
 //!
-//! All threads put their messages into one limited queue, and one thread writes them. So a stalled reader, a full disk
-//! or a closed terminal costs only lines, which are counted, and never delays trading. Any code can report through the
-//! macros of `tracing`; events of clients use [`Happening`], which allocates nothing.
+//! All threads put their messages into one bounded queue, and one thread writes them. So a stalled
+//! reader, a full disk or a closed terminal only drops lines, which are counted, and never delays
+//! trading. Any code can log through the macros of `tracing`; the order path uses [`LogEvent`],
+//! which does not allocate.
 #![expect(
     clippy::disallowed_methods,
     reason = "the event log only writes; nothing in the node depends on it"
 )]
 
 mod bucket;
+mod event;
 mod filter;
-mod happening;
 mod line;
 mod subscriber;
 mod target;
@@ -18,7 +19,7 @@ mod warnings;
 mod writer;
 
 pub use bucket::Bucket;
-pub use happening::{Happening, LoginRefusal, Parting};
+pub use event::{DisconnectCause, LogEvent, LoginRefusal};
 pub use line::{Level, Line, Value};
 pub use warnings::Warnings;
 
@@ -33,10 +34,10 @@ use std::sync::{Arc, OnceLock};
 use std::time::{Duration, Instant, SystemTime};
 use writer::Writer;
 
-/// Highest number of lines that may wait for the writer.
+/// Maximum number of queued lines.
 const QUEUE_LENGTH: usize = 4096;
-/// How long the end of the process waits until the last lines are written.
-pub const LAST_LINES_PATIENCE: Duration = Duration::from_secs(2);
+/// How long an exiting process waits for the last lines to be written.
+pub const FLUSH_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Clone, Copy, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(rename_all = "snake_case")]
@@ -47,7 +48,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// The event log ([operations.md](operations.md#the-log)).
+/// The event log ([operations.md](operations.md#event-log)).
 #[derive(Clone, Debug, Deserialize, Serialize, JsonSchema, PartialEq, Eq, Default)]
 #[serde(deny_unknown_fields, default)]
 pub struct LogConfig {
@@ -60,20 +61,20 @@ pub struct LogConfig {
 /// An entry of the queue.
 #[derive(Debug)]
 enum Entry {
-    /// A line for standard output, without changes.
-    Said(String),
-    /// A line for standard error, without changes: the reason why the process ends.
-    LastWords(String),
+    /// A line for standard output, verbatim.
+    Stdout(String),
+    /// A line for standard error, verbatim: the reason why the process exits.
+    ExitMessage(String),
     Line(Line),
-    Happening(SystemTime, Happening),
+    LogEvent(SystemTime, LogEvent),
     /// Symbols of instruments by their ids, for lines that only know the id.
     Symbols(Vec<(u32, String)>),
     /// Cores of agents, which the writer must avoid.
     KeepOff(Vec<u32>),
-    /// Asks for a signal when everything before it has been written or dropped.
+    /// Requests a signal once everything before it has been written or dropped.
     Written(SyncSender<()>),
     /// Only wakes the writer.
-    Look,
+    Wake,
 }
 
 #[derive(Debug)]
@@ -124,13 +125,13 @@ fn put(entry: Entry) {
 }
 
 /// Prints a line on standard output, and writes it to the log file.
-pub fn say(line: &str) {
-    put(Entry::Said(line.to_owned()));
+pub fn print(line: &str) {
+    put(Entry::Stdout(line.to_owned()));
 }
 
 /// Reports an event of a client or of the market. Allocates nothing and never waits.
-pub fn tell(happening: Happening) {
-    put(Entry::Happening(SystemTime::now(), happening));
+pub fn emit(event: LogEvent) {
+    put(Entry::LogEvent(SystemTime::now(), event));
 }
 
 /// Sets the symbols of instruments, by id.
@@ -154,20 +155,20 @@ pub fn reopen() {
     if let Some(queue) = QUEUE.get() {
         queue.shared.reopen.store(true, Ordering::Release);
         // If the queue is full, the writer checks soon in any case.
-        let _ = queue.sender.try_send(Entry::Look);
+        let _ = queue.sender.try_send(Entry::Wake);
     }
 }
 
 /// Prints on standard error why the process ends. Waits until it is written, but only for a limited time, because the
 /// reader may have stalled.
-pub fn last_words(text: &str) {
+pub fn exit_message(text: &str) {
     if QUEUE.get().is_none() {
         use std::io::Write;
         let _ = writeln!(std::io::stderr(), "{text}");
         return;
     }
-    put(Entry::LastWords(text.to_owned()));
-    finish(LAST_LINES_PATIENCE);
+    put(Entry::ExitMessage(text.to_owned()));
+    finish(FLUSH_TIMEOUT);
 }
 
 /// Waits until everything reported before is written or dropped, at most `patience`.
@@ -183,6 +184,6 @@ pub fn finish(patience: Duration) {
         entry = back;
         std::thread::sleep(Duration::from_millis(5));
     }
-    // The end of the process does not depend on an answer.
+    // The process exits whether or not the writer confirms.
     let _ = wait.recv_timeout(until.saturating_duration_since(Instant::now()));
 }

@@ -10,7 +10,7 @@ use tracing_subscriber::filter::Targets;
 
 struct ToLog(Targets);
 
-/// Connects `tracing` with the event log, unless the program has its own subscriber.
+/// Connects `tracing` with the event log, unless the process has its own subscriber.
 pub(super) fn install(filter: Targets) {
     let _ = tracing::subscriber::set_global_default(ToLog(filter));
 }

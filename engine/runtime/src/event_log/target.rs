@@ -121,10 +121,10 @@ mod tests {
         )
     }
 
-    /// `serve | less`: the reader of the log has stopped reading. Lines are lost, but this costs only one wait, and the
-    /// reader is told later.
+    /// `serve | less`: the reader of the log has stopped reading. Lines are dropped after one
+    /// timeout, and a later line reports how many.
     #[test]
-    fn a_reader_that_stalls_loses_lines_and_is_told_how_many() {
+    fn stalled_reader_drops_and_counts_lines() {
         let (mut reader, mut target) = pipe();
         let line = format!("{}\n", "x".repeat(999));
         let written = (0..1000).take_while(|_| target.write(&line)).count();
@@ -143,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn a_reader_that_has_gone_and_a_full_disk_are_no_errors_of_ours() {
+    fn closed_pipe_and_full_disk_only_drop_lines() {
         let (reader, mut target) = pipe();
         drop(reader);
         assert!(!target.write("line\n") && !target.write("line\n"));

@@ -32,8 +32,8 @@ impl Default for Warnings {
 impl Warnings {
     /// `warning` must not contain what differs between two attempts, such as an ephemeral port.
     pub fn warn(&mut self, now_ns: u64, warning: Arguments<'_>) {
-        if let Some(unsaid) = self.admit(now_ns, warning) {
-            tracing::warn!(unsaid, "{warning}");
+        if let Some(suppressed) = self.admit(now_ns, warning) {
+            tracing::warn!(suppressed, "{warning}");
         }
     }
 

@@ -1,7 +1,7 @@
 //! The one thread that writes the lines of the event log.
 
+use super::event::Names;
 use super::filter::EVENTS_TARGET;
-use super::happening::Names;
 use super::line::{Level, Line};
 use super::target::Target;
 use super::{Entry, LogConfig, LogFormat, Shared};
@@ -75,11 +75,11 @@ impl Writer {
                 self.reopen();
             }
             match entry {
-                Entry::Said(text) => self.say(&text),
-                Entry::LastWords(text) => self.say_last(&text),
+                Entry::Stdout(text) => self.print(&text),
+                Entry::ExitMessage(text) => self.print_exit_message(&text),
                 Entry::Line(line) => self.log(&line),
-                Entry::Happening(time, happening) => {
-                    if let Some(line) = happening.line(time, &mut self.names)
+                Entry::LogEvent(time, event) => {
+                    if let Some(line) = event.line(time, &mut self.names)
                         && self.filter.would_enable(EVENTS_TARGET, &line.level)
                     {
                         self.log(&line);
@@ -94,7 +94,7 @@ impl Writer {
                 Entry::Written(done) => {
                     let _ = done.try_send(());
                 }
-                Entry::Look => {}
+                Entry::Wake => {}
             }
         }
     }
@@ -115,7 +115,7 @@ impl Writer {
         self.count(written);
     }
 
-    fn say(&mut self, text: &str) {
+    fn print(&mut self, text: &str) {
         let written = self.out.write(&format!("{text}\n"));
         self.count(written);
         // The effective configuration is only for the person who starts the node.
@@ -124,7 +124,7 @@ impl Writer {
         }
     }
 
-    fn say_last(&mut self, text: &str) {
+    fn print_exit_message(&mut self, text: &str) {
         let written = self.errors.write(&format!("{text}\n"));
         self.count(written);
         self.copy_to_file(Level::ERROR, text);

@@ -1,11 +1,11 @@
-//! Prices and amounts as decimals, and parts of a price in per cent.
+//! Prices and amounts as decimals, and ratios as percentages.
 
 use super::NotationError;
 use std::fmt;
 
 /// Decimal places of a price: it is stored in 1/10,000 of the currency unit.
 pub const PRICE_PLACES: usize = 4;
-/// A share is stored in 1/10,000, so a per cent has two decimal places.
+/// A ratio is stored in basis points, so a percentage has two decimal places.
 const PERCENT_PLACES: usize = 2;
 
 /// A price or an amount in 1/10,000. Prints as `101.2500`, always with four decimal places, so that columns align.
@@ -39,7 +39,7 @@ pub fn parse_price(text: &str) -> Result<u64, NotationError> {
     parse_decimal(text, PRICE_PLACES)
 }
 
-/// A share of 1/10,000 as a percentage: 25 is `0.25%`.
+/// Basis points as a percentage: 25 is `0.25%`.
 pub fn percent(units: u32) -> String {
     match (units / 100, units % 100) {
         (whole, 0) => format!("{whole}%"),
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn shares_are_in_per_cent_and_say_so() {
+    fn percentages_need_their_sign() {
         for (text, units) in [
             ("5%", 500),
             ("0.25%", 25),

@@ -1,4 +1,4 @@
-//! Values of features: the registry says which kind of value each has.
+//! Feature values as text, by the type that the registry declares.
 
 use super::{NotationError, parse_price, short_price};
 use lockstep_core::{Feature, FeatureType};

@@ -21,7 +21,7 @@ pub use feature::{feature_value, parse_feature_value};
 use thiserror::Error;
 pub use time_of_day::TimeOfDay;
 
-/// Why a text cannot be read as a value. Each message says how to write it.
+/// Why a text cannot be parsed. Each message shows the expected form.
 #[derive(Clone, PartialEq, Eq, Debug, Error)]
 pub enum NotationError {
     #[error("{0:?} is not a decimal number; write it as 101.25")]
@@ -34,7 +34,7 @@ pub enum NotationError {
     TooManyPlaces(String, usize),
     #[error("{0} is too large")]
     TooLarge(String),
-    #[error("{0:?} is not in per cent; write it as 5% or 0.25%")]
+    #[error("{0:?} is not a percentage; write it as 5% or 0.25%")]
     NotPercent(String),
     #[error("{0:?} is not a duration; write it with its unit, as 30s, 500ms or 1m30s")]
     NotDuration(String),

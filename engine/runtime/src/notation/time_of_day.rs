@@ -39,7 +39,7 @@ impl FromStr for TimeOfDay {
     fn from_str(text: &str) -> Result<Self, String> {
         parse(text).ok_or_else(|| {
             format!(
-                "{text:?} is no time of day: write hours and minutes as \"17:30\", with seconds as \
+                "{text:?} is not a time of day: write hours and minutes as \"17:30\", with seconds as \
                  \"17:30:05\" or \"17:30:05.250\", from 00:00 to 23:59:59.999"
             )
         })

@@ -1,4 +1,4 @@
-//! The ring's protocol without its memory: it says which side may use which bytes, and when.
+//! The ring's protocol without its memory: which side may use which bytes, and when.
 //!
 //! The shared positions are behind a trait, so that the same code also runs under a model checker (`model_tests.rs`).
 //! The rule: before a side uses bytes, it reads the other side's position with Acquire. The other side has stored this
@@ -8,7 +8,7 @@
 pub trait Cursors {
     /// Loads the producer's tail with Acquire.
     fn tail(&self) -> u64;
-    /// Stores the tail with Release: whoever loads it sees everything written below it.
+    /// Stores the tail with Release: a thread that loads it sees everything written below it.
     fn set_tail(&self, tail: u64);
     /// Loads a consumer's head with Acquire.
     fn head(&self, consumer: usize) -> u64;
@@ -19,7 +19,7 @@ pub trait Cursors {
 /// Bytes that the producer may write, contiguous from `start` on.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Claim {
-    /// If the end of the data is too near, the place for the header of a padding frame.
+    /// If the end of the data is too near, the position of the header of a padding frame.
     pub padding: Option<u64>,
     pub start: u64,
 }
@@ -50,7 +50,7 @@ impl Tail {
     pub fn claim(&mut self, cursors: &impl Cursors, needed: u64) -> Option<Claim> {
         let to_end = self.capacity - (self.tail & (self.capacity - 1));
         let padding = if to_end < needed { to_end } else { 0 };
-        if !self.room(cursors, padding + needed) {
+        if !self.has_space(cursors, padding + needed) {
             return None;
         }
         let at = self.tail;
@@ -83,7 +83,7 @@ impl Tail {
         heads.min().unwrap_or(self.tail)
     }
 
-    fn room(&mut self, cursors: &impl Cursors, needed: u64) -> bool {
+    fn has_space(&mut self, cursors: &impl Cursors, needed: u64) -> bool {
         if self.tail + needed - self.head_seen <= self.capacity {
             return true;
         }

@@ -13,7 +13,7 @@ use loom::thread;
 const CAPACITY: u64 = 32;
 const PADDING: u64 = u64::MAX;
 
-/// Memory orders of the four accesses to the cursors. A weaker one is a planted fault.
+/// Memory orders of the four accesses to the cursors. A weaker one is a mutant.
 #[derive(Clone, Copy)]
 struct Orders {
     load: Ordering,
@@ -185,7 +185,7 @@ fn two_consumers() {
     );
 }
 
-/// Planted faults: without Release or without Acquire, the checker must find a race.
+/// Mutants: without Release or without Acquire, the checker must find a race.
 #[test]
 fn a_weaker_order_is_found() {
     for orders in [

@@ -141,7 +141,7 @@ impl Replica {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::InGroup,
+            decides: Decides::InCluster,
         };
         let journal = Journal::open(&self.storage, &options).map_err(refused)?;
         self.replay(&journal, committed)?;

@@ -7,13 +7,13 @@ use crate::machine::{Machine, Role};
 use lockstep_pipeline::status::Status;
 
 impl World {
-    pub(crate) fn is_group(&self) -> bool {
+    pub(crate) fn is_cluster(&self) -> bool {
         self.machines.len() > 1
     }
 
     /// The node that serves clients. A single node always leads.
     pub(crate) fn leader(&self) -> Option<usize> {
-        let leads = |status: &Status| !self.is_group() || status.is_serving();
+        let leads = |status: &Status| !self.is_cluster() || status.is_serving();
         let serves = |machine: &Machine| machine.node.as_ref().is_some_and(|n| leads(&n.status));
         // A leader of an abandoned history does not count.
         let history = self.sites.history;
@@ -49,7 +49,7 @@ impl World {
         };
         let has_everything = |client: &SimClient| {
             let sent = self.auditor.sent(client.session_name(), client.session);
-            client.trader.memory().next_number() == sent + 1
+            client.trader.history().next_number() == sent + 1
         };
         let mut nodes = self.machines.iter().filter(|m| m.role != Role::Free);
         nodes.all(has_applied_all) && self.clients.iter().all(has_everything)

@@ -18,7 +18,7 @@ use lockstep_api::admin::protocol::{
     SetPolicy, TransferLeadership,
 };
 use lockstep_cluster::protocol::members;
-use lockstep_journal::folder::GroupMembers;
+use lockstep_journal::folder::StoredMembership;
 use std::sync::mpsc::{Receiver, TryRecvError};
 use std::time::Duration;
 
@@ -73,7 +73,7 @@ impl ClusterOperator {
     }
 
     /// Draws a command that is possible. The weights keep the cluster near three voters and the policy `durable`.
-    fn choose(&mut self, group: &GroupMembers, has_free_host: bool) -> ClusterCommand {
+    fn choose(&mut self, group: &StoredMembership, has_free_host: bool) -> ClusterCommand {
         let voters = members::set(&group.voters).len();
         let standbys = members::set(&group.learners).len();
         let can_shrink = voters + standbys > 2;
@@ -226,7 +226,7 @@ impl World {
         &self,
         operator: &mut ClusterOperator,
         leader: usize,
-        group: &GroupMembers,
+        group: &StoredMembership,
     ) -> Operation {
         use ClusterCommand::*;
         let [voters, standbys] = [group.voters, group.learners].map(|nodes| {

@@ -190,7 +190,7 @@ fn inject(world: &mut World, kind: FaultKind, random: &mut Random) -> Result<(),
         kind,
         FaultKind::Operator | FaultKind::Days | FaultKind::Features | FaultKind::Transfers
     );
-    if is_command && world.is_group() && !random.happens(10) {
+    if is_command && world.is_cluster() && !random.happens(10) {
         at = world.leader().unwrap_or(at);
     }
     let is_up = world.machines[at].node.is_some();
@@ -348,7 +348,7 @@ fn change_network(world: &mut World, random: &mut Random) {
     let mut client = world.clients[random.below(world.clients.len() as u64) as usize].host;
     let at = random.below(world.machines.len() as u64) as usize;
     let node = world.machines[at].host;
-    if world.is_group() && random.happens(60) {
+    if world.is_cluster() && random.happens(60) {
         // The link between two nodes.
         let other = at + 1 + random.below(world.machines.len() as u64 - 1) as usize;
         client = world.machines[other % world.machines.len()].host;

@@ -34,7 +34,7 @@ impl World {
         self.step_until(until_ns, "every request has a response", |world| {
             world.clients.iter().all(has_no_pending)
         })?;
-        if self.is_group() {
+        if self.is_cluster() {
             let what = "all nodes and clients have the whole log";
             self.step_until(until_ns, what, Self::has_settled)?;
             return self.compare_final_state();

@@ -26,7 +26,7 @@ impl World {
     /// A single node does not start with a poison record, so the skip is written to its journal
     /// offline.
     pub(super) fn skip_while_stopped(&mut self, at: usize) -> Result<(), Violation> {
-        if self.is_group() {
+        if self.is_cluster() {
             return Ok(());
         }
         let failed = |what: String| Violation::new(Invariant::ExpectedExit, what);

@@ -79,7 +79,7 @@ pub fn change_rules(world: &mut World, random: &mut Random) -> Command {
                 warn_only: false,
             };
             let mut without = Vec::new();
-            if world.is_group() && random.happens(20) {
+            if world.is_cluster() && random.happens(20) {
                 let at = random.below(world.machines.len() as u64);
                 world.machines[at as usize].program.may_be_outdated = true;
                 without.push(at + 1);

@@ -11,14 +11,14 @@ mod poison;
 mod start_point;
 mod stream_pipe;
 
-use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner, day_folder};
+use crate::streams::{DayReaders, DayStreams, StreamExtent, StreamOwner, day_directory};
 use apply::{MembersRecord, Replay, Replayed};
 use lockstep_api::config::{Config, JOURNAL_DIRECTORY, STREAM_DIRECTORY};
 use lockstep_core::StateMachine;
 use lockstep_core::inspect::SessionView;
 use lockstep_journal::folder::{
-    AcknowledgementPolicy, GroupMembers, HardStateFile, HardStateLoad, JournalFolder, JournalMeta,
-    OpenOptions, read_meta, refuse_unfinished,
+    AcknowledgementPolicy, HardStateFile, HardStateLoad, JournalFolder, JournalMeta, OpenOptions,
+    StoredMembership, read_meta, refuse_unfinished,
 };
 use lockstep_journal::journal::{Host, Journal, OpenError, StartOptions};
 use lockstep_journal::reader::terms_before;
@@ -31,7 +31,7 @@ use lockstep_journal::{
 };
 use lockstep_pipeline::consensus::LogEnd;
 use lockstep_pipeline::journal::{
-    folder_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
+    directory_fatal, log_buffer_fatal, open_fatal, read_fatal, storage_fatal,
 };
 use lockstep_pipeline::poison::Hold;
 use lockstep_record::LogIndex;
@@ -75,14 +75,14 @@ pub struct OpenLog<S: Storage = DirectStorage> {
     pub storage: S,
     pub meta: JournalMeta,
     /// `None` on a standalone node.
-    pub member: Option<MemberLog<S>>,
+    pub member: Option<ReplicaLog<S>>,
     /// Holds the engine before a record that aborted the last run.
     pub hold: Option<Hold>,
 }
 
 /// The additional parts of a cluster node's log.
 #[derive(Debug)]
-pub struct MemberLog<S: Storage = DirectStorage> {
+pub struct ReplicaLog<S: Storage = DirectStorage> {
     /// Appends and truncates batches as the leader directs. It is the active writer until the
     /// appender's `resume_at`.
     pub follower: Follower,
@@ -223,13 +223,13 @@ pub fn recover_in<S: Storage>(
         };
         Fatal::new(fatal.code, format!("{}; {hint}", fatal.message))
     })?;
-    refuse_unfinished(&storage).map_err(|e| folder_fatal(&e))?;
+    refuse_unfinished(&storage).map_err(|e| directory_fatal(&e))?;
     let open = OpenOptions {
         policy: policy(config, &storage),
         allow_volatile: config.acknowledge.allow_volatile,
     };
     // The lock is taken before anything is changed, including the stream files.
-    let folder = JournalFolder::open(storage.clone(), open).map_err(|e| folder_fatal(&e))?;
+    let folder = JournalFolder::open(storage.clone(), open).map_err(|e| directory_fatal(&e))?;
     (context.reserve_address)()?;
     let root = data.create_folder(STREAM_DIRECTORY);
     let mut streams = DayStreams::new(root.map_err(|e| storage_fatal(&e))?, host.boot_id)?;
@@ -263,7 +263,7 @@ pub fn recover_in<S: Storage>(
     let exclusions = poison::exclusions(&storage, folder.meta(), &begin.from, &start)?;
     let unlogged = poison::unlogged(&storage, folder.meta(), &exclusions)?;
     begin.replayer = (begin.replayer)
-        .clustered(context.decides == Decides::InGroup)
+        .clustered(context.decides == Decides::InCluster)
         .excluding(exclusions.clone());
     let snapshot_ms = begun.elapsed_ms();
     tracing::debug!(
@@ -314,7 +314,7 @@ pub fn recover_in<S: Storage>(
     streams.remove_later_than(&machine.day().session_name)?;
     streams.clear_damage();
     if let Some(extent) = extent {
-        let replayed = StreamExtent::of(streams.root(), day_folder(&machine.day().session_name));
+        let replayed = StreamExtent::of(streams.root(), day_directory(&machine.day().session_name));
         // Only committed batches reach the stream files, so no crash leaves them ahead of a log that has lost nothing.
         if extent > replayed.map_err(|e| storage_fatal(&e))? {
             report(ROLLED_BACK);
@@ -351,7 +351,7 @@ fn policy<S: Storage>(config: &Config, storage: &S) -> AcknowledgementPolicy {
     let group = || {
         let meta = read_meta(storage).ok()?;
         let load = HardStateLoad::read(storage, &meta).ok()?;
-        Some(load.state.group).filter(GroupMembers::is_group)
+        Some(load.state.group).filter(StoredMembership::is_cluster)
     };
     match config.cluster.is_enabled().then(group).flatten() {
         Some(group) if group.is_replicated => AcknowledgementPolicy::Replicated,
@@ -399,7 +399,7 @@ fn whole_history<S: Storage>(
     Ok(all)
 }
 
-/// Creates the parts that read and write the log. `terms` and `members`: see [`MemberLog`].
+/// Creates the parts that read and write the log. `terms` and `members`: see [`ReplicaLog`].
 fn open_log<S: Storage>(
     journal: &mut Journal<S>,
     decides: Decides,
@@ -416,7 +416,7 @@ fn open_log<S: Storage>(
             let term = journal.begin_term().map_err(|e| storage_fatal(&e))?;
             (term, None)
         }
-        Decides::InGroup => {
+        Decides::InCluster => {
             let member = member_log(journal, whole_history(journal, terms)?, members)?;
             (member.hard_state.state().term, Some(member))
         }
@@ -453,14 +453,14 @@ fn member_log<S: Storage>(
     journal: &Journal<S>,
     terms: Vec<(u64, u64)>,
     members: Option<MembersRecord>,
-) -> Result<MemberLog<S>, Fatal> {
+) -> Result<ReplicaLog<S>, Fatal> {
     let follower = journal.buffer.follower();
     let mut follower = follower.map_err(|e| log_buffer_fatal(&e))?;
     // This must come before the appender is taken. Otherwise the appender would be active.
     let resumed = follower.resume();
     assert!(resumed.is_ok(), "a new log buffer has no other writer");
     let hard_state = HardStateFile::open(journal.folder.storage(), journal.folder.meta());
-    Ok(MemberLog {
+    Ok(ReplicaLog {
         follower,
         hard_state: hard_state.map_err(|e| open_fatal(&OpenError::HardState(e)))?,
         terms,

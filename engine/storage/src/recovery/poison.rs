@@ -7,7 +7,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::recovery::Decides;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{BootId, LogTail};
-use lockstep_pipeline::journal::{folder_fatal, read_fatal, storage_fatal};
+use lockstep_pipeline::journal::{directory_fatal, read_fatal, storage_fatal};
 use lockstep_pipeline::poison::{
     Decision, Exclusions, Hold, Poison, Skip, add_skip, mark_logged, read_poison, read_skips,
     remove_poison, skip_in,
@@ -157,7 +157,7 @@ fn described<S: Storage>(journal: &S, poison: &Poison, what: &str, decides: Deci
     let (sequence, folder) = (poison.sequence, journal.describe());
     let (does, place) = match decides {
         Decides::Alone => ("The venue cannot start with it", "here"),
-        Decides::InGroup => (
+        Decides::InCluster => (
             "This node holds before it, and clients are not served",
             "on the leader",
         ),
@@ -212,7 +212,7 @@ pub fn skip_while_stopped<S: Storage>(journal: &S, sequence: u64, by: &str) -> R
         policy: AcknowledgementPolicy::Local,
         allow_volatile: true,
     };
-    let folder = JournalFolder::open(journal.clone(), open).map_err(|e| folder_fatal(&e))?;
+    let folder = JournalFolder::open(journal.clone(), open).map_err(|e| directory_fatal(&e))?;
     let poison = read_poison(journal).map_err(|e| storage_fatal(&e))?;
     let named = poison.map(|poison| poison.sequence);
     if named != Some(sequence) {

@@ -3,7 +3,7 @@
 
 use crate::replay::Replayer;
 use crate::snapshot::{LoadedSnapshot, STREAMS_TAG, Unusable, load};
-use crate::streams::{DayStreams, day_folder};
+use crate::streams::{DayStreams, day_directory};
 use lockstep_core::image::LoadError;
 use lockstep_core::{Capacity, StateMachine};
 use lockstep_journal::folder::JournalMeta;
@@ -71,7 +71,7 @@ fn rebuild_from<S: Storage>(
     for day in streams.incomplete_days(newest.session_name())? {
         let mut from = (first == 0).then_some(0);
         for (index, marks) in snapshots() {
-            let its_day = day_folder(marks.session_name());
+            let its_day = day_directory(marks.session_name());
             if its_day == day {
                 streams.rewrite_files();
             }

@@ -17,7 +17,7 @@ use lockstep_journal::reader::{JournalReader, ReadOptions};
 use lockstep_journal::snapshot::SnapshotHeader;
 use lockstep_journal::storage::Storage;
 use lockstep_journal::{BootId, LogTail};
-use lockstep_pipeline::journal::{folder_fatal, read_fatal};
+use lockstep_pipeline::journal::{directory_fatal, read_fatal};
 use lockstep_runtime::fatal::Fatal;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
@@ -95,7 +95,7 @@ pub fn take<S: Storage>(
     log_buffer: Option<PathBuf>,
     report: &mut dyn FnMut(&str),
 ) -> Result<Option<SnapshotHeader>, Fatal> {
-    let meta = read_meta(storage).map_err(|e| folder_fatal(&e))?;
+    let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
     let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
     let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());
     let commit_index = watch.poll()?;
@@ -114,7 +114,7 @@ pub fn follow<S: Storage>(
     report: &mut dyn FnMut(&str),
     stop: &dyn Fn() -> bool,
 ) -> Result<(), Fatal> {
-    let meta = read_meta(storage).map_err(|e| folder_fatal(&e))?;
+    let meta = read_meta(storage).map_err(|e| directory_fatal(&e))?;
     let mut shadow = Shadow::start(storage, &meta, Capacity::default(), report)?;
     let log_buffer = options.log_buffer.clone();
     let mut watch = CommitWatch::new(storage, &meta, log_buffer, *shadow.tail());

@@ -6,7 +6,7 @@
 //! memory on this machine: a bit has flipped in one of the copies.
 
 use super::shadow::Shadow;
-use lockstep_core::image::PagePlace;
+use lockstep_core::image::PageCursor;
 use lockstep_journal::storage::Storage;
 use lockstep_pipeline::pages::{PageChecksum, StatePages};
 use lockstep_runtime::counters::Counter;
@@ -25,7 +25,7 @@ pub struct Scrub {
     is_requested: bool,
     /// Engine checksums for batches that the shadow has not reached yet.
     waiting: VecDeque<PageChecksum>,
-    next: PagePlace,
+    next: PageCursor,
     passes: Counter,
 }
 
@@ -35,7 +35,7 @@ impl Scrub {
             pages: None,
             is_requested: false,
             waiting: VecDeque::new(),
-            next: PagePlace::default(),
+            next: PageCursor::default(),
             passes,
         }
     }
@@ -71,7 +71,7 @@ impl Scrub {
             if checksum.index == at && shadow.machine().page(checksum.place) != checksum.page {
                 return Err(differs(&checksum));
             }
-            if checksum.page.next == PagePlace::default() {
+            if checksum.page.next == PageCursor::default() {
                 self.passes.add(1);
             }
         }

@@ -4,7 +4,7 @@
 //! The shadow is paused meanwhile, so all orders are from the same state. The engine and its thread
 //! are not involved.
 
-use lockstep_core::inspect::OrderTrial;
+use lockstep_core::inspect::DryRunResult;
 use lockstep_core::{Feature, StateMachine};
 use lockstep_record::{FirmId, InstrumentId};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -61,17 +61,17 @@ impl Trial {
 
     /// Tries some orders. Returns whether these were the last ones. The state must be the same in each step.
     pub fn step(&mut self, machine: &StateMachine) -> bool {
-        let slots = machine.order_places();
+        let slots = machine.order_slots();
         let end = slots.min(self.next.saturating_add(SLOTS_MAX));
         for slot in self.next..end {
-            let Some(trial) = machine.try_order(self.feature, slot) else {
+            let Some(trial) = machine.dry_run_order(self.feature, slot) else {
                 continue;
             };
             self.tried.tried += 1;
             match trial {
-                OrderTrial::Kept => continue,
-                OrderTrial::NoNewForm => self.tried.unmigratable += 1,
-                OrderTrial::NoOldForm => self.tried.cancelled_by_revert += 1,
+                DryRunResult::Kept => continue,
+                DryRunResult::NotMigratable => self.tried.unmigratable += 1,
+                DryRunResult::FeatureOnly => self.tried.cancelled_by_revert += 1,
             }
             self.name(machine, slot);
         }

@@ -1,6 +1,6 @@
 //! Completes a trading day's stream directory, and finds the days that a crash left incomplete.
 
-use super::retention::{date_of, day_folder, days, prune};
+use super::retention::{date_of, day_directory, days, prune};
 use super::{DayStreams, stream_fatal};
 use crate::stream_agent::StreamStore;
 use lockstep_journal::storage::Storage;
@@ -42,7 +42,7 @@ impl<S: Storage> DayStreams<S> {
     /// the log and would be mistaken for the current one. If the log was only lagging, they are
     /// rewritten later.
     pub fn remove_later_than(&self, current: &[u8; 10]) -> Result<(), Fatal> {
-        let current = day_folder(current);
+        let current = day_directory(current);
         let days = days(&self.root).map_err(|e| storage_fatal(&e))?;
         let mut later = days.iter().filter(|day| **day > current);
         match date_of(&current) {
@@ -54,7 +54,7 @@ impl<S: Storage> DayStreams<S> {
 
     /// Returns the days before `current` whose files a crash has left incomplete, oldest first. Call it before a replay.
     pub fn incomplete_days(&self, current: &[u8; 10]) -> Result<Vec<String>, Fatal> {
-        let current = day_folder(current);
+        let current = day_directory(current);
         if let Some(keep) = &self.keep {
             // A crash may have interrupted the removal of an expired day, which must not be rebuilt.
             let _ = prune(&self.root, keep, &current);

@@ -6,12 +6,12 @@
 //! is read, so any number of readers needs only three file descriptors. Nothing is sent before the
 //! whole file is verified.
 
-use super::retention::{day_folder, days, prune};
+use super::retention::{day_directory, days, prune};
 use lockstep_api::config::StreamsConfig;
 use lockstep_journal::storage::{Storage, StorageError};
 use lockstep_journal::stream::{DayEnd, StreamError, StreamScan, read_packets};
 use lockstep_runtime::agent::Now;
-use lockstep_runtime::helper::{Helper, Turn};
+use lockstep_runtime::helper::{Helper, Wake};
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::mpsc::{Receiver, SyncSender, TryRecvError, sync_channel};
 use std::time::Duration;
@@ -230,30 +230,30 @@ impl<S: Storage> Helper for HistoryWorker<S> {
     }
 
     /// Handles queries first, then one chunk of each search, then background work.
-    fn do_work(&mut self, now: Now) -> Turn {
+    fn do_work(&mut self, now: Now) -> Wake {
         let query = match self.next.take().map_or_else(|| self.queries.try_recv(), Ok) {
             Ok(query) => Some(query),
             Err(TryRecvError::Empty) => None,
-            Err(TryRecvError::Disconnected) => return Turn::Over,
+            Err(TryRecvError::Disconnected) => return Wake::Over,
         };
         if let Some(query) = query {
             self.take(query, now);
-            return Turn::AtOnce;
+            return Wake::AtOnce;
         }
         if let Some(search) = self.searches.pop_front() {
             self.search(search, now);
-            return Turn::After(PAUSE);
+            return Wake::After(PAUSE);
         }
         if let Some(sealing) = self.sealing.take() {
             self.seal(sealing);
-            return Turn::After(PAUSE);
+            return Wake::After(PAUSE);
         }
         if now.monotonic_ns >= self.next_scan_ns {
             self.scan_days();
             self.next_scan_ns = now.monotonic_ns + SCAN_PERIOD.as_nanos() as u64;
-            return Turn::AtOnce;
+            return Wake::AtOnce;
         }
-        Turn::After(Duration::from_nanos(self.next_scan_ns - now.monotonic_ns))
+        Wake::After(Duration::from_nanos(self.next_scan_ns - now.monotonic_ns))
     }
 
     /// A query ends the sleep.
@@ -269,7 +269,7 @@ impl<S: Storage> HistoryWorker<S> {
     }
 
     fn folder(&self, cursor: &StreamCursor) -> Result<S, StreamError> {
-        Ok(self.root.open_folder(&day_folder(&cursor.day))?)
+        Ok(self.root.open_folder(&day_directory(&cursor.day))?)
     }
 
     fn take(&mut self, query: Query, now: Now) {

@@ -7,7 +7,7 @@ use lockstep_journal::stream::DayEnd;
 use lockstep_record::SessionName;
 
 /// Name of a trading day's directory.
-pub fn day_folder(session_name: &[u8; 10]) -> String {
+pub fn day_directory(session_name: &[u8; 10]) -> String {
     let name = session_name.iter().map(|&b| char::from(b));
     name.filter(char::is_ascii_alphanumeric).collect()
 }

@@ -15,7 +15,7 @@ mod taking;
 pub use offer::{Offer, Piece};
 pub use taking::{Copied, Filling, FillingError, is_begun};
 
-use crate::folder::{GroupMembers, RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME};
+use crate::folder::{RawClusterFlags, RawHistory, RawNodeSets, SKIPPED_NAME, StoredMembership};
 use crate::position::BLOCK_LENGTH;
 use crate::segment::segment_name;
 use crate::snapshot::snapshot_name;
@@ -39,7 +39,7 @@ struct ListHead {
 const _: () = assert!(size_of::<ListHead>() == HEAD_LENGTH);
 
 impl ListHead {
-    fn new(membership: &GroupMembers) -> Self {
+    fn new(membership: &StoredMembership) -> Self {
         let (node_sets, flags, history) = membership.encode();
         Self {
             node_sets,
@@ -49,8 +49,8 @@ impl ListHead {
         }
     }
 
-    fn membership(&self) -> GroupMembers {
-        GroupMembers::decode(&self.node_sets, &self.flags, &self.history)
+    fn membership(&self) -> StoredMembership {
+        StoredMembership::decode(&self.node_sets, &self.flags, &self.history)
     }
 }
 

@@ -84,7 +84,7 @@ impl<S: Storage> Filling<S> {
         let names = journal.list()?;
         let was_begun = is_begun(journal)?;
         let state = HardStateLoad::read(journal, meta)?.state;
-        let has_past = state.vote != 0 || state.group.is_group();
+        let has_past = state.vote != 0 || state.group.is_cluster();
         let has_snapshot = names.iter().any(|name| snapshot_index(name).is_some());
         // A node that started when nobody could help it has segments without a batch.
         if !was_begun && (has_past || has_snapshot || oldest_index(journal, meta)?.is_some()) {

@@ -1,6 +1,6 @@
 use super::*;
 use crate::folder::{
-    AcknowledgementPolicy, GroupMembers, HardState, HardStateFile, HardStateLoad, JournalMeta,
+    AcknowledgementPolicy, HardState, HardStateFile, HardStateLoad, JournalMeta, StoredMembership,
     format, read_meta,
 };
 use crate::recovery::{Decides, RecoveryOptions, recover};
@@ -14,7 +14,7 @@ use std::cell::Cell;
 /// The receiver, as the sender counts.
 const NODE: usize = 3;
 
-const GROUP: GroupMembers = GroupMembers {
+const GROUP: StoredMembership = StoredMembership {
     index: 7,
     voters: [1, 2, 3, 0, 0, 0, 0],
     leaving_voters: [0; 7],
@@ -183,7 +183,7 @@ impl Receiver {
             from: sender.before_day,
             witness_index: sender.before_day.index,
             held_sequence: u64::MAX,
-            decides: Decides::InGroup,
+            decides: Decides::InCluster,
             boot_id: BootId::default(),
             log_buffer: None,
         };

@@ -7,8 +7,8 @@
 //! a copy, and the log buffer belongs to the original.
 
 use super::members::{
-    GroupMembers, MEMBERS_MAX, MemberJournals, RawAcknowledged, RawClusterFlags, RawHistory,
-    RawNodeSets, RawPeer, RawStart,
+    MEMBERS_MAX, PeerJournals, RawAcknowledged, RawClusterFlags, RawHistory, RawNodeSets, RawPeer,
+    RawStart, StoredMembership,
 };
 use super::{AcknowledgementPolicy, HARD_STATE_NAME, JournalMeta};
 use crate::header_block::{self, HeaderBlockError, Prefix};
@@ -57,8 +57,8 @@ pub struct HardState {
     /// `None`: there was no run.
     pub policy: Option<AcknowledgementPolicy>,
     /// Of a member of a group: who belongs to it, and which journals they have.
-    pub group: GroupMembers,
-    pub members: MemberJournals,
+    pub group: StoredMembership,
+    pub members: PeerJournals,
 }
 
 /// The `owed_index` of a member that cannot know how much it has lost. Its group decides when it has caught up.
@@ -414,8 +414,8 @@ fn decode(bytes: &[u8], meta: &JournalMeta) -> Result<Slot, HeaderBlockError> {
             3 => Some(AcknowledgementPolicy::Local),
             _ => return Err(HeaderBlockError::Malformed),
         },
-        group: GroupMembers::decode(&raw.node_sets, &raw.cluster_flags, &raw.history),
-        members: MemberJournals::decode(&raw.peers, &raw.starts, &raw.acknowledged),
+        group: StoredMembership::decode(&raw.node_sets, &raw.cluster_flags, &raw.history),
+        members: PeerJournals::decode(&raw.peers, &raw.starts, &raw.acknowledged),
     };
     let path = raw.path.get(..usize::from(raw.path_length.get()));
     let path = path.ok_or(HeaderBlockError::Malformed)?;

@@ -10,17 +10,17 @@ pub const MEMBERS_MAX: usize = 13;
 const VOTERS_MAX: usize = 7;
 
 /// Numbers of nodes in ascending order, then zeros.
-pub type NodeNumbers = [u64; VOTERS_MAX];
+pub type NodeIds = [u64; VOTERS_MAX];
 
 /// Who belongs to the group, as the last committed change says. Without voters: this node has never been part of a group.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct GroupMembers {
+pub struct StoredMembership {
     /// Index of the batch that brought them; 0 = they are those of the group's first start.
     pub index: u64,
-    pub voters: NodeNumbers,
+    pub voters: NodeIds,
     /// The voters before a change that is in progress.
-    pub leaving_voters: NodeNumbers,
-    pub learners: NodeNumbers,
+    pub leaving_voters: NodeIds,
+    pub learners: NodeIds,
     /// The learners that stay without a vote: bit 0 is the first one.
     pub standbys: u8,
     /// Whether the leaving voters become standbys.
@@ -33,9 +33,9 @@ pub struct GroupMembers {
     pub highest_node: u64,
 }
 
-impl GroupMembers {
+impl StoredMembership {
     /// Whether this node has ever been part of a group.
-    pub fn is_group(&self) -> bool {
+    pub fn is_cluster(&self) -> bool {
         self.voters[0] != 0
     }
 
@@ -77,7 +77,7 @@ impl GroupMembers {
     }
 }
 
-/// The stored form of [`GroupMembers`] has three parts, which are not adjacent in the hard state. This is the first.
+/// The stored form of [`StoredMembership`] has three parts, which are not adjacent in the hard state. This is the first.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct RawNodeSets {
@@ -88,7 +88,7 @@ pub(crate) struct RawNodeSets {
 }
 const _: () = assert!(size_of::<RawNodeSets>() == 176);
 
-/// The one-byte fields of [`GroupMembers`].
+/// The one-byte fields of [`StoredMembership`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct RawClusterFlags {
@@ -98,7 +98,7 @@ pub(crate) struct RawClusterFlags {
 }
 const _: () = assert!(size_of::<RawClusterFlags>() == 3);
 
-/// The fields of [`GroupMembers`] that outlast a membership change.
+/// The fields of [`StoredMembership`] that outlast a membership change.
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(crate) struct RawHistory {
@@ -110,11 +110,11 @@ const _: () = assert!(size_of::<RawHistory>() == 16);
 /// The journal that each other member had when this one first met it. A member that comes with another one has lost its own,
 /// and with it its votes and what it confirmed.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct MemberJournals {
+pub struct PeerJournals {
     /// Node and journal; node 0 = nobody.
     entries: [(u64, JournalId); MEMBERS_MAX],
     /// The last start of each of them on which this one has relied.
-    starts: [MemberStart; MEMBERS_MAX],
+    starts: [NodeStart; MEMBERS_MAX],
     acknowledged: [Acknowledged; MEMBERS_MAX],
 }
 
@@ -127,21 +127,21 @@ pub struct Acknowledged {
 
 /// One start of a node. An older state of its folder, put back in place, shows by it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Default)]
-pub struct MemberStart {
+pub struct NodeStart {
     /// Generation of its hard state. Each start has a higher one.
     pub generation: u64,
     /// Random. It differs between two starts with the same generation, of which one followed a restore.
     pub id: u64,
 }
 
-impl MemberStart {
+impl NodeStart {
     /// Whether a node that knows this start of us proves that our folder is older than it was.
     pub fn is_later_than(&self, own: &Self) -> bool {
         self.generation > own.generation || self.generation == own.generation && self.id != own.id
     }
 }
 
-impl MemberJournals {
+impl PeerJournals {
     fn index_of(&self, node: u64) -> Option<usize> {
         let mut entries = self.entries.iter();
         entries.position(|(known, _)| *known == node && node != 0)
@@ -158,13 +158,13 @@ impl MemberJournals {
     }
 
     /// The last start of a member; zeros if it is not known.
-    pub fn start(&self, node: u64) -> MemberStart {
+    pub fn start(&self, node: u64) -> NodeStart {
         self.index_of(node)
-            .map_or_else(MemberStart::default, |at| self.starts[at])
+            .map_or_else(NodeStart::default, |at| self.starts[at])
     }
 
     /// Remembers a start of a member that has all that it ever confirmed.
-    pub fn set_start(&mut self, node: u64, start: MemberStart) {
+    pub fn set_start(&mut self, node: u64, start: NodeStart) {
         if let Some(at) = self.index_of(node) {
             self.starts[at] = start;
         }
@@ -188,7 +188,7 @@ impl MemberJournals {
         let free = self.entries.iter().position(|(known, _)| *known == 0);
         if let Some(at) = free {
             self.entries[at] = (node, journal);
-            self.starts[at] = MemberStart::default();
+            self.starts[at] = NodeStart::default();
             self.acknowledged[at] = Acknowledged::default();
         }
         free.is_some()
@@ -234,7 +234,7 @@ impl MemberJournals {
             entries: peers
                 .each_ref()
                 .map(|peer| (peer.node.get(), peer.journal_id)),
-            starts: starts.each_ref().map(|start| MemberStart {
+            starts: starts.each_ref().map(|start| NodeStart {
                 generation: start.generation.get(),
                 id: start.id.get(),
             }),
@@ -246,7 +246,7 @@ impl MemberJournals {
     }
 }
 
-/// The stored form of an entry of [`MemberJournals`].
+/// The stored form of an entry of [`PeerJournals`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct RawPeer {
@@ -255,7 +255,7 @@ pub(super) struct RawPeer {
 }
 const _: () = assert!(size_of::<RawPeer>() == 24);
 
-/// The stored form of [`MemberStart`].
+/// The stored form of [`NodeStart`].
 #[derive(FromBytes, IntoBytes, Immutable, KnownLayout, Unaligned)]
 #[repr(C)]
 pub(super) struct RawStart {

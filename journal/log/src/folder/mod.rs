@@ -11,9 +11,7 @@ pub use hard_state::{
     HardState, HardStateError, HardStateFile, HardStateLoad, LOSS_TERM_NEXT, NamedLogBuffer,
     OWED_UNKNOWN,
 };
-pub use members::{
-    Acknowledged, GroupMembers, MEMBERS_MAX, MemberJournals, MemberStart, NodeNumbers,
-};
+pub use members::{Acknowledged, MEMBERS_MAX, NodeIds, NodeStart, PeerJournals, StoredMembership};
 pub(crate) use members::{RawClusterFlags, RawHistory, RawNodeSets};
 pub use meta::{FormatOptions, JournalMeta};
 

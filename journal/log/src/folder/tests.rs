@@ -218,7 +218,7 @@ fn two_processes_contend_for_the_lock() {
 fn hard_state_survives_every_damaged_byte_of_one_slot() {
     let (storage, meta) = formatted();
     let mut file = HardStateFile::open(&storage, &meta).unwrap();
-    let mut members = MemberJournals::default();
+    let mut members = PeerJournals::default();
     for node in 1..=MEMBERS_MAX as u64 {
         assert!(members.insert(node, JournalId([node as u8; 16])));
     }
@@ -237,7 +237,7 @@ fn hard_state_survives_every_damaged_byte_of_one_slot() {
         has_truncated_tail: term % 2 == 0,
         loss_term: term * 40,
         policy: Some(AcknowledgementPolicy::Replicated),
-        group: GroupMembers {
+        group: StoredMembership {
             index: term,
             voters: [1, 2, 3, 4, 5, 6, 7],
             leaving_voters: [8; 7],

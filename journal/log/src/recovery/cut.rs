@@ -47,7 +47,7 @@ pub fn cut_at<S: Storage>(
     }
     // Stored before any batch is zeroed: after a crash in between, the log is shorter and looks whole.
     state.loss_term = state.loss_term_after_repair();
-    if state.group.is_group() {
+    if state.group.is_cluster() {
         state.owed_index = OWED_UNKNOWN;
     }
     hard_state.store(&state)?;

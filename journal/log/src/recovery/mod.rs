@@ -37,7 +37,7 @@ pub enum Decides {
     Alone,
     /// The node's group. Batches after the last one that is known to be committed are kept and not applied: the group may
     /// drop them. What a power cut took from this node's disk, it gets back from the others.
-    InGroup,
+    InCluster,
 }
 
 /// The input of recovery, in addition to the folder.
@@ -152,7 +152,7 @@ pub(crate) fn recover_telling<S: Storage>(
     walk.hold(options.held_sequence);
     walk.know_committed(match options.decides {
         Decides::Alone => u64::MAX,
-        Decides::InGroup => stored.max(buffered).max(options.witness_index),
+        Decides::InCluster => stored.max(buffered).max(options.witness_index),
     });
     while walk.step()? {
         if verified.is_some_and(VerifiedPosition::is_interrupted) {
@@ -169,7 +169,7 @@ pub(crate) fn recover_telling<S: Storage>(
     // The log buffer or a clean stop proves where the synced log ended, so bytes after that were never acknowledged as durable.
     let is_end_proven = ring.is_some() || recovery.is_clean_stop();
     recovery.has_truncated_tail = hard_state.has_truncated_tail
-        || options.decides == Decides::InGroup && recovery.cut.is_some() && !is_end_proven;
+        || options.decides == Decides::InCluster && recovery.cut.is_some() && !is_end_proven;
     // In a group, a new leader's batch can reach the disk before its term does.
     let (stored, log) = (recovery.hard_state.term, recovery.tail.term);
     if options.decides == Decides::Alone && stored < log {
@@ -190,11 +190,11 @@ fn witness(
 ) -> Option<Witness> {
     // The only node of a `durable` cluster commits a batch when it is on this disk, and no peer can send it again.
     let (stored, group) = (&recovery.hard_state, &recovery.hard_state.group);
-    let commits_alone = group.is_group() && !group.is_replicated && stored.is_only_copy();
+    let commits_alone = group.is_cluster() && !group.is_replicated && stored.is_only_copy();
     let (later, owed_index) = match (options.decides, remains.witness) {
         // In a group this is no proof: the group may have committed the batch before this member had stored it, and the
         // last write was torn.
-        (Decides::InGroup, Some(_)) if !commits_alone => (None, remains.last_index),
+        (Decides::InCluster, Some(_)) if !commits_alone => (None, remains.last_index),
         (_, later) => (later, 0),
     };
     recovery.owed_index = recovery.hard_state.owed_index.max(owed_index);

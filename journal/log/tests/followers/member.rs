@@ -89,7 +89,7 @@ impl Member {
             from: LogTail::EMPTY,
             witness_index: 0,
             held_sequence: u64::MAX,
-            decides: Decides::InGroup,
+            decides: Decides::InCluster,
         };
         let journal = Journal::open(&self.storage, &options).unwrap();
         self.replay(&journal);

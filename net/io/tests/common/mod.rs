@@ -130,7 +130,7 @@ impl Handler for Recorder {
 
     fn sendable(&mut self, connections: &mut Connections, connection: ConnectionId) {
         let half = connections.limits().send_buffer_bytes as usize / 2;
-        assert!(connections.send_room(connection) >= half);
+        assert!(connections.send_capacity(connection) >= half);
         self.told.push(Told::Sendable(connection));
         (self.on_sendable)(connections, connection);
     }

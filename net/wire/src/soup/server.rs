@@ -114,7 +114,7 @@ impl Violation {
 
     /// Writes the bytes to send before closing, possibly none. `out` must hold
     /// [`DEBUG_PACKET_LENGTH_MAX`](super::DEBUG_PACKET_LENGTH_MAX) bytes.
-    pub fn encode_answer(&self, out: &mut [u8]) -> usize {
+    pub fn encode_response(&self, out: &mut [u8]) -> usize {
         match self.response() {
             ViolationResponse::DebugThenClose => encode_debug(self, out),
             ViolationResponse::Close => 0,
@@ -171,7 +171,7 @@ impl ServerSession {
     /// `login_accepted`. Meanwhile the gateway stops reading, or buffers at most
     /// [`CLIENT_FRAME_LENGTH_MAX`](super::CLIENT_FRAME_LENGTH_MAX) bytes.
     ///
-    /// After a violation the session has ended: send [`Violation::encode_answer`] and close.
+    /// After a violation the session has ended: send [`Violation::encode_response`] and close.
     #[inline]
     pub fn handle_bytes<'a>(
         &mut self,

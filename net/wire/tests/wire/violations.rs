@@ -44,7 +44,7 @@ fn violation(mut session: ServerSession, bytes: &[u8]) -> Violation {
 /// The debug text that is sent before the connection is closed, if any.
 fn debug_text(violation: &Violation) -> String {
     let mut out = [0; DEBUG_PACKET_LENGTH_MAX];
-    let length = violation.encode_answer(&mut out);
+    let length = violation.encode_response(&mut out);
     if length == 0 {
         assert_eq!(violation.response(), ViolationResponse::Close);
         return String::new();

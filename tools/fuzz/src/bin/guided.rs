@@ -1,5 +1,5 @@
-//! libFuzzer's entry. `LOCKSTEP_FUZZ_TARGET` names the target; `list` prints all names and ends.
-//! `LOCKSTEP_FUZZ_SEEDS`, if set, is the folder that the target's seeds are written to before it starts.
+//! The libFuzzer entry point. `LOCKSTEP_FUZZ_TARGET` names the target; `list` prints all names and
+//! exits. If `LOCKSTEP_FUZZ_SEEDS` is set, the target's seeds are first written to that directory.
 #![no_main]
 
 use std::sync::OnceLock;

@@ -1,5 +1,5 @@
-//! The fuzz driver for machines without a C++ compiler. It changes the seed inputs at random, without coverage. It also
-//! lists the targets, writes their seed inputs, and repeats an input.
+//! The fuzz driver for hosts without a C++ compiler. It mutates the seed inputs at random, without
+//! coverage feedback. It also lists the targets, writes their seed inputs, and reproduces an input.
 //!
 //! `steady list` · `steady seeds TARGET FOLDER` · `steady run TARGET SECONDS [SEED]` · `steady repeat TARGET FILE…`
 
@@ -10,7 +10,7 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 const INPUT_LENGTH_MAX: usize = 4096;
-/// The present input, which is printed if the target panics.
+/// The current input, which is printed if the target panics.
 static INPUT: Mutex<Vec<u8>> = Mutex::new(Vec::new());
 
 fn main() {
@@ -65,8 +65,8 @@ fn drive(target: &Target, seconds: u64, seed: u64) {
     while began.elapsed() < Duration::from_secs(seconds) {
         for _ in 0..64 {
             let input = mutated(&mut random, &corpus);
-            // Without coverage, the driver cannot know which inputs are useful. So it keeps a few, which replace
-            // others.
+            // Without coverage feedback, the driver cannot rank inputs, so it keeps a random
+            // sample.
             if random.below(1000) == 0 {
                 let at = random.below(corpus.len() * 4).max((target.seeds)().len());
                 if at < corpus.len() {

@@ -3,7 +3,7 @@
 use crate::admin::confirm::{answer, confirm_hit, for_ever, is_terminal, is_yes};
 use crate::admin::connection::NodeConnection;
 use crate::admin::{Reach, print, table, with_verification_hint};
-use crate::output::complain;
+use crate::output::print_error;
 use lockstep_api::admin::protocol::{
     Command, CommandResult, ConfirmFeature, FeatureChecked, FeatureOperators, FeatureOrders,
     FeatureValue, PendingAction, PendingChange, RecordOutcome, Reply, RevertFeature,
@@ -59,12 +59,12 @@ pub fn show_orders(
     }
     let checked: FeatureChecked = look_first(node, Command::CheckFeature(wanted.clone()))?;
     if let Some(why) = &checked.not_checked {
-        complain(table::feature::not_checked(why).trim_end());
+        print_error(table::feature::not_checked(why).trim_end());
     }
     let Some(orders) = &checked.orders else {
         return Ok(());
     };
-    complain(table::feature::orders(orders).trim_end());
+    print_error(table::feature::orders(orders).trim_end());
     match checked.refusal {
         Some(why) if orders.unmigratable != 0 => {
             let why = format!("nothing was done: {}", escaped(&why));
@@ -88,7 +88,7 @@ pub fn revert(
         if let Ok(orders) = asked
             && orders.cancelled_by_revert != 0
         {
-            complain(table::feature::orders(&orders).trim_end());
+            print_error(table::feature::orders(&orders).trim_end());
             node.hang_up();
             confirm_hit(&format!(
                 "it cancels {} orders, which only {} knows",
@@ -115,7 +115,7 @@ pub fn confirm(
     // If something else waits or nothing, the node's refusal says so.
     let asked = waiting.pending.as_ref().filter(is_this);
     if let Some(asked) = asked {
-        complain(format_args!("asked for: {}", table::feature::asked(asked)));
+        print_error(format_args!("asked for: {}", table::feature::asked(asked)));
         if let (PendingAction::Finalise, Some(name), false) = (asked.action, &name, reach.yes) {
             let hit = for_ever(name, node)?;
             node.hang_up();

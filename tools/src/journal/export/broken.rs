@@ -1,10 +1,10 @@
-//! Finds the trades that were broken later, because a trade's row is written long before that.
+//! Finds broken (busted) trades in advance, because a trade's row is written long before its break.
 //!
-//! Most logs have no broken trades, and reading their records is quick. Only if a record asks for a trade to be broken,
-//! the log is applied a second time, because the state machine may have refused it.
+//! Most logs have none, and scanning the records is cheap. The log is replayed a second time only
+//! if it has a `BreakTrade` record, which the state machine may have rejected.
 
 use super::super::cursor::Cursor;
-use super::super::folder::Opened;
+use super::super::journal_dir::OpenedJournal;
 use super::super::output::Failure;
 use super::super::replay::{Extent, LogSink, replay};
 use super::rows::Broken;
@@ -34,15 +34,15 @@ impl LogSink for Breaks {
     }
 }
 
-pub fn broken_trades(opened: &Opened, extent: &Extent) -> Result<Broken, Failure> {
-    if !asks_for_one(opened)? {
+pub fn broken_trades(opened: &OpenedJournal, extent: &Extent) -> Result<Broken, Failure> {
+    if !has_break_record(opened)? {
         return Ok(Broken::new());
     }
     let (_, breaks) = replay(opened, extent, Breaks::default())?;
     Ok(breaks.broken)
 }
 
-fn asks_for_one(opened: &Opened) -> Result<bool, Failure> {
+fn has_break_record(opened: &OpenedJournal) -> Result<bool, Failure> {
     let mut cursor = Cursor::new(opened);
     while let Some(batch) = cursor.next_batch()? {
         let mut rest = batch.body();

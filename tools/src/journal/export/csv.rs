@@ -68,7 +68,7 @@ impl TableWriter for CsvWriter {
         })?;
         let (path, bytes) = file.finish()?;
         Ok(Written {
-            what: self.table.name(),
+            name: self.table.name(),
             path,
             bytes,
             count: self.count,

@@ -1,6 +1,6 @@
 //! Exports a trading day as the public market data feed (`lockstep_feed`), one file for each trading session.
 //!
-//! A day that was opened again has more than one trading session.
+//! A day that was reopened has more than one trading session.
 
 use super::super::output::Failure;
 use super::super::replay::LogSink;
@@ -15,7 +15,7 @@ use serde_json::{Value, json};
 use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
-/// An unfinished BinaryFILE. Each message has its length in front.
+/// An unfinished BinaryFILE. Each message is length-prefixed.
 struct ItchFile {
     file: NewFile,
     messages: u64,
@@ -45,14 +45,15 @@ struct Files {
     sessions: Vec<String>,
     /// Files of that day's earlier sessions.
     earlier: Vec<ItchFile>,
-    present: ItchFile,
+    current: ItchFile,
     complete: bool,
     failure: Option<Failure>,
 }
 
 impl Files {
     fn is_wanted_session(&self, name: &str) -> bool {
-        // The first session of a date has the date as its name, and this asks for all sessions of the date.
+        // The first session of a day is named after the date, and a date selects all sessions of
+        // that day.
         let is_date = |wanted: &str| wanted.bytes().all(|byte| byte.is_ascii_digit());
         let wanted = self.wanted.as_deref();
         wanted.is_some_and(|wanted| !is_date(wanted) && wanted.eq_ignore_ascii_case(name))
@@ -83,7 +84,7 @@ impl Files {
 
     fn keep(&mut self, written: io::Result<()>) {
         if let Err(error) = written {
-            let failure = self.present.file.failed(&error);
+            let failure = self.current.file.failed(&error);
             self.failure.get_or_insert(failure);
         }
     }
@@ -102,7 +103,7 @@ impl Output for Files {
                 return false;
             }
         };
-        let before = std::mem::replace(&mut self.present, ItchFile { file, messages: 0 });
+        let before = std::mem::replace(&mut self.current, ItchFile { file, messages: 0 });
         if self.date == date {
             self.earlier.push(before);
         } else {
@@ -116,12 +117,12 @@ impl Output for Files {
     }
 
     fn message(&mut self, message: &[u8]) {
-        let written = self.present.message(message);
+        let written = self.current.message(message);
         self.keep(written);
     }
 
     fn end(&mut self) {
-        let written = self.present.end();
+        let written = self.current.end();
         self.keep(written);
         self.complete = true;
     }
@@ -136,7 +137,8 @@ pub struct DayFeed {
 
 impl DayFeed {
     pub fn new(wanted: Option<String>, folder: &Path) -> Result<Self, Failure> {
-        // Nothing is written to this file before the first session. It shows at once whether the folder is writable.
+        // This placeholder is never written. Creating it fails early if the directory is not
+        // writable.
         let file = NewFile::begin(folder, "day.itch")?;
         let files = Files {
             wanted,
@@ -144,7 +146,7 @@ impl DayFeed {
             date: 0,
             sessions: Vec::new(),
             earlier: Vec::new(),
-            present: ItchFile { file, messages: 0 },
+            current: ItchFile { file, messages: 0 },
             complete: false,
             failure: None,
         };
@@ -165,7 +167,7 @@ impl DayFeed {
     }
 
     /// Returns whether the requested day had a session before the replayed part, which would then be missing.
-    pub fn lacks_earlier_session(&self) -> bool {
+    pub fn misses_earlier_session(&self) -> bool {
         let files = self.feed.output();
         let is_one_wanted = files
             .sessions
@@ -178,21 +180,21 @@ impl DayFeed {
     pub fn finish(self) -> Result<Vec<Written>, Failure> {
         let files = self.feed.into_output();
         if files.date == 0 {
-            let what = match files.wanted {
+            let message = match files.wanted {
                 Some(wanted) => format!("no trading day or session {wanted} is in the log"),
                 None => "no trading day is in the log".to_owned(),
             };
-            return Err(Failure::new(ExitCode::CheckFailed, what));
+            return Err(Failure::new(ExitCode::CheckFailed, message));
         }
         let mut written = files.earlier;
-        written.push(files.present);
+        written.push(files.current);
         for itch in &written {
             itch.file.refuse_to_overwrite()?;
         }
         let written = written.into_iter().map(|itch| {
             let (path, bytes) = itch.file.finish()?;
             Ok(Written {
-                what: "itch",
+                name: "itch",
                 path,
                 bytes,
                 count: itch.messages,
@@ -228,10 +230,10 @@ impl LogSink for DayFeed {
     }
 
     fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        let told = self.feed.batch_applied(machine);
+        let result = self.feed.batch_applied(machine);
         if let Some(failure) = self.feed.output_mut().failure.take() {
             return Err(failure);
         }
-        told.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))
+        result.map_err(|error| Failure::new(ExitCode::CheckFailed, error.to_string()))
     }
 }

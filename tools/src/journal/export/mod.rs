@@ -1,7 +1,7 @@
-//! `lockstep journal export`: writes tables as CSV or Parquet, and a trading day as ITCH 5.0, for other programs.
+//! `lockstep journal export`: writes tables as CSV or Parquet, and a trading day as ITCH 5.0.
 //!
-//! Everything comes from the events of a replay, so it is what clients were told. A file gets its name only when it is
-//! complete, and an existing file is never overwritten.
+//! All data comes from the events of a replay, so it matches what clients received. A file is
+//! renamed into place only when it is complete, and an existing file is never overwritten.
 
 mod broken;
 mod csv;
@@ -11,7 +11,7 @@ mod rows;
 mod table;
 
 use super::arguments::JournalArguments;
-use super::folder::ArchiveArguments;
+use super::journal_dir::ArchiveArguments;
 use super::output::{Failure, row};
 use super::replay::{Extent, Replayed, replay};
 use crate::output::write_code;
@@ -71,7 +71,7 @@ impl Drop for Partial {
     }
 }
 
-/// A new file, which gets its name only when it is complete.
+/// An output file that is renamed into place when it is complete.
 #[derive(Debug)]
 struct NewFile {
     path: PathBuf,
@@ -100,11 +100,11 @@ impl NewFile {
         Ok(file)
     }
 
-    /// Begins a file that may never be finished, so whether its name is free is checked later.
+    /// Creates a file that may never be finished, so the check for an existing target is deferred.
     fn begin(folder: &Path, name: &str) -> Result<Self, Failure> {
         let path = folder.join(name);
         let partial = folder.join(format!("{name}.partial"));
-        // A file that an earlier run left under this name was never complete.
+        // A leftover of an earlier run is incomplete and can be truncated.
         let options = OpenOptions::new()
             .write(true)
             .create(true)
@@ -120,11 +120,11 @@ impl NewFile {
 
     fn refuse_to_overwrite(&self) -> Result<(), Failure> {
         if self.path.exists() {
-            let what = format!(
-                "{} is there already: it is not overwritten",
+            let message = format!(
+                "{} already exists and is not overwritten: remove it or change --out",
                 self.path.display()
             );
-            return Err(Failure::new(ExitCode::Usage, what));
+            return Err(Failure::new(ExitCode::Usage, message));
         }
         Ok(())
     }
@@ -133,7 +133,7 @@ impl NewFile {
         io_failure(&self.partial.0, error)
     }
 
-    /// Gives the file its name. Returns its length.
+    /// Syncs the file and renames it into place. Returns its path and length.
     fn finish(mut self) -> Result<(PathBuf, u64), Failure> {
         self.out.flush().map_err(|e| self.failed(&e))?;
         let file = self.out.get_ref();
@@ -146,7 +146,7 @@ impl NewFile {
 
 /// A finished file.
 struct Written {
-    what: &'static str,
+    name: &'static str,
     path: PathBuf,
     bytes: u64,
     /// Number of rows or messages.
@@ -154,16 +154,16 @@ struct Written {
 }
 
 pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Failure> {
-    let opened = arguments.journal.open_whole(&arguments.archive)?;
+    let opened = arguments.journal.open_with_archive(&arguments.archive)?;
     let is_itch = arguments.format == Format::Itch;
     if is_itch && !arguments.table.is_empty() {
         return Err(Failure::new(
             ExitCode::Usage,
-            "--table is for CSV and Parquet",
+            "--table applies only to CSV and Parquet",
         ));
     }
     if arguments.day.is_some() && !is_itch {
-        return Err(Failure::new(ExitCode::Usage, "--day is for ITCH"));
+        return Err(Failure::new(ExitCode::Usage, "--day applies only to ITCH"));
     }
     fs::create_dir_all(&arguments.out).map_err(|e| io_failure(&arguments.out, &e))?;
     let (replayed, written, more) = if is_itch {
@@ -171,12 +171,12 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
         let (replayed, feed) = replay(&opened, &arguments.extent, feed)?;
         let more = feed.report();
         if !feed.has_day() && replayed.first_sequence > 1 {
-            let what = "no such trading day begins in the log";
-            return Err(opened.incomplete(what, replayed.first_sequence).into());
+            let message = "the requested trading day does not start in the log";
+            return Err(opened.incomplete(message, replayed.first_sequence).into());
         }
-        if feed.lacks_earlier_session() {
-            let what = "the log has the day's later trading sessions only,";
-            return Err(opened.incomplete(what, replayed.first_sequence).into());
+        if feed.misses_earlier_session() {
+            let message = "the day's earlier trading sessions are missing; the log is available";
+            return Err(opened.incomplete(message, replayed.first_sequence).into());
         }
         (replayed, feed.finish()?, more)
     } else {
@@ -191,7 +191,7 @@ pub fn run(arguments: &ExportArguments, out: &mut impl Write) -> Result<(), Fail
         // If the day was found, it was written from its beginning.
         return Ok(replayed.result(&arguments.extent)?);
     }
-    Ok(replayed.whole_result(&opened, &arguments.extent)?)
+    Ok(replayed.full_log_result(&opened, &arguments.extent)?)
 }
 
 fn writers(arguments: &ExportArguments) -> Result<Writers, Failure> {
@@ -224,7 +224,7 @@ fn print(
             .iter()
             .map(|file| {
                 json!({
-                    "what": file.what,
+                    "name": file.name,
                     "path": file.path.display().to_string(),
                     "bytes": file.bytes,
                     "count": file.count,
@@ -249,7 +249,7 @@ fn print(
                 file.count,
                 file.bytes
             );
-            row(out, file.what, text)?;
+            row(out, file.name, text)?;
         }
         if let Value::Object(more) = more {
             for (name, value) in more {

@@ -19,27 +19,27 @@ use std::io::{self, BufWriter};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// Number of rows in a group.
-const GROUP_ROWS: usize = 1 << 16;
+/// Number of rows in a row group.
+const ROW_GROUP_ROWS: usize = 1 << 16;
 
 /// Highest value of a price column, with 18 digits. Only rejected orders have more.
 const DECIMAL_MAX: u64 = 999_999_999_999_999_999;
 
-/// The cells of one column that wait for their row group. They share their memory: with a few million separate texts,
-/// the allocator needed nine tenths of an export's time.
+/// The buffered cells of one column in the current row group. Strings share one buffer: with
+/// millions of separate strings, allocation took 90 % of an export's time.
 enum Cells {
     Numbers(Vec<i64>),
-    /// All texts one after the other, and the end of each.
+    /// The concatenated strings, and the end offset of each.
     Texts(Vec<u8>, Vec<usize>),
 }
 
-struct WaitingColumn {
+struct BufferedColumn {
     cells: Cells,
-    /// For each row: 1 if it has a cell, else 0.
+    /// Definition levels: 1 for each row with a value, otherwise 0.
     present: Vec<i16>,
 }
 
-impl WaitingColumn {
+impl BufferedColumn {
     fn new(column: &Column) -> Self {
         Self {
             cells: match column.holds {
@@ -79,7 +79,7 @@ impl WaitingColumn {
                 numbers.clear();
             }
             (ColumnWriter::ByteArrayColumnWriter(writer), Cells::Texts(bytes, ends)) => {
-                // One piece of memory that all values share.
+                // All values are slices of one shared buffer.
                 let whole = ByteArray::from(std::mem::take(bytes));
                 let begins = std::iter::once(0).chain(ends.iter().copied());
                 let values = begins
@@ -89,8 +89,8 @@ impl WaitingColumn {
                 ends.clear();
             }
             _ => {
-                let what = format!("column {} is of no type that is written", column.name);
-                return Err(ParquetError::General(what));
+                let message = format!("column {} has an unsupported type", column.name);
+                return Err(ParquetError::General(message));
             }
         }
         self.present.clear();
@@ -103,8 +103,8 @@ pub struct ParquetWriter {
     path: PathBuf,
     partial: Partial,
     table: Table,
-    waiting: Vec<WaitingColumn>,
-    /// Number of waiting rows.
+    buffered: Vec<BufferedColumn>,
+    /// Number of buffered rows.
     rows: usize,
     count: u64,
 }
@@ -145,25 +145,25 @@ impl ParquetWriter {
             path,
             partial,
             table,
-            waiting: table.columns().iter().map(WaitingColumn::new).collect(),
+            buffered: table.columns().iter().map(BufferedColumn::new).collect(),
             rows: 0,
             count: 0,
         })
     }
 
-    fn group(&mut self) -> Result<(), ParquetError> {
+    fn flush_row_group(&mut self) -> Result<(), ParquetError> {
         if self.rows == 0 {
             return Ok(());
         }
-        let mut group = self.writer.next_row_group()?;
-        for (waiting, column) in self.waiting.iter_mut().zip(self.table.columns()) {
-            if let Some(mut writer) = group.next_column()? {
-                waiting.write(writer.untyped(), column)?;
+        let mut row_group = self.writer.next_row_group()?;
+        for (buffered, column) in self.buffered.iter_mut().zip(self.table.columns()) {
+            if let Some(mut writer) = row_group.next_column()? {
+                buffered.write(writer.untyped(), column)?;
                 writer.close()?;
             }
         }
         self.rows = 0;
-        group.close().map(drop)
+        row_group.close().map(drop)
     }
 }
 
@@ -178,22 +178,27 @@ fn failure(path: &Path, error: &ParquetError) -> Failure {
 
 impl TableWriter for ParquetWriter {
     fn row(&mut self, cells: &[Cell<'_>]) -> Result<(), Failure> {
-        debug_assert_eq!(cells.len(), self.waiting.len());
-        for ((waiting, cell), column) in
-            self.waiting.iter_mut().zip(cells).zip(self.table.columns())
+        debug_assert_eq!(cells.len(), self.buffered.len());
+        for ((buffered, cell), column) in self
+            .buffered
+            .iter_mut()
+            .zip(cells)
+            .zip(self.table.columns())
         {
-            waiting.push(cell, column.holds);
+            buffered.push(cell, column.holds);
         }
         self.count += 1;
         self.rows += 1;
-        if self.rows < GROUP_ROWS {
+        if self.rows < ROW_GROUP_ROWS {
             return Ok(());
         }
-        self.group().map_err(|e| failure(&self.partial.0, &e))
+        self.flush_row_group()
+            .map_err(|e| failure(&self.partial.0, &e))
     }
 
     fn finish(mut self: Box<Self>) -> Result<Written, Failure> {
-        self.group().map_err(|e| failure(&self.partial.0, &e))?;
+        self.flush_row_group()
+            .map_err(|e| failure(&self.partial.0, &e))?;
         let Self {
             writer,
             path,
@@ -205,7 +210,7 @@ impl TableWriter for ParquetWriter {
         let out = writer.into_inner().map_err(|e| failure(&partial.0, &e))?;
         let (path, bytes) = NewFile { path, partial, out }.finish()?;
         Ok(Written {
-            what: table.name(),
+            name: table.name(),
             path,
             bytes,
             count,

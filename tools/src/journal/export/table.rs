@@ -128,15 +128,15 @@ const fn optional(name: &'static str, holds: ColumnType) -> Column {
 
 use ColumnType::{Price, Text, Time, Unsigned};
 
-/// Defines a table's columns. They follow those in [`PLACE`], which all tables have.
+/// Defines a table's columns. They follow those in [`LOCATION`], which all tables have.
 macro_rules! columns {
     ($($column:expr),* $(,)?) => {
-        &[PLACE[0], PLACE[1], PLACE[2], PLACE[3], PLACE[4], $($column),*]
+        &[LOCATION[0], LOCATION[1], LOCATION[2], LOCATION[3], LOCATION[4], $($column),*]
     };
 }
 
-/// The place of a row in the log, and the trading day.
-const PLACE: [Column; 5] = [
+/// The log location of a row, and the trading day.
+const LOCATION: [Column; 5] = [
     column("sequence", Unsigned),
     column("index", Unsigned),
     // Where the batch begins in the log; empty for what comes from a snapshot.
@@ -217,11 +217,11 @@ const REJECTS: &[Column] = columns![
     column("user_ref_idx", Unsigned),
     optional("symbol", Text),
     optional("side", Text),
-    // This is text, because a client may ask for a price that no decimal column can hold.
+    // This is text, because a client may send a price that no decimal column can hold.
     optional("price", Text),
     optional("quantity", Unsigned),
     column("reason", Text),
-    column("why", Text),
+    column("reason_name", Text),
     column("client_order_id", Text),
 ];
 
@@ -255,7 +255,7 @@ const INSTRUMENTS: &[Column] = columns![
 const OPERATOR: &[Column] = columns![
     optional("operator", Text),
     column("command", Text),
-    column("what", Text),
+    column("arguments", Text),
     optional("outcome", Text),
 ];
 

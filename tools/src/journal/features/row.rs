@@ -1,6 +1,6 @@
 //! The lines of `lockstep feature history`, as text and as JSON.
 
-use lockstep_core::{Feature, Guard, Guarded, Since, WITH_THE_DAY};
+use lockstep_core::{AT_DAY_OPEN, Feature, Guard, Guarded, Since};
 use lockstep_record::event::{FeatureChange, Refusal};
 use lockstep_record::{InstrumentId, Timestamp};
 use lockstep_runtime::notation::utc::Utc;
@@ -14,7 +14,7 @@ pub enum Row {
     Request(Request),
 }
 
-/// One change, or what was in force before the log begins.
+/// One change, or a value that was set before the start of the available log.
 pub struct Change {
     pub sequence: u64,
     pub timestamp: u64,
@@ -26,34 +26,34 @@ pub struct Change {
     pub before: Option<u64>,
     pub after: u64,
     /// `activated`, `reverted`, `planned` …, or `active` at the log's beginning.
-    pub what: &'static str,
+    pub event: &'static str,
     pub planned_for: Option<Timestamp>,
-    /// The planned value that is dropped, and who planned it.
+    /// The dropped planned value, and the operator who planned it.
     pub dropped: Option<(u64, String)>,
-    /// Why a planned change was not carried out when it was due.
+    /// Why a planned change was rejected when it became due.
     pub refusal: Option<Refusal>,
-    /// Who gave the command. Of a planned change: who planned it.
+    /// The operator who issued the command or planned the change.
     pub operator: String,
     pub guards: Vec<Guard>,
 }
 
-/// What happened to a change that needs two operators, or to their number.
+/// An event of the two-operator rule: a pending change, or a change of the rule itself.
 pub struct Request {
     pub sequence: u64,
     pub timestamp: u64,
     pub feature: Option<&'static Feature>,
-    pub what: String,
+    pub event: String,
     pub operator: String,
 }
 
-pub fn what(why: FeatureChange) -> &'static str {
+pub fn event(why: FeatureChange) -> &'static str {
     match why {
         FeatureChange::Activated => "activated",
         FeatureChange::Reverted => "reverted",
         FeatureChange::Planned => "planned",
         FeatureChange::Dropped => DROPPED,
         FeatureChange::Guarded => "reverted by its guard",
-        FeatureChange::Warned => "exceeded its guard and stays",
+        FeatureChange::Warned => "exceeded its guard (warning only)",
         FeatureChange::Finalised => "made final",
         FeatureChange::Retired => "ended with its instrument",
     }
@@ -63,9 +63,9 @@ pub fn value(feature: &Feature, value: u64) -> String {
     feature_value(feature, value).to_string()
 }
 
-/// A guard as an operator writes it.
+/// Formats a guard in command-line syntax.
 fn guard(guard: &Guard) -> String {
-    let what = match (guard.counts, guard.reason) {
+    let event = match (guard.counts, guard.reason) {
         (Guarded::Rejects, 0) => "rejects".to_owned(),
         (Guarded::Rejects, code) => format!("reject-0x{code:02X}"),
         (Guarded::CollarCancels, _) => "collar-cancels".to_owned(),
@@ -75,22 +75,22 @@ fn guard(guard: &Guard) -> String {
     let (most, firms) = (guard.most, guard.firms);
     let [window, lifetime] = [guard.window, guard.lifetime].map(duration);
     let warn = if guard.warn_only { ",warn" } else { "" };
-    format!("{what}={most}/{window},firms={firms},for={lifetime}{warn}")
+    format!("{event}={most}/{window},firms={firms},for={lifetime}{warn}")
 }
 
 fn time(at: Timestamp) -> String {
     match at {
-        WITH_THE_DAY => "day-open".to_owned(),
+        AT_DAY_OPEN => "day-open".to_owned(),
         at => Utc(at.0).to_string(),
     }
 }
 
-/// When a change takes effect, if not at once.
+/// Formats the scheduled time. Empty for an immediate change.
 pub fn planned(at: Option<Timestamp>) -> String {
     at.map_or_else(String::new, |at| format!(" at {}", time(at)))
 }
 
-/// For which instrument, if not for the whole venue.
+/// Formats the instrument. Empty for the whole venue.
 pub fn scope(instrument: InstrumentId, symbol: Option<&str>) -> String {
     match (instrument.0, symbol) {
         (0, _) => String::new(),
@@ -129,7 +129,7 @@ impl Row {
                 "sequence": request.sequence,
                 "timestamp": request.timestamp,
                 "feature": request.feature.map(|feature| feature.name),
-                "what": request.what,
+                "event": request.event,
                 "operator": request.operator,
             }),
         }
@@ -141,7 +141,7 @@ impl Row {
             Self::Request(request) => {
                 let name = request.feature.map_or("operators", |feature| feature.name);
                 let (at, sequence) = (Utc(request.timestamp), request.sequence);
-                let line = format!("{at}  record {sequence}  {name}: {}", request.what);
+                let line = format!("{at}  record {sequence}  {name}: {}", request.event);
                 by(line, &request.operator)
             }
         }
@@ -152,7 +152,7 @@ impl Change {
     pub fn before_the_log(
         feature: &'static Feature,
         after: u64,
-        what: &'static str,
+        event: &'static str,
         since: Since,
     ) -> Self {
         Self {
@@ -163,7 +163,7 @@ impl Change {
             symbol: None,
             before: None,
             after,
-            what,
+            event,
             planned_for: None,
             dropped: None,
             refusal: None,
@@ -181,7 +181,7 @@ impl Change {
             "feature": self.feature.name,
             "instrument": (self.instrument.0 != 0).then_some(self.instrument.0),
             "symbol": self.symbol,
-            "what": self.what,
+            "event": self.event,
             "before": self.before.map(text),
             "after": text(self.after),
             "planned_for": self.planned_for.map(time),
@@ -196,7 +196,7 @@ impl Change {
     fn to_text(&self) -> String {
         let text = |number| value(self.feature, number);
         let change = match self.before {
-            Some(before) if self.what == DROPPED => {
+            Some(before) if self.event == DROPPED => {
                 let planned = self.dropped.as_ref().map(|(value, operator)| {
                     let planned = format!("{} was planned", text(*value));
                     by(planned, operator).replace("  by ", " by ") + "; "
@@ -206,14 +206,14 @@ impl Change {
                 format!("{planned}it stays {}{why}", text(before))
             }
             Some(before) => format!("{} -> {}", text(before), text(self.after)),
-            None => format!("{}, set before the log that is here", text(self.after)),
+            None => format!("{}, set before the available log", text(self.after)),
         };
         let (at, name) = (Utc(self.timestamp), self.feature.name);
         let (planned, guards) = (planned(self.planned_for), guarded(&self.guards));
         let scope = scope(self.instrument, self.symbol.as_deref());
         let line = format!(
             "{at}  record {}  {name}{scope} {}: {change}{planned}{guards}",
-            self.sequence, self.what
+            self.sequence, self.event
         );
         by(line, &self.operator)
     }

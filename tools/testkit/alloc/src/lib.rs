@@ -1,4 +1,4 @@
-//! A global allocator that counts allocations, for tests which assert that a path does not allocate.
+//! A global allocator that counts allocations, for tests that assert that a path does not allocate.
 //!
 //! Calling one of the functions below links this crate and thereby installs the allocator. It is separate from
 //! `lockstep-testkit` so that the tests of low-level crates do not have to build the whole node.

@@ -8,23 +8,23 @@ const HOLE: u32 = u32::MAX;
 
 /// An order that the model assumes to be live.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BelievedOrder {
+pub(super) struct ModelOrder {
     pub slot: u32,
     pub trader: u16,
     pub side: Side,
     pub price: u64,
     pub open: u32,
-    /// Shares that have traded, over the whole chain of replacements.
+    /// Executed quantity over the whole chain of replacements.
     pub executed: u32,
 }
 
-/// The live orders of one symbol. Their slots are `0..orders_max` and are used again.
+/// The live orders of one symbol. Their slots are `0..orders_max` and are reused.
 #[derive(Debug)]
-pub(super) struct BelievedBook {
+pub(super) struct ModelBook {
     bids: BTreeMap<u64, VecDeque<u32>>,
     asks: BTreeMap<u64, VecDeque<u32>>,
     /// By slot; `None` if free.
-    orders: Vec<Option<BelievedOrder>>,
+    orders: Vec<Option<ModelOrder>>,
     free: Vec<u32>,
     /// Slots of live orders, newest last, with holes where orders have ended.
     live: Vec<u32>,
@@ -33,7 +33,7 @@ pub(super) struct BelievedBook {
     live_count: usize,
 }
 
-impl BelievedBook {
+impl ModelBook {
     pub fn new(orders_max: u32) -> Self {
         Self {
             bids: BTreeMap::new(),
@@ -50,7 +50,7 @@ impl BelievedBook {
         self.live_count
     }
 
-    pub fn has_room(&self) -> bool {
+    pub fn has_free_slot(&self) -> bool {
         !self.free.is_empty()
     }
 
@@ -61,7 +61,7 @@ impl BelievedBook {
         }
     }
 
-    /// Shares of the first `orders` orders at the best price.
+    /// Total quantity of the first `orders` orders at the best price.
     pub fn oldest_quantity(&self, side: Side, orders: usize) -> u32 {
         let queue = self
             .best(side)
@@ -72,7 +72,7 @@ impl BelievedBook {
             .fold(0, |sum: u32, order| sum.saturating_add(order.open))
     }
 
-    /// Shares at the best price.
+    /// Total quantity at the best price.
     pub fn best_quantity(&self, side: Side) -> u32 {
         let queue = self
             .best(side)
@@ -86,13 +86,13 @@ impl BelievedBook {
         })
     }
 
-    pub fn get(&self, slot: u32) -> Option<&BelievedOrder> {
+    pub fn get(&self, slot: u32) -> Option<&ModelOrder> {
         self.orders.get(slot as usize)?.as_ref()
     }
 
     /// Approximately the `back`-th newest live order. Holes are counted. In place of a hole it returns the next older
     /// order, or at the old end a newer one.
-    pub fn nth_youngest(&self, back: usize) -> Option<&BelievedOrder> {
+    pub fn nth_youngest(&self, back: usize) -> Option<&ModelOrder> {
         let at = self.live.len().saturating_sub(back + 1);
         let older = self.live.get(..=at)?.iter().rev();
         let younger = self.live[at..].iter();
@@ -108,7 +108,7 @@ impl BelievedBook {
     }
 
     /// The newest order at the best price of a side.
-    pub fn youngest_at_best(&self, side: Side) -> Option<&BelievedOrder> {
+    pub fn youngest_at_best(&self, side: Side) -> Option<&ModelOrder> {
         let queue = self.levels(side).get(&self.best(side)?)?;
         self.get(*queue.back()?)
     }
@@ -123,7 +123,7 @@ impl BelievedBook {
         executed: u32,
     ) -> Option<u32> {
         let slot = self.free.pop()?;
-        self.orders[slot as usize] = Some(BelievedOrder {
+        self.orders[slot as usize] = Some(ModelOrder {
             slot,
             trader,
             side,
@@ -141,11 +141,11 @@ impl BelievedBook {
         Some(slot)
     }
 
-    pub fn reduce(&mut self, slot: u32, shares: u32) {
+    pub fn reduce(&mut self, slot: u32, quantity: u32) {
         let Some(order) = self.orders.get_mut(slot as usize).and_then(Option::as_mut) else {
             return;
         };
-        order.open = order.open.saturating_sub(shares);
+        order.open = order.open.saturating_sub(quantity);
         if order.open == 0 {
             self.remove(slot);
         }
@@ -157,7 +157,7 @@ impl BelievedBook {
         };
         let levels = self.levels_mut(order.side);
         if let Some(queue) = levels.get_mut(&order.price) {
-            // Search from the newest, because it is wanted most often.
+            // Search from the newest order, which is the most likely to be removed.
             if let Some(at) = queue.iter().rposition(|other| *other == slot) {
                 queue.remove(at);
             }
@@ -178,26 +178,27 @@ impl BelievedBook {
 
     fn close_holes(&mut self) {
         self.live.retain(|slot| *slot != HOLE);
-        for (place, slot) in (0..).zip(&self.live) {
-            self.indices[*slot as usize] = place;
+        for (index, slot) in (0..).zip(&self.live) {
+            self.indices[*slot as usize] = index;
         }
     }
 
-    /// Lets an aggressor of `side` trade up to `limit`. Adds the shares of each fill to `fills`.
+    /// Matches an aggressor of `side` up to the price `limit`. Appends the quantity of each fill to
+    /// `fills`.
     pub fn trade(&mut self, side: Side, limit: u64, quantity: u32, fills: &mut Vec<u32>) {
         let mut traded = 0;
         while traded < quantity
             && let Some(slot) = self.front(side.opposite(), limit)
         {
             let open = self.get(slot).map_or(0, |order| order.open);
-            let shares = open.min(quantity - traded);
-            traded += shares;
-            fills.push(shares);
-            if shares == open {
+            let fill = open.min(quantity - traded);
+            traded += fill;
+            fills.push(fill);
+            if fill == open {
                 self.remove(slot);
             } else if let Some(order) = self.orders[slot as usize].as_mut() {
-                order.open -= shares;
-                order.executed += shares;
+                order.open -= fill;
+                order.executed += fill;
             }
         }
     }

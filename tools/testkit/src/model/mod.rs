@@ -8,15 +8,15 @@ mod book;
 pub mod options;
 
 use crate::random::Random;
-use book::{BelievedBook, BelievedOrder};
+use book::{ModelBook, ModelOrder};
 use lockstep_record::Side;
 use options::{
     BEHIND_TICKS_MAX, Behaviour, FlowError, FlowOptions, QUANTITY_MAX, SymbolOptions, check,
 };
 
-/// Highest number of ticks that the reference price moves at once.
+/// Maximum number of ticks that the reference price moves at once.
 const WALK_TICKS_MAX: u64 = 20;
-/// Highest number of whole orders that an aggressor takes.
+/// Maximum number of whole orders that an aggressor takes.
 const WHOLE_ORDERS_MAX: u64 = 8;
 
 /// Slot of an order in the flow: `0..Flow::slot_count` over all symbols, used again when the order is gone. A caller
@@ -42,16 +42,16 @@ pub enum FlowAction {
         /// Number of orders with which it should trade.
         fills: u32,
     },
-    /// Reduces the order's chain to `new_total` shares, including executed ones; 0 = cancels it, and the slot is free
-    /// again.
+    /// Reduces the order's chain to the quantity `new_total`, including executions. 0 cancels the
+    /// order and frees the slot.
     Cancel { slot: OrderSlot, new_total: u32 },
-    /// Replaces the order, in the same slot. `total` is that of the chain, including executed shares.
+    /// Replaces the order in the same slot. `total` is the chain's quantity, including executions.
     Replace {
         slot: OrderSlot,
         side: Side,
         price: u64,
         total: u32,
-        /// Open shares afterwards.
+        /// Open quantity after the replace.
         open: u32,
     },
 }
@@ -59,7 +59,7 @@ pub enum FlowAction {
 /// One event.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct FlowEvent {
-    /// Time in ns since the flow began; never goes back.
+    /// Time in ns since the flow began; monotonic.
     pub at_ns: u64,
     /// Index of the symbol in the options.
     pub symbol: u16,
@@ -70,8 +70,8 @@ pub struct FlowEvent {
 #[derive(Debug)]
 struct Symbol {
     options: SymbolOptions,
-    book: BelievedBook,
-    /// The price that the market assumes at the moment.
+    book: ModelBook,
+    /// The current fair price.
     reference: u64,
     last_aggressor: Side,
     next_ns: u64,
@@ -90,7 +90,7 @@ pub struct Flow {
     slot_count: u32,
     /// Mean of the table of gaps in ppm, which scales it to the rate.
     gap_mean_ppm: u64,
-    /// The shares of each execution that the last event should cause.
+    /// The quantity of each execution that the last event should cause.
     fills: Vec<u32>,
 }
 
@@ -109,7 +109,7 @@ impl Flow {
             let rate = u128::from(options.events_per_s) * u128::from(symbol.weight);
             symbols.push(Symbol {
                 options: *symbol,
-                book: BelievedBook::new(symbol.live_orders * 2),
+                book: ModelBook::new(symbol.live_orders * 2),
                 reference: symbol.price,
                 last_aggressor: Side::Buy,
                 next_ns: 0,
@@ -142,7 +142,8 @@ impl Flow {
             .sum()
     }
 
-    /// The shares of each execution that the last event should cause. Empty unless it was an aggressor.
+    /// The quantity of each execution that the last event should cause. Empty unless it was an
+    /// aggressor.
     pub fn last_fills(&self) -> &[u32] {
         &self.fills
     }
@@ -342,7 +343,7 @@ impl Draw<'_> {
     }
 
     fn enter(&mut self) -> Option<(u16, FlowAction)> {
-        if !self.symbol.book.has_room() {
+        if !self.symbol.book.has_free_slot() {
             return None;
         }
         let side = if self.random.chance(500) {
@@ -369,7 +370,7 @@ impl Draw<'_> {
         ))
     }
 
-    fn pick(&mut self) -> Option<BelievedOrder> {
+    fn pick(&mut self) -> Option<ModelOrder> {
         let Behaviour {
             best_per_mille,
             young_per_mille,
@@ -411,7 +412,7 @@ impl Draw<'_> {
             half_spread_ticks,
             ..
         } = self.symbol.options;
-        // Half of the usual distance counts as near enough to be in danger.
+        // A quote within half of the usual distance counts as stale.
         let near = tick * half_spread_ticks / 2;
         let (reference, book) = (self.symbol.reference, &self.symbol.book);
         if book
@@ -500,7 +501,7 @@ impl Draw<'_> {
         Some((trader, action))
     }
 
-    /// Shares of an aggressor: whole orders at the best price, or a random size.
+    /// Quantity of an aggressor: whole orders at the best price, or a random size.
     fn aggressor_size(&mut self, side: Side) -> u32 {
         let Behaviour {
             whole_per_mille,
@@ -536,9 +537,9 @@ impl Draw<'_> {
         }
     }
 
-    /// This cannot happen, because `check` ensures that a book is not full and empty at the same time.
+    /// Unreachable, because `check` ensures that a book cannot be both full and empty.
     fn nothing(&self) -> (u16, FlowAction) {
-        unreachable!("a book with room takes an order, one without has one to cancel")
+        unreachable!("a book is both full and empty")
     }
 }
 

@@ -3,11 +3,11 @@
 use std::ops::RangeInclusive;
 use thiserror::Error;
 
-/// Bounds of `FlowOptions`.
+/// Limits of `FlowOptions`.
 pub const SYMBOLS_MAX: usize = 1024;
 pub const LIVE_ORDERS_MAX: u32 = 1_000_000;
 pub const EVENTS_PER_S_MAX: u64 = 100_000_000;
-/// Shares of the largest order that OUCH permits.
+/// The largest order quantity that OUCH permits.
 pub(super) const QUANTITY_MAX: u64 = 999_999;
 /// Orders are seldom farther than this number of ticks from the best price.
 pub(super) const BEHIND_TICKS_MAX: u64 = 200;
@@ -16,38 +16,38 @@ pub(super) const BEHIND_TICKS_MAX: u64 = 200;
 /// and sizes, AAPL (ten levels) for the prices of orders.
 #[derive(Clone, Copy, Debug)]
 pub struct Behaviour {
-    /// Weights of the possible events when the book has the wanted number of orders.
+    /// Weights of the event types when the book has its target number of orders.
     pub new: u32,
     pub cancel: u32,
     pub replace: u32,
     pub aggress: u32,
-    /// How many of a thousand cancels leave a part open.
+    /// Share of cancels that are partial.
     pub partial_cancel_per_mille: u64,
-    /// How many of a thousand new orders improve the best price, and how many are equal to it. The others are worse.
+    /// Share of new orders that improve the best price, and that join it. The rest are behind it.
     pub improve_per_mille: u64,
     pub join_per_mille: u64,
-    /// How many of a thousand steps away from the best price are followed by another step.
+    /// Probability that a step away from the best price is followed by another.
     pub behind_per_mille: u64,
-    /// How many of a thousand aggressors are on the side of the last one.
+    /// Share of aggressors on the same side as the previous one.
     pub persist_per_mille: u64,
-    /// How many of a thousand cancels and replaces concern an order at the best price of a side, and how many one of
-    /// the newest orders. The others concern any order.
+    /// Share of cancels and replaces that target an order at the best price, and one of the newest
+    /// orders. The rest target any order.
     pub best_per_mille: u64,
     pub young_per_mille: u64,
-    /// How many of a thousand requests move the price that the traders of a symbol assume, and how many of a thousand
-    /// ticks of such a move are followed by another tick.
+    /// Share of requests that move the reference price, and the probability that a tick of such a
+    /// move is followed by another.
     pub walk_per_mille: u64,
     pub walk_on_per_mille: u64,
-    /// How many of a thousand aggressors take whole orders, and how many of a thousand such orders are followed by
-    /// another one. The other aggressors have a random size.
+    /// Share of aggressors that take whole orders, and the probability that such an order is
+    /// followed by another. The rest have a random size.
     pub whole_per_mille: u64,
     pub whole_on_per_mille: u64,
-    /// While the market has moved past one side's best price: how many of a thousand cancels and replaces concern that
-    /// price.
+    /// While the reference price has moved past one side's best price, the share of cancels and
+    /// replaces that target that price.
     pub stale_per_mille: u64,
     /// Equally spaced quantiles of the time between events, in millionths of its mean.
     pub gaps_ppm: &'static [u64],
-    /// Quantiles of the size of new orders and of aggressors, in shares.
+    /// Quantiles of the quantity of new orders and of aggressors.
     pub sizes: &'static [u64],
     pub aggressor_sizes: &'static [u64],
 }
@@ -109,7 +109,7 @@ pub struct SymbolOptions {
     pub range_ticks: u64,
     /// Its share of all events, as a weight.
     pub weight: u32,
-    /// Wanted number of resting orders. The highest number is twice as high.
+    /// Target number of resting orders. The maximum is twice this.
     pub live_orders: u32,
 }
 
@@ -151,7 +151,7 @@ impl FlowOptions {
     }
 }
 
-/// The error for options that no flow can follow.
+/// An option is out of range.
 #[derive(Clone, Copy, PartialEq, Eq, Debug, Error)]
 #[error("flow: {what} is {given}; choose {legal}")]
 pub struct FlowError {

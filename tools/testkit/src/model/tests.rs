@@ -24,14 +24,14 @@ fn events(seed: u64) -> Vec<String> {
 }
 
 #[test]
-fn the_seed_decides_everything() {
+fn flow_is_deterministic() {
     assert!(events(1) == events(1));
     assert!(events(1) != events(2));
 }
 
 /// Follows a flow with separate books, and checks all its rules.
 #[test]
-fn every_event_fits_the_orders_that_live() {
+fn events_are_consistent_with_live_orders() {
     let mut flow = Flow::new(&options(3, 2)).expect("legal");
     let mut live: Vec<Option<(Side, u64, u16)>> = vec![None; flow.slot_count() as usize];
     let mut last_ns = 0;
@@ -64,7 +64,10 @@ fn every_event_fits_the_orders_that_live() {
                 kinds[2] += 1;
                 let order =
                     live[slot.0 as usize].expect("a cancel names an order that was entered");
-                assert_eq!(order.2, event.trader, "a trader cancels what is his");
+                assert_eq!(
+                    order.2, event.trader,
+                    "a trader cancels only its own orders"
+                );
                 if new_total == 0 {
                     live[slot.0 as usize] = None;
                 }
@@ -114,7 +117,7 @@ fn prices_walk_and_stay_in_their_range() {
 }
 
 #[test]
-fn options_that_cannot_be_followed_are_named() {
+fn invalid_options_are_named() {
     type Spoil = fn(&mut FlowOptions);
     let spoils: [(Spoil, &str); 6] = [
         (|options| options.symbols.clear(), "number of symbols"),

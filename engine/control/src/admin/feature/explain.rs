@@ -11,7 +11,8 @@ use lockstep_api::admin::protocol::{
 use lockstep_api::config::DayConfig;
 use lockstep_api::day::clock_text;
 use lockstep_core::{
-    CONFIRMATION_TIME, Earlier, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, Since,
+    CONFIRMATION_TIME, Feature, FeatureState, GUARD_FIRMS_MAX, Guards, Planned, PreviousValue,
+    Since,
 };
 use lockstep_record::event::Refusal;
 use lockstep_runtime::notation::feature_value;
@@ -98,10 +99,10 @@ impl Explainer<'_> {
     pub fn refusal(&self, why: Refusal, command: &Command, present: &FeatureSnapshot) -> String {
         let general = why.text();
         match (why, &present.pending) {
-            (Refusal::FeatureAsked, Some(asked)) => {
+            (Refusal::FeaturePending, Some(asked)) => {
                 return format!("{general}: {}", self.asked(asked));
             }
-            (Refusal::FeatureNotAsked, _) => {
+            (Refusal::FeatureNotPending, _) => {
                 return format!("{general}; `lockstep feature operators` shows what does");
             }
             (Refusal::FeatureSameOperator, Some(asked)) => {
@@ -276,7 +277,7 @@ impl Explainer<'_> {
             }
             _ => told.push(format!("{name} is {new}; it was {old}")),
         }
-        let own = after.own_values(feature);
+        let own = after.overrides(feature);
         if symbol.is_none() && !own.is_empty() {
             let own = own
                 .iter()
@@ -349,8 +350,8 @@ fn way_back(feature: &Feature, is: &FeatureState) -> Option<String> {
         .filter(|active| has_guards(&active.guards))?;
     let value = feature_value(feature, earlier_value(feature, active)?);
     let without = match active.earlier {
-        Earlier::Value(_) => "",
-        Earlier::Inactive | Earlier::Restored => ", as without the feature",
+        PreviousValue::Value(_) => "",
+        PreviousValue::Inactive | PreviousValue::Restored => ", as without the feature",
     };
     Some(format!(
         "if a guard is exceeded, it is {value} again{without}"

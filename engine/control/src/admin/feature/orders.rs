@@ -32,7 +32,7 @@ impl CommandContext {
             && present.pending.as_ref().is_some_and(by_other)
         {
             let command = Command::ActivateFeature(wanted.clone());
-            let why = Refusal::FeatureAsked;
+            let why = Refusal::FeaturePending;
             checked.refusal = Some(self.explainer().refusal(why, &command, &present));
         }
         let feature = feature_of(&wanted.name)?;

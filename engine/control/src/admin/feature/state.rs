@@ -7,8 +7,8 @@ use lockstep_api::admin::protocol::{
     PendingAction, PendingChange, PlannedView, Problem, SinceView,
 };
 use lockstep_core::{
-    Active, Asked, CONFIRMATION_TIME, Earlier, Feature, FeatureState, Features, Guard, Member,
-    REGISTRY, StateMachine,
+    Active, CONFIRMATION_TIME, Feature, FeatureState, Features, Guard, Member, PreviousValue,
+    REGISTRY, StateMachine, UnconfirmedChange,
 };
 use lockstep_pipeline::queries::EngineQueries;
 use lockstep_record::command as body;
@@ -21,7 +21,7 @@ struct Own {
     feature: u32,
     symbol: String,
     value: u64,
-    earlier: Earlier,
+    earlier: PreviousValue,
     /// Why the instrument could not trade without it.
     needed: Option<Refusal>,
 }
@@ -38,13 +38,13 @@ pub(in crate::admin) struct FeatureSnapshot {
 
 impl FeatureSnapshot {
     pub fn of(machine: &StateMachine) -> Self {
-        let own = machine.own_values().iter();
+        let own = machine.overrides().iter();
         let own = own.map(|own| Own {
             feature: own.feature.number,
             symbol: symbol_of(machine, own.instrument).unwrap_or_default(),
             value: own.value,
             earlier: own.earlier,
-            needed: machine.check_without_own_value(own).err(),
+            needed: machine.check_without_override(own).err(),
         });
         Self {
             features: machine.features(),
@@ -59,7 +59,7 @@ impl FeatureSnapshot {
             members: machine.members().to_vec(),
             needs_confirmation: machine.needs_confirmation(),
             pending: machine
-                .asked_change()
+                .pending_change()
                 .and_then(|asked| view_of(machine, asked)),
         }
     }
@@ -101,7 +101,7 @@ impl FeatureSnapshot {
     pub fn needs_own_value(&self, feature: &Feature, symbol: &str, ends: bool) -> Option<Refusal> {
         let own = self.own(feature, symbol)?;
         own.needed
-            .filter(|_| ends || own.earlier == Earlier::Inactive)
+            .filter(|_| ends || own.earlier == PreviousValue::Inactive)
     }
 
     /// The value of a feature for an instrument, or for the venue.
@@ -112,16 +112,16 @@ impl FeatureSnapshot {
     }
 
     /// Instruments that have a value of their own.
-    pub fn own_values(&self, feature: &Feature) -> Vec<OverrideView> {
+    pub fn overrides(&self, feature: &Feature) -> Vec<OverrideView> {
         let own = self.own.iter();
         let own = own.filter(|own| own.feature == feature.number);
         own.map(|own| OverrideView {
             symbol: own.symbol.clone(),
             value: feature_value(feature, own.value),
             previous: match own.earlier {
-                Earlier::Inactive => Some(self.value(feature, None)),
-                Earlier::Value(value) => Some(feature_value(feature, value)),
-                Earlier::Restored => None,
+                PreviousValue::Inactive => Some(self.value(feature, None)),
+                PreviousValue::Value(value) => Some(feature_value(feature, value)),
+                PreviousValue::Restored => None,
             },
         })
         .collect()
@@ -136,7 +136,7 @@ impl FeatureSnapshot {
                 change.is_some_and(|change| change.name == feature.name)
             };
             FeatureView {
-                instruments: self.own_values(feature),
+                instruments: self.overrides(feature),
                 pending: self.pending.as_ref().filter(of_this).cloned(),
                 ..view(feature, self.features.value(feature), state)
             }
@@ -178,7 +178,7 @@ pub fn symbol_of(machine: &StateMachine, instrument: InstrumentId) -> Option<Str
 }
 
 /// What waits for a second operator. `None`: it is about a feature that this program does not have.
-fn view_of(machine: &StateMachine, asked: &Asked) -> Option<PendingChange> {
+fn view_of(machine: &StateMachine, asked: &UnconfirmedChange) -> Option<PendingChange> {
     let record = asked.record();
     let (action, feature) = if let Some(body) = record.body::<body::ActivateFeature>() {
         (
@@ -241,7 +241,7 @@ fn wanted(
         at: at.map(|at| time_of(Timestamp(at))),
         guards: guards.map(|guard| guard_view(&guard)).collect(),
         no_guards: parts(PartTag::FEATURE_NO_GUARDS).next().is_some(),
-        without: parts(PartTag::FEATURE_WITHOUT)
+        without: parts(PartTag::FEATURE_EXEMPT_NODE)
             .filter_map(|part| part.u64())
             .collect(),
     })

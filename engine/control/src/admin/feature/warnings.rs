@@ -21,7 +21,7 @@ pub(super) fn of_value(
     let first = |effect: &dyn Fn(&InstrumentView) -> Option<String>| match scope {
         Some(id) => effect(&machine.instrument(id)?),
         None => {
-            let own = machine.own_values();
+            let own = machine.overrides();
             let has_own = |instrument: &InstrumentView| {
                 let key = (feature.number, instrument.instrument);
                 let found =

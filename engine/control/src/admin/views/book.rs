@@ -58,7 +58,7 @@ async fn page_of(
     let answer = queries
         .ask(page, move |machine: &StateMachine, page| {
             let side = |side, want: &Want| {
-                let levels = machine.depth_behind(id, side, want.behind, PAGE_ORDERS);
+                let levels = machine.depth_after(id, side, want.behind, PAGE_ORDERS);
                 levels.take(want.page())
             };
             page.bids.extend(side(Side::Buy, &bids));

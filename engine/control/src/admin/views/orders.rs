@@ -44,7 +44,7 @@ async fn orders_page(
             let mut seen = 0;
             // The order where the last page ended may be gone. Then this starts at the oldest, and skips what was
             // shown.
-            for order in machine.open_orders_behind(session, at) {
+            for order in machine.open_orders_after(session, at) {
                 page.at = Some((order.user_ref, order.reference));
                 if order.reference > above {
                     let instrument = machine.instrument(order.instrument);

@@ -59,7 +59,7 @@ pub async fn firm(queries: &EngineQueries, asked: &ShowFirm) -> Result<FirmDetai
         .ask(seen, move |machine: &StateMachine, (firm, account)| {
             *firm = machine.firm_of(id);
             account.limits = machine.firm_limits(FirmId(id));
-            account.used = machine.firm_counted(FirmId(id));
+            account.used = machine.tracked_firm_exposure(FirmId(id));
         })
         .await;
     let (firm, account) = seen.ok_or_else(timed_out)?;
@@ -93,7 +93,7 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
     }
     let seen = queries
         .ask(
-            Err(Refusal::NotKnown),
+            Err(Refusal::UnknownTrade),
             move |machine: &StateMachine, seen| {
                 let names = |side: inspect::TradeSideView| {
                     let user = machine.session(side.session).map(|session| session.user);
@@ -101,7 +101,7 @@ pub async fn trade(queries: &EngineQueries, match_number: u64) -> Result<TradeVi
                     (user.unwrap_or_default(), code.unwrap_or_default())
                 };
                 *seen = machine
-                    .known_trade(MatchNumber(match_number))
+                    .breakable_trade(MatchNumber(match_number))
                     .map(|trade| Seen {
                         trade,
                         symbol: machine

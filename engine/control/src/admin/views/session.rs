@@ -117,7 +117,7 @@ pub async fn session(
             let session = SessionId(id);
             seen.session = session_entry(machine, id);
             seen.account.limits = machine.session_limits(session);
-            seen.account.used = machine.session_counted(session);
+            seen.account.used = machine.tracked_session_exposure(session);
             seen.throttle = machine.throttle(session);
             let mut protections = machine.protections(session);
             seen.protections.extend(protections.by_ref().take(most));

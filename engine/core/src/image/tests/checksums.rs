@@ -4,12 +4,12 @@ use super::*;
 
 /// The checksums of all pages, in order.
 fn pages(machine: &StateMachine) -> Vec<u64> {
-    let (mut cursor, mut sums) = (PagePlace::default(), Vec::new());
+    let (mut cursor, mut sums) = (PageCursor::default(), Vec::new());
     loop {
         let page = machine.page(cursor);
         sums.push(page.sum);
         cursor = page.next;
-        if cursor == PagePlace::default() {
+        if cursor == PageCursor::default() {
             return sums;
         }
     }

@@ -147,12 +147,12 @@ fn optional_fields_are_validated() {
     let mut machine = busy();
     let handover = HandoverBody { closes_at: 99 };
     apply(&mut machine, 0, &handover, &[]);
-    let members = SetMembers::of_voters([1, 2, 0, 0, 0, 0, 0]);
+    let members = SetMembers::with_voters([1, 2, 0, 0, 0, 0, 0]);
     apply(&mut machine, 0, &members, &[]);
     let report = ReportMember {
         node: 2,
         program: [7; 16],
-        features: crate::known_features(&Capacity::default()),
+        features: crate::supported_features(&Capacity::default()),
         release: [1, 2, 3],
         image_version: 8,
     };

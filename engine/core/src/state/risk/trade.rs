@@ -119,7 +119,7 @@ impl Trades {
         match self.get(match_number) {
             Some(trade) if trade.quantity == 0 => Err(Refusal::TradeBroken),
             Some(trade) => Ok(trade),
-            None if match_number == 0 || match_number > last => Err(Refusal::NotKnown),
+            None if match_number == 0 || match_number > last => Err(Refusal::UnknownTrade),
             None if match_number < self.today => Err(Refusal::TradeOfEarlierDay),
             // It was overwritten, or is in the gap that a new timeline left. The state does not record the gaps.
             None => Err(Refusal::TradeCapacity),

@@ -1,8 +1,8 @@
 //! Checks of held orders: stop orders and pegged orders.
 
 use crate::error::InvariantError;
+use crate::state::features::PRICE_CEILING;
 use crate::state::machine::StateMachine;
-use crate::state::registry::PRICE_CEILING;
 use crate::table::NONE;
 use lockstep_record::{InstrumentId, Price, Side, Timestamp};
 

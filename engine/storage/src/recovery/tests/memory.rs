@@ -5,7 +5,7 @@ use lockstep_journal::journal::Host;
 use lockstep_journal::storage::MemoryStorage;
 use lockstep_journal::{BootId, LogBufferId};
 pub(super) use lockstep_random::Random;
-use lockstep_runtime::platform::MachineByHand;
+use lockstep_runtime::platform::SimulatedMachine;
 
 pub(super) struct Machine<S: Storage> {
     pub disk: S,
@@ -141,7 +141,7 @@ fn replay_stops_on_request() {
     node.open_day(1);
     node.trade(200);
     let end = node.kill();
-    let requested = MachineByHand::new(1, 0, machine.shared_memory.path());
+    let requested = SimulatedMachine::new(1, 0, machine.shared_memory.path());
     requested.set_must_stop(true);
     let before = std::mem::replace(&mut machine.platform, Arc::new(requested));
     for uses_one_thread in [false, true] {

@@ -415,7 +415,7 @@ fn r07_the_only_node_of_a_cluster_refuses_to_truncate_committed_batches() {
         let crashed = crashed_with_voters(voters);
         crashed.damage(crashed.position(6), |byte| !byte);
         let options = RecoveryOptions {
-            decides: Decides::InGroup,
+            decides: Decides::InCluster,
             ..crashed.options(None)
         };
         match recover(&crashed.storage, &crashed.meta, &options) {

@@ -1,39 +1,39 @@
 //! Turns events into rows of the tables.
 
-mod conduct;
-mod people;
+mod audit;
+mod definitions;
 
 use super::super::event_fields::{event_name, event_user_ref};
 use super::super::output::Failure;
 use super::super::replay::LogSink;
 use super::Written;
 use super::table::{Cell, Table, TableWriter, Writers};
-use conduct::Conduct;
+use audit::AuditTrail;
+use definitions::Definitions;
 use lockstep_core::StateMachine;
 use lockstep_feed::ledger::{LIFE_BEFORE, Ledger, LiveOrder};
 use lockstep_journal::BatchHeader;
 use lockstep_record::event::{Control, Delivery, Event, EventSink, Executed};
 use lockstep_record::{Record, Sequence};
-use people::People;
 use serde_json::{Value, json};
 use std::collections::HashMap;
 
-/// Match numbers of trades that were broken later, and when: ns since the Unix epoch.
+/// Match numbers of broken trades, with the time of the break in ns since the Unix epoch.
 pub type Broken = HashMap<u64, u64>;
 
 /// Number of columns in the widest table.
 const CELLS_MAX: usize = 32;
 
-/// One side of a match, while the other has not come yet.
-struct Half {
+/// One side of a match whose other side has not been seen yet.
+struct MatchSide {
     session: u32,
     order: LiveOrder,
     executed: Executed,
 }
 
-/// The place of the events in the log.
+/// The log location of the current events.
 #[derive(Clone, Copy, Default, Debug)]
-pub struct Place {
+pub struct Location {
     index: u64,
     position: Option<u64>,
     timestamp: u64,
@@ -47,7 +47,7 @@ pub struct Place {
 
 /// The files of the tables.
 pub struct Out {
-    /// By table.
+    /// Indexed by `Table`.
     writers: [Option<Box<dyn TableWriter>>; Table::ALL.len()],
     failure: Option<Failure>,
 }
@@ -57,18 +57,18 @@ impl Out {
         self.writers[table as usize].is_some()
     }
 
-    /// Writes a row. `cells` are those after the place in the log.
-    pub fn row(&mut self, table: Table, place: &Place, cells: &[Cell<'_>]) {
+    /// Writes a row. `cells` follow the location columns.
+    pub fn row(&mut self, table: Table, location: &Location, cells: &[Cell<'_>]) {
         let (None, Some(writer)) = (&self.failure, &mut self.writers[table as usize]) else {
             return;
         };
         let mut whole = [Cell::Empty; CELLS_MAX];
-        let day = (place.day != 0).then_some(place.day);
+        let day = (location.day != 0).then_some(location.day);
         let at: [Cell<'_>; 5] = [
-            place.sequence.into(),
-            place.index.into(),
-            place.position.into(),
-            place.timestamp.into(),
+            location.sequence.into(),
+            location.index.into(),
+            location.position.into(),
+            location.timestamp.into(),
             day.into(),
         ];
         whole[..at.len()].copy_from_slice(&at);
@@ -81,10 +81,10 @@ impl Out {
 pub struct Rows {
     out: Out,
     ledger: Ledger,
-    people: People,
-    conduct: Conduct,
-    halves: HashMap<u64, Half>,
-    place: Place,
+    definitions: Definitions,
+    audit: AuditTrail,
+    pending_sides: HashMap<u64, MatchSide>,
+    location: Location,
     broken: Broken,
 }
 
@@ -100,18 +100,18 @@ impl Rows {
         Self {
             out,
             ledger: Ledger::default(),
-            people: People::default(),
-            conduct: Conduct::default(),
-            halves: HashMap::new(),
-            place: Place::default(),
+            definitions: Definitions::default(),
+            audit: AuditTrail::default(),
+            pending_sides: HashMap::new(),
+            location: Location::default(),
             broken,
         }
     }
 
-    /// What is printed in addition to the files.
+    /// Summary figures, printed with the list of files.
     pub fn report(&self) -> Value {
         json!({
-            "matches_with_one_side": self.halves.len(),
+            "matches_with_one_side": self.pending_sides.len(),
             "broken_trades": self.broken.len(),
         })
     }
@@ -161,16 +161,16 @@ impl Rows {
             _ => order.map(|o| &o.client_order_id),
         };
         let life = order.map(|o| o.life).filter(|life| *life < LIFE_BEFORE);
-        let owner = self.people.owner(to.session.0);
-        let firm = order.map_or(owner.firm, |o| self.people.firm(to.session.0, o.firm));
+        let owner = self.definitions.owner(to.session.0);
+        let firm = order.map_or(owner.firm, |o| self.definitions.firm(to.session.0, o.firm));
         let cells = [
             to.session.0.into(),
             (&firm).into(),
             (&owner.user).into(),
             to.number.0.into(),
             event_name(event).into(),
-            self.place.cause.into(),
-            self.place.session.into(),
+            self.location.cause.into(),
+            self.location.session.into(),
             order.map(|o| o.reference.0).into(),
             life.into(),
             user_ref.number.into(),
@@ -188,12 +188,12 @@ impl Rows {
             match_number.into(),
             client_order_id.into(),
         ];
-        self.out.row(Table::Orders, &self.place, &cells);
+        self.out.row(Table::Orders, &self.location, &cells);
     }
 
     fn execution_row(&mut self, to: &Delivery, executed: &Executed, order: &LiveOrder) {
-        let owner = self.people.owner(to.session.0);
-        let firm = self.people.firm(to.session.0, order.firm);
+        let owner = self.definitions.owner(to.session.0);
+        let firm = self.definitions.firm(to.session.0, order.firm);
         let cells = [
             to.session.0.into(),
             (&firm).into(),
@@ -212,32 +212,36 @@ impl Rows {
             (&order.client_order_id).into(),
             self.broken.get(&executed.match_number.0).copied().into(),
         ];
-        self.out.row(Table::Executions, &self.place, &cells);
+        self.out.row(Table::Executions, &self.location, &cells);
     }
 
-    /// Writes a trade when its second side has come.
+    /// Writes a trade when its second side arrives.
     fn trade(&mut self, to: &Delivery, executed: &Executed, order: &LiveOrder) {
-        let half = Half {
+        let this_side = MatchSide {
             session: to.session.0,
             order: *order,
             executed: *executed,
         };
-        let Some(other) = self.halves.remove(&executed.match_number.0) else {
-            self.halves.insert(executed.match_number.0, half);
+        let Some(other) = self.pending_sides.remove(&executed.match_number.0) else {
+            self.pending_sides
+                .insert(executed.match_number.0, this_side);
             return;
         };
-        let bought = half.order.side == b'B';
-        let aggressor = [&half, &other]
+        let bought = this_side.order.side == b'B';
+        let aggressor = [&this_side, &other]
             .into_iter()
             .find(|h| h.executed.liquidity == b'R');
         let aggressor = aggressor.map(|h| if h.order.side == b'B' { "B" } else { "S" });
         let (buy, sell) = if bought {
-            (&half, &other)
+            (&this_side, &other)
         } else {
-            (&other, &half)
+            (&other, &this_side)
         };
-        let firm = |half: &Half| self.people.firm(half.session, half.order.firm);
-        let user = |half: &Half| self.people.owner(half.session).user;
+        let firm = |this_side: &MatchSide| {
+            self.definitions
+                .firm(this_side.session, this_side.order.firm)
+        };
+        let user = |this_side: &MatchSide| self.definitions.owner(this_side.session).user;
         let (buyer, seller) = ((firm(buy), user(buy)), (firm(sell), user(sell)));
         let cells = [
             executed.match_number.0.into(),
@@ -255,7 +259,7 @@ impl Rows {
             sell.order.reference.0.into(),
             self.broken.get(&executed.match_number.0).copied().into(),
         ];
-        self.out.row(Table::Trades, &self.place, &cells);
+        self.out.row(Table::Trades, &self.location, &cells);
     }
 }
 
@@ -263,19 +267,19 @@ impl EventSink for Rows {
     fn record(&mut self, sequence: Sequence, record: &Record<'_>) {
         self.ledger.record(sequence.0);
         let header = record.header();
-        self.place.sequence = sequence.0;
-        self.place.cause = header.kind.name().unwrap_or("unknown");
-        self.place.session = Some(header.source.session.0);
-        self.people.record(record, &self.place);
-        self.conduct
-            .record(record, &self.place, &self.people, &mut self.out);
+        self.location.sequence = sequence.0;
+        self.location.cause = header.kind.name().unwrap_or("unknown");
+        self.location.session = Some(header.source.session.0);
+        self.definitions.record(record, &self.location);
+        self.audit
+            .record(record, &self.location, &self.definitions, &mut self.out);
     }
 
     fn deliver(&mut self, to: &Delivery, event: Event<'_>) {
         let event = event.plain();
         let touched = self.ledger.event(to, &event);
         let order = touched.map(|touched| touched.after);
-        if self.out.wants(Table::Orders) && is_of_an_order(&event) {
+        if self.out.wants(Table::Orders) && is_order_event(&event) {
             self.order_row(to, &event, order.as_ref());
         }
         match (&event, &order) {
@@ -288,8 +292,13 @@ impl EventSink for Rows {
                 }
             }
             (Event::Rejected(rejected), _) if self.out.wants(Table::Rejects) => {
-                self.conduct
-                    .rejected(to, rejected, &self.place, &self.people, &mut self.out);
+                self.audit.rejected(
+                    to,
+                    rejected,
+                    &self.location,
+                    &self.definitions,
+                    &mut self.out,
+                );
             }
             _ => {}
         }
@@ -297,17 +306,17 @@ impl EventSink for Rows {
 
     fn control(&mut self, control: &Control) {
         match control {
-            Control::DayOpened { date, .. } => self.place.day = *date,
-            Control::DayClosed { .. } => self.place.day = 0,
+            Control::DayOpened { date, .. } => self.location.day = *date,
+            Control::DayClosed { .. } => self.location.day = 0,
             _ => self
-                .conduct
-                .control(control, &self.place, &self.people, &mut self.out),
+                .audit
+                .control(control, &self.location, &self.definitions, &mut self.out),
         }
     }
 }
 
-/// Returns whether an event concerns a certain order.
-fn is_of_an_order(event: &Event<'_>) -> bool {
+/// Returns whether an event concerns a specific order.
+fn is_order_event(event: &Event<'_>) -> bool {
     !matches!(
         event,
         Event::System(_)
@@ -321,7 +330,7 @@ fn is_of_an_order(event: &Event<'_>) -> bool {
 impl LogSink for Rows {
     fn begin(&mut self, machine: &StateMachine) -> Result<(), Failure> {
         let day = machine.day();
-        self.place = Place {
+        self.location = Location {
             index: machine.last_index().0,
             position: None,
             timestamp: machine.last_timestamp().0,
@@ -331,26 +340,27 @@ impl LogSink for Rows {
             session: None,
         };
         self.ledger.begin(machine);
-        self.people.begin(machine, self.place, &mut self.out);
-        self.conduct.begin(machine.counters().refused);
+        self.definitions
+            .begin(machine, self.location, &mut self.out);
+        self.audit.begin(machine.counters().refused);
         Ok(())
     }
 
     fn batch(&mut self, header: &BatchHeader) {
-        self.place = Place {
+        self.location = Location {
             index: header.index,
             position: Some(header.position.0),
             timestamp: header.timestamp,
             sequence: header.first_sequence,
-            day: self.place.day,
+            day: self.location.day,
             cause: "time",
             session: None,
         };
     }
 
     fn batch_applied(&mut self, machine: &StateMachine) -> Result<(), Failure> {
-        self.people.settle(machine, &mut self.out);
-        self.conduct.settle(machine, &mut self.out);
+        self.definitions.end_batch(machine, &mut self.out);
+        self.audit.end_batch(machine, &mut self.out);
         self.out.failure.take().map_or(Ok(()), Err)
     }
 }

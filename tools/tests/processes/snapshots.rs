@@ -1,6 +1,6 @@
 //! Snapshots and seals of a running node, as an operator requests them and an auditor checks them.
 
-use crate::common::{Fixture, LAYOUT, plan, run, stop_in_order, wait_until};
+use crate::common::{Fixture, LAYOUT, plan, run, stop_cleanly, wait_until};
 use crate::raw::{Raw, bid, cancel, packet};
 use crate::venue::{VenueDir, VenueOptions};
 use serde_json::Value;
@@ -13,7 +13,7 @@ fn data(folder: &VenueDir) -> String {
     folder.data().to_str().expect("UTF-8").to_owned()
 }
 
-/// Runs `snapshot take`. Returns its exit code, its JSON and its messages.
+/// Runs `snapshot take`. Returns its exit code, its JSON output and its standard error.
 pub fn take(folder: &VenueDir, more: &[&str]) -> (i32, Value, String) {
     let (data, log_buffer) = (data(folder), folder.log_buffer());
     let log_buffer = log_buffer.to_str().expect("UTF-8");
@@ -27,9 +27,9 @@ pub fn take(folder: &VenueDir, more: &[&str]) -> (i32, Value, String) {
     ];
     arguments.extend(more);
     let output = run(&arguments);
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
     let taken = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-    (output.status.code().unwrap_or(-1), taken, said)
+    (output.status.code().unwrap_or(-1), taken, printed)
 }
 
 /// Enters orders, beginning with the number `from`, and cancels each one.
@@ -37,7 +37,7 @@ fn trade(client: &mut Raw, from: u32, count: u32) {
     for user_ref in from..from + count {
         client.send(&packet(&bid(user_ref)));
         client.send(&packet(&cancel(user_ref)));
-        client.hear_of(b'C', user_ref);
+        client.receive_for(b'C', user_ref);
     }
 }
 
@@ -54,14 +54,14 @@ pub fn fill(client: &mut Raw, from: u32) {
             bytes.extend(packet(&cancel(user_ref)));
         }
         client.send(&bytes);
-        client.hear_of(b'C', first + BURST - 1);
+        client.receive_for(b'C', first + BURST - 1);
     }
 }
 
-/// The snapshot agent of the running node takes the snapshot. It contains the state at the time of the request, and
-/// `verify` confirms it against the log.
+/// The running node's snapshot agent takes the snapshot. It contains the state at the time of the
+/// request, and `verify` checks it against the log.
 #[test]
-fn a_snapshot_is_taken_by_the_running_node_when_asked() {
+fn running_node_takes_snapshot_on_request() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n{SNAPSHOTS}\n"),
         ..plan()
@@ -69,49 +69,62 @@ fn a_snapshot_is_taken_by_the_running_node_when_asked() {
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     trade(&mut client, 1, 20);
-    let (code, first, said) = take(folder, &[]);
-    assert_eq!((code, &first["by"]), (0, &"node".into()), "{first} {said}");
+    let (code, first, printed) = take(folder, &[]);
+    assert_eq!(
+        (code, &first["by"]),
+        (0, &"node".into()),
+        "{first} {printed}"
+    );
     trade(&mut client, 21, 20);
-    let (code, second, said) = take(folder, &[]);
+    let (code, second, printed) = take(folder, &[]);
     assert_eq!(
         (code, &second["by"]),
         (0, &"node".into()),
-        "{second} {said}"
+        "{second} {printed}"
     );
-    let sequence = |seen: &Value| seen["taken"]["sequence"].as_u64().expect("a snapshot");
+    let sequence = |report: &Value| report["taken"]["sequence"].as_u64().expect("a snapshot");
     assert!(
         sequence(&second) >= sequence(&first) + 40,
         "{first} {second}"
     );
     // Another process can take a snapshot, too, with the same result: this index has a snapshot already.
-    let (code, third, said) = take(folder, &["--in-process"]);
-    assert_eq!((code, &third["by"]), (0, &"this process".into()), "{said}");
+    let (code, third, printed) = take(folder, &["--in-process"]);
+    assert_eq!(
+        (code, &third["by"]),
+        (0, &"this process".into()),
+        "{printed}"
+    );
     client.message(&bid(41));
-    client.hear_of(b'A', 41);
-    stop_in_order(venue);
+    client.receive_for(b'A', 41);
+    stop_cleanly(venue);
     let verified = run(&["snapshot", "verify", &data(folder), "--replay"]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
-    // The next start begins with this snapshot.
+    // The next start loads this snapshot.
     let venue = fixture.start();
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// If the node has no snapshot agent, the tool takes the snapshot itself. If a socket was named, it must answer.
+/// If the node has no snapshot agent, the tool takes the snapshot itself, unless `--socket` was
+/// given.
 #[test]
-fn without_an_agent_a_snapshot_is_taken_beside_the_node() {
+fn tool_takes_snapshot_if_node_has_no_agent() {
     let (fixture, venue) = Fixture::serving(plan());
     let folder = &fixture.folder;
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     trade(&mut client, 1, 5);
     let socket = folder.data().join("admin.sock");
     let socket = socket.to_str().expect("UTF-8");
-    let (code, _, said) = take(folder, &["--socket", socket]);
+    let (code, _, printed) = take(folder, &["--socket", socket]);
     assert_eq!(code, 1);
-    assert!(said.contains("agent `snapshot`"), "{said}");
-    let (code, seen, said) = take(folder, &[]);
-    assert_eq!((code, &seen["by"]), (0, &"this process".into()), "{said}");
-    assert!(seen["taken"]["sequence"].as_u64() > Some(10), "{seen}");
-    stop_in_order(venue);
+    assert!(printed.contains("agent `snapshot`"), "{printed}");
+    let (code, report, printed) = take(folder, &[]);
+    assert_eq!(
+        (code, &report["by"]),
+        (0, &"this process".into()),
+        "{printed}"
+    );
+    assert!(report["taken"]["sequence"].as_u64() > Some(10), "{report}");
+    stop_cleanly(venue);
     let verified = run(&["snapshot", "verify", &data(folder), "--replay"]);
     assert_eq!(verified.status.code(), Some(0), "{verified:?}");
 }
@@ -120,7 +133,7 @@ struct Sealed {
     fixture: Fixture,
     key: PathBuf,
     wrong_key: PathBuf,
-    /// A copy of a seal, which the operator keeps on another machine.
+    /// A copy of a seal that the operator keeps on another host.
     anchors: PathBuf,
 }
 
@@ -136,10 +149,10 @@ impl Sealed {
             arguments.extend(["--anchors", self.anchors.to_str().expect("UTF-8")]);
         }
         let output = run(&arguments);
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        let seen = serde_json::from_slice(&output.stdout);
-        let seen = seen.unwrap_or_else(|error| panic!("{error}: {said}"));
-        (output.status.code().unwrap_or(-1), seen)
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        let report = serde_json::from_slice(&output.stdout);
+        let report = report.unwrap_or_else(|error| panic!("{error}: {printed}"));
+        (output.status.code().unwrap_or(-1), report)
     }
 
     fn seal_files(&self) -> PathBuf {
@@ -147,8 +160,8 @@ impl Sealed {
     }
 }
 
-fn seals(seen: &Value) -> u64 {
-    let all = seen["seals"].as_array().expect("seals").iter();
+fn seals(report: &Value) -> u64 {
+    let all = report["seals"].as_array().expect("seals").iter();
     let of_segments = all.filter(|chain| chain["kind"] == "segment");
     of_segments
         .map(|chain| chain["count"].as_u64().expect("a count"))
@@ -178,41 +191,41 @@ fn sealed() -> Sealed {
     let mut client = Raw::logged_in(venue.address, &sealed.fixture.folder, 1, 1);
     fill(&mut client, 1);
     fill(&mut client, 1 + ORDERS);
-    let mut seen = Value::Null;
+    let mut report = Value::Null;
     wait_until("two seals of a running node", || {
-        (_, seen) = sealed.verify(Some(&sealed.key), false);
-        seals(&seen) >= 2
+        (_, report) = sealed.verify(Some(&sealed.key), false);
+        seals(&report) >= 2
     });
-    let chains = seen["seals"].as_array().expect("seals");
+    let chains = report["seals"].as_array().expect("seals");
     let of_segments = chains.iter().find(|chain| chain["kind"] == "segment");
     let last = of_segments.expect("a chain")["last"]
         .as_str()
         .expect("a line")
         .to_owned();
     fs::write(&sealed.anchors, format!("{last}\n")).expect("anchors");
-    let before = seals(&seen);
+    let before = seals(&report);
     fill(&mut client, 1 + 2 * ORDERS);
     wait_until("more seals", || {
         seals(&sealed.verify(None, false).1) > before
     });
-    stop_in_order(venue);
+    stop_cleanly(venue);
     sealed
 }
 
 /// The seals of a running node are valid with their key and the anchors, and invalid with another key. They also
-/// protect bytes which no checksum covers.
+/// protect bytes that no checksum covers.
 #[test]
-fn seals_of_a_node_prove_its_journal_with_key_and_anchors() {
+fn seals_verify_with_key_and_anchors() {
     let sealed = sealed();
-    let (code, seen) = sealed.verify(Some(&sealed.key), true);
+    let (code, report) = sealed.verify(Some(&sealed.key), true);
     assert_eq!(
-        (code, &seen["findings"]),
+        (code, &report["findings"]),
         (0, &Value::Array(vec![])),
-        "{seen}"
+        "{report}"
     );
     assert_eq!(sealed.verify(None, true).0, 0, "anchors need no key");
-    let (code, seen) = sealed.verify(Some(&sealed.wrong_key), false);
-    assert_eq!(code, 1, "{seen}");
+    let (code, report) = sealed.verify(Some(&sealed.wrong_key), false);
+    assert_eq!(code, 1, "{report}");
     // Changes a byte after the last batch of the first segment. It belongs to no batch, so all checksums are still
     // valid.
     let segment = sealed
@@ -226,37 +239,36 @@ fn seals_of_a_node_prove_its_journal_with_key_and_anchors() {
     assert_eq!(bytes[end], 0, "a gap");
     bytes[end] = 1;
     fs::write(&segment, &bytes).expect("segment");
-    let (code, seen) = sealed.verify(Some(&sealed.key), true);
-    assert_eq!(code, 1, "{seen}");
-    let all = seen["findings"].as_array().expect("findings");
+    let (code, report) = sealed.verify(Some(&sealed.key), true);
+    assert_eq!(code, 1, "{report}");
+    let all = report["findings"].as_array().expect("findings");
     let found = all.iter().find(|finding| finding["kind"] == "seal");
-    assert_eq!(found.expect("a seal's")["segment"], 0, "{seen}");
+    assert_eq!(found.expect("a seal finding")["segment"], 0, "{report}");
     fs::write(&segment, &good).expect("segment");
     assert_eq!(sealed.verify(Some(&sealed.key), true).0, 0);
 }
 
-/// If someone removes the newest seals, or all seals, only an anchor shows it.
+/// Only an anchor reveals that the newest seals, or all seals, were removed.
 #[test]
-fn seals_that_were_taken_away_are_missed_by_an_anchor() {
+fn anchor_detects_removed_seals() {
     let sealed = sealed();
     let path = sealed.seal_files();
     let good = fs::read(&path).expect("seals");
     fs::write(&path, &good[..256]).expect("seals");
     assert_eq!(sealed.verify(Some(&sealed.key), false).0, 0);
-    let (code, seen) = sealed.verify(Some(&sealed.key), true);
-    assert_eq!(code, 1, "{seen}");
+    let (code, report) = sealed.verify(Some(&sealed.key), true);
+    assert_eq!(code, 1, "{report}");
     fs::remove_file(&path).expect("seals");
     assert_eq!(sealed.verify(Some(&sealed.key), true).0, 1);
     fs::write(&path, &good).expect("seals");
     assert_eq!(sealed.verify(Some(&sealed.key), true).0, 0);
-    // If seals are missing at a start, the node continues after the last one and seals the segments again, because they
-    // still exist.
+    // If seals are missing at start-up, the node seals the segments after the last seal again.
     fs::write(&path, &good[..256]).expect("seals");
     let venue = sealed.fixture.start();
     wait_until("all seals again", || {
         let again = fs::read(&path).expect("seals");
         again.len() >= good.len()
     });
-    stop_in_order(venue);
+    stop_cleanly(venue);
     assert_eq!(sealed.verify(Some(&sealed.key), true).0, 0);
 }

@@ -1,14 +1,15 @@
-//! `archive.continuous`: a folder that has the whole log, from which a venue can start when everything else is lost.
+//! `archive.continuous`: a continuous backup of the whole log, from which a venue can be restored when
+//! everything else is lost.
 
 use crate::admin::good;
 use crate::cluster::{Cluster, ClusterNode};
 use crate::common::{
-    Fixture, LAYOUT, PATIENCE, Page, binary, plan, run_page, stop_in_order, succeed, wait_until,
+    Fixture, LAYOUT, PATIENCE, Page, binary, plan, run_page, stop_cleanly, succeed, wait_until,
 };
 use crate::flow::Flow;
-use crate::proofs::take;
 use crate::raw::{Raw, bid};
-use crate::replace::{CLUSTER, NODES, cluster, status};
+use crate::replace::{CLUSTER, NODES, cluster_command, status};
+use crate::snapshots::take;
 use crate::venue::VenueOptions;
 use lockstep_journal::archive::MANIFEST_NAME;
 use lockstep_runtime::counters::CounterId;
@@ -17,9 +18,10 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Story: a fire took the only machine. Its archive was on another one, and had everything but the open segment: the whole day.
+/// Story: a fire destroyed the only host. Its archive on another host had everything but the open
+/// segment, which held the whole day.
 #[test]
-fn a_venue_starts_from_its_cold_copy_alone() {
+fn venue_restores_from_backup() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
         ..plan()
@@ -28,54 +30,56 @@ fn a_venue_starts_from_its_cold_copy_alone() {
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     let applied = fixture.counter(CounterId::AppliedSequence);
-    wait_until("the copy has all", || {
-        fixture.counter(CounterId::CopiedSequence) >= applied
+    wait_until("the backup has caught up", || {
+        fixture.counter(CounterId::BackupSequence) >= applied
     });
-    venue.kill().expect("its end");
-    std::fs::remove_dir_all(folder.data()).expect("the fire");
+    venue.kill().expect("an exit");
+    std::fs::remove_dir_all(folder.data()).expect("remove the data");
     let _ = std::fs::remove_file(folder.log_buffer());
 
     run_page("Only the cold copy is left", &folder.path);
     let venue = fixture.start();
     // The new session restates all orders.
     let mut client = Raw::logged_in(venue.address, folder, 1, 1);
-    (1..=50).for_each(|user_ref| drop(client.hear_of(b'R', user_ref)));
+    (1..=50).for_each(|user_ref| drop(client.receive_for(b'R', user_ref)));
     client.message(&bid(51));
-    client.hear_of(b'A', 51);
-    let (_, sequence) = stop_in_order(venue).state().expect("a state");
+    client.receive_for(b'A', 51);
+    let (_, sequence) = stop_cleanly(venue).state().expect("a state");
 
-    // The copy of the restored venue goes on in the same folder.
-    std::fs::remove_dir_all(folder.data()).expect("another fire");
+    // The restored venue's backup continues in the same directory.
+    std::fs::remove_dir_all(folder.data()).expect("remove the data again");
     let _ = std::fs::remove_file(folder.log_buffer());
     run_page("Only the cold copy is left", &folder.path);
     let venue = fixture.start();
-    let (_, later) = stop_in_order(venue).state().expect("a state");
+    let (_, later) = stop_cleanly(venue).state().expect("a state");
     assert!(later >= sequence, "{later} of {sequence}");
 }
 
-/// Story: the document said to start the restored venue alone, and then as the first node of a group. It waited for the members that its log
-/// names, for ever. Later the page worked only for a cluster whose members or policy had changed.
+/// Story: the runbook started the restored venue as a single node, and then as the first node of a
+/// cluster. It waited forever for the members in its log. Later the runbook worked only for a
+/// cluster whose membership or policy had changed.
 #[test]
-fn a_group_goes_on_from_the_cold_copy_of_one_node() {
+fn cluster_restores_from_backup_of_one_node() {
     restore_cluster(false);
 }
 
 #[test]
-fn a_group_goes_on_from_a_cold_copy_with_a_snapshot() {
+fn cluster_restores_from_backup_with_snapshot() {
     restore_cluster(true);
 }
 
-/// Three nodes as they were first set up, with a continuous backup. Returns them and the leader's place.
+/// Starts three nodes with their initial membership and a continuous backup. Returns them and the
+/// leader's index.
 pub fn backed_up_cluster(path: &Path) -> (Cluster, usize) {
     let plan = VenueOptions {
         more: format!("{LAYOUT}\n[archive]\ndirectory = \"copy\"\ncontinuous = true\n"),
         ..plan()
     };
     let group = Cluster::create(binary(), path, NODES, &plan, CLUSTER);
-    let mut group = group.expect("three folders");
+    let mut group = group.expect("three nodes");
     (0..NODES).for_each(|at| group.start(at).expect("a node listens"));
     let serving = |group: &Cluster| (0..NODES).find(|at| status(&group.nodes[*at].folder).serving);
     let mut leader = None;
@@ -91,11 +95,11 @@ pub fn trade_and_back_up(node: &ClusterNode) {
     let mut client = Raw::logged_in(node.clients, &node.folder, 1, 1);
     for user_ref in 1..=50 {
         client.message(&bid(user_ref));
-        client.hear_of(b'A', user_ref);
+        client.receive_for(b'A', user_ref);
     }
     let applied = node.counter(CounterId::AppliedSequence);
-    wait_until("the copy has all", || {
-        node.counter(CounterId::CopiedSequence) >= applied
+    wait_until("the backup has caught up", || {
+        node.counter(CounterId::BackupSequence) >= applied
     });
 }
 
@@ -109,12 +113,12 @@ fn files(directory: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Story: a restore was rehearsed with production's configuration and key. All three healthy nodes were fenced.
 #[test]
-fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+fn drill_with_production_files_affects_neither_cluster_nor_backup() {
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut group, leader) = backed_up_cluster(temporary.path());
     trade_and_back_up(&group.nodes[leader]);
-    // The drill takes the place of a node: its file, its key, its addresses and its archive.
-    group.stop(leader).expect("its end");
+    // The drill reuses a node's configuration, key, addresses and archive.
+    group.stop(leader).expect("an exit");
     let folder = group.nodes[leader].folder.clone();
     let journal = |arguments: &[&str]| {
         let mut command = Command::new(binary());
@@ -134,7 +138,7 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
     };
     assert_refused(
         &["restore", "data", "--archive", "copy", "--drill"],
-        "may be production's",
+        "may contain a production journal",
     );
     succeed(
         Command::new("cp")
@@ -143,32 +147,38 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
     );
     assert!(journal(&["restore", "copied", "--drill"]).status.success());
     assert_refused(&["archive", "copied", "--out", "copy"], "is a drill");
-    std::fs::remove_dir_all(folder.data()).expect("a new machine");
+    std::fs::remove_dir_all(folder.data()).expect("a new node");
     let backup = files(&folder.path.join("copy"));
 
     let mut page = Page::open("Rehearse a restore");
     succeed(&mut page.next("the drill machine", &folder));
-    group.start(leader).expect("it listens");
-    let said = succeed(&mut page.next("the drill machine", &folder));
+    group.start(leader).expect("the node listens");
+    let printed = succeed(&mut page.next("the drill machine", &folder));
     page.close();
-    assert!(said.contains("DRILL, isolated from production"), "{said}");
-    assert!(!said.contains("cluster add"), "a drill refuses it: {said}");
+    assert!(
+        printed.contains("DRILL, isolated from production"),
+        "{printed}"
+    );
+    assert!(
+        !printed.contains("cluster add"),
+        "a drill refuses it: {printed}"
+    );
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 0);
     client.message(&bid(51));
-    client.hear_of(b'A', 51);
+    client.receive_for(b'A', 51);
     let production = || {
         (0..NODES)
             .filter(|at| *at != leader)
             .map(|at| &group.nodes[at])
     };
     wait_until("production to reach the drill and refuse it", || {
-        let is_refused = |node: &ClusterNode| node.counter(CounterId::MembersRefused) > 0;
+        let is_refused = |node: &ClusterNode| node.counter(CounterId::PeerRejections) > 0;
         production().all(is_refused)
     });
     wait_until("production to serve", || {
         production().any(|node| status(&node.folder).serving)
     });
-    group.stop(leader).expect("its end");
+    group.stop(leader).expect("an exit");
     assert!(
         files(&folder.path.join("copy")) == backup,
         "the drill has changed the backup"
@@ -176,15 +186,16 @@ fn a_drill_with_the_files_of_production_leaves_it_and_its_backup_alone() {
 }
 
 fn restore_cluster(has_snapshot: bool) {
-    let temporary = tempfile::tempdir().expect("temporary folder");
+    let temporary = tempfile::tempdir().expect("temporary directory");
     let (mut group, leader) = backed_up_cluster(temporary.path());
     let folder = group.nodes[leader].folder.clone();
     let mut flow = Flow::new(&folder, 7).expect("clients");
     if has_snapshot {
-        // A start without stream files can use only a snapshot from before the present trading day.
+        // Without stream files, start-up can only use a snapshot from before the current trading
+        // day.
         good(&folder, &["--yes", "close-day"]);
-        let (code, _, said) = take(&folder, &["--in-process"]);
-        assert_eq!(code, 0, "{said}");
+        let (code, _, printed) = take(&folder, &["--in-process"]);
+        assert_eq!(code, 0, "{printed}");
         good(&folder, &["reopen-day"]);
         wait_until("the snapshot in the backup", || {
             let manifest = std::fs::read_to_string(folder.path.join("copy").join(MANIFEST_NAME));
@@ -192,7 +203,8 @@ fn restore_cluster(has_snapshot: bool) {
         });
     }
     trade_and_back_up(&group.nodes[leader]);
-    // Story: a node that had lost its group told old rules as the present ones.
+    // Story: a node that had lost contact with its cluster reported stale feature values as
+    // current.
     let features = || {
         let mut list = Command::new(binary());
         list.args(["feature", "list", "--config"])
@@ -203,35 +215,35 @@ fn restore_cluster(has_snapshot: bool) {
     };
     assert_eq!(features(), "");
     for node in (0..NODES).filter(|node| *node != leader) {
-        group.kill(node).expect("its end");
+        group.kill(node).expect("an exit");
     }
-    wait_until("it says that it is alone", || {
+    wait_until("the warning about the missing leader", || {
         features().contains("knows no node that leads its group")
     });
     for node in 0..NODES {
-        group.kill(node).expect("its end");
+        group.kill(node).expect("an exit");
         let lost = &group.nodes[node].folder;
-        std::fs::remove_dir_all(lost.data()).expect("the fire");
+        std::fs::remove_dir_all(lost.data()).expect("remove the data");
         let _ = std::fs::remove_file(lost.log_buffer());
     }
 
     let mut page = Page::open("Only the cold copy of a group is left");
     succeed(&mut page.next("the new machine", &folder));
-    group.start(leader).expect("it listens");
+    group.start(leader).expect("the node listens");
     succeed(&mut page.next("the new machine", &folder));
     page.close();
     let address = flow.find_leader(&group.addresses(), PATIENCE);
     assert_eq!(address.ok(), Some(group.nodes[leader].clients));
     let mut client = Raw::logged_in(group.nodes[leader].clients, &folder, 1, 1);
-    client.hear_of(b'R', 50);
+    client.receive_for(b'R', 50);
     client.message(&bid(51));
-    client.hear_of(b'A', 51);
-    let told = status(&folder).fenced;
-    assert_eq!(told.len(), NODES - 1, "{told:?}");
-    // Story: the next node got the number of one that was cut off, and `status` advised to remove it.
-    let mut add = cluster(&folder, &["add", "--json"]);
+    client.receive_for(b'A', 51);
+    let fenced = status(&folder).fenced;
+    assert_eq!(fenced.len(), NODES - 1, "{fenced:?}");
+    // Story: the next node got the id of a fenced one, and `status` advised removing it.
+    let mut add = cluster_command(&folder, &["add", "--json"]);
     let mut add = add.start().expect("the binary runs");
-    wait_until("the next node's place", || {
+    wait_until("the next node is added", || {
         let members = status(&folder).members;
         members.iter().any(|member| member.node > NODES as u64)
     });

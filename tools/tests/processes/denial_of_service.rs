@@ -1,7 +1,7 @@
-//! What an unknown client, or a machine with few resources, must not be able to do to the venue.
+//! Denial of service by unauthenticated clients, and hosts with low resource limits.
 
-use crate::common::{Fixture, LAYOUT, PATIENCE, assert_end, plan, stop_in_order};
-use crate::raw::{Raw, Said, Witness, bid, login_packet};
+use crate::common::{Fixture, LAYOUT, PATIENCE, assert_exit, plan, stop_cleanly};
+use crate::raw::{Packet, Raw, Witness, bid, login_packet};
 use crate::venue::{VenueOptions, VenueProcess};
 use lockstep_runtime::counters::CounterId;
 use std::io::Write;
@@ -10,7 +10,7 @@ use std::os::unix::fs::OpenOptionsExt;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
-/// Creates a program which runs the venue's binary with other limits for open files.
+/// Creates a wrapper script that runs the binary with different limits on open files.
 fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
     let path = fixture.folder.path.join("limited");
     let text = format!(
@@ -24,11 +24,11 @@ fn with_open_files(fixture: &Fixture, limits: &str) -> PathBuf {
     path
 }
 
-/// Story: with more silent connections than the process could have open files, the venue ended with exit code 15 as
-/// soon as it had to open a stream file. The login of one more member had the same effect, under a limit which `doctor`
+/// Story: with more idle connections than the limit on open files, the venue exited with 15 as soon
+/// as it had to open a stream file. One more login had the same effect, under a limit that `doctor`
 /// had accepted.
 #[test]
-fn silent_connections_take_no_descriptor_that_the_venue_needs() {
+fn idle_connections_cannot_exhaust_descriptors() {
     let plan = VenueOptions {
         sessions: 30,
         network: "connections_max = 150".to_owned(),
@@ -41,19 +41,19 @@ fn silent_connections_take_no_descriptor_that_the_venue_needs() {
     let silent: Vec<_> = (0..300)
         .map(|_| TcpStream::connect(venue.address).expect("connect"))
         .collect();
-    // For each member, the venue reads one stream file and writes another.
-    let members: Vec<_> = (3..=30)
+    // For each session, the venue reads one stream file and writes another.
+    let clients: Vec<_> = (3..=30)
         .map(|session| {
-            let mut member = Raw::logged_in(venue.address, &fixture.folder, session, 1);
-            member.message(&bid(1));
-            member.hear_of(b'A', 1);
+            let mut participant = Raw::logged_in(venue.address, &fixture.folder, session, 1);
+            participant.message(&bid(1));
+            participant.receive_for(b'A', 1);
             witness.is_served();
-            member
+            participant
         })
         .collect();
-    assert!(fixture.counter(CounterId::ConnectionsMadeWay) >= 150);
-    drop((silent, members));
-    stop_in_order(venue);
+    assert!(fixture.counter(CounterId::ConnectionsEvicted) >= 150);
+    drop((silent, clients));
+    stop_cleanly(venue);
 }
 
 #[test]
@@ -64,92 +64,98 @@ fn a_limit_of_open_files_that_is_too_low_is_reported_at_the_start() {
     };
     let fixture = Fixture::formatted(plan);
     let limited = with_open_files(&fixture, "-n 600");
-    assert_end(
-        &fixture.serve_ends_by(&limited),
+    assert_exit(
+        &fixture.serve_until_exit_with(&limited),
         21,
         &["open files", "600", "LimitNOFILE="],
     );
     let limited = with_open_files(&fixture, "-n 900");
     let venue = VenueProcess::start(&limited, &fixture.folder).expect("the venue listens");
-    let said = venue.lines().join("\n");
-    assert!(said.contains("connections are served, not 1024"), "{said}");
+    let printed = venue.lines().join("\n");
+    assert!(
+        printed.contains("connections are served, not 1024"),
+        "{printed}"
+    );
     Witness::new(venue.address, &fixture.folder).is_served();
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
-/// Story: 200 logins a second for unknown users prevented the logins of members whose login packet arrived 20 ms after
-/// their connection.
+/// Story: 200 logins per second for unknown users blocked legitimate clients whose login packet
+/// arrived 20 ms after they connected.
 #[test]
-fn logins_of_strangers_keep_no_member_out() {
+fn login_flood_does_not_block_legitimate_clients() {
     let network = "connections_max = 20".to_owned();
     let (fixture, venue) = Fixture::serving(VenueOptions { network, ..plan() });
     drop(Raw::logged_in(venue.address, &fixture.folder, 1, 0));
-    let stranger = |number: u32| {
+    let attacker = |number: u32| {
         let user = format!("ZZ{number:04}");
         let login = lockstep_wire::soup::Login::new(&user, "wrong", 0).expect("login");
-        let mut stranger = Raw::connect(venue.address);
-        stranger.send_perhaps(&login_packet(&login));
-        stranger
+        let mut attacker = Raw::connect(venue.address);
+        attacker.try_send(&login_packet(&login));
+        attacker
     };
-    let mut strangers: Vec<_> = (0..40).map(stranger).collect();
+    let mut attackers: Vec<_> = (0..40).map(attacker).collect();
     let login = login_packet(&fixture.folder.login(1, 0).expect("login"));
-    let mut members_in = 0;
+    let mut logged_in_count = 0;
     let begun = Instant::now();
-    while members_in < 5 {
-        assert!(begun.elapsed() < PATIENCE, "{members_in} are in");
+    while logged_in_count < 5 {
+        assert!(
+            begun.elapsed() < PATIENCE,
+            "only {logged_in_count} logged in"
+        );
         let connected = Instant::now();
-        let mut member = Raw::connect(venue.address);
-        strangers.extend((0..10).map(stranger));
+        let mut participant = Raw::connect(venue.address);
+        attackers.extend((0..10).map(attacker));
         std::thread::sleep(Duration::from_millis(20));
         let is_in_time = connected.elapsed() < Duration::from_millis(500);
-        member.send_perhaps(&login);
-        // If this machine is so busy that the time for a login was over, the member tries again.
+        participant.try_send(&login);
+        // If this host is so busy that the login timeout may have expired, the client retries.
         if is_in_time {
-            let said = member.said();
-            assert!(matches!(said, Said::Accepted(_)), "{said:?}");
-            members_in += 1;
+            let packet = participant.next_packet();
+            assert!(matches!(packet, Packet::Accepted(_)), "{packet:?}");
+            logged_in_count += 1;
         }
     }
-    drop(strangers);
-    stop_in_order(venue);
+    drop(attackers);
+    stop_cleanly(venue);
 }
 
-/// Story: an unknown client and all members connected through the same TLS tunnel. After his wrong passwords, no member
-/// could log in.
+/// Story: an attacker and all participants connected through the same TLS tunnel. After the
+/// attacker's wrong passwords, no participant could log in.
 #[test]
-fn a_stranger_at_the_same_address_locks_no_member_out() {
+fn failed_logins_from_same_address_do_not_lock_out_known_users() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 5\nfailure_period = \"1h\"\n");
     let (fixture, venue) = Fixture::serving(VenueOptions { more, ..plan() });
     let folder = &fixture.folder;
     drop(Raw::logged_in(venue.address, folder, 1, 0));
-    let answer = |login: &lockstep_wire::soup::Login| {
+    let response = |login: &lockstep_wire::soup::Login| {
         let mut client = Raw::connect(venue.address);
         client.send(&login_packet(login));
-        client.said()
+        client.next_packet()
     };
     for user in ["T1", "T2", "NOBODY", "T1", "T2", "NOBODY"] {
         let wrong = lockstep_wire::soup::Login::new(user, "wrong", 0).expect("login");
-        assert_eq!(answer(&wrong), Said::Rejected(b'A'));
+        assert_eq!(response(&wrong), Packet::Rejected(b'A'));
     }
     assert_eq!(
         fixture.counter(CounterId::LoginsLimited),
         1,
         "the limit holds"
     );
-    let member = folder.login(1, 0).expect("login");
+    let participant = folder.login(1, 0).expect("login");
     assert!(
-        matches!(answer(&member), Said::Accepted(_)),
-        "he logged in before"
+        matches!(response(&participant), Packet::Accepted(_)),
+        "this user has logged in before"
     );
     let newcomer = folder.login(3, 0).expect("login");
-    assert_eq!(answer(&newcomer), Said::Rejected(b'A'));
-    stop_in_order(venue);
+    assert_eq!(response(&newcomer), Packet::Rejected(b'A'));
+    stop_cleanly(venue);
 }
 
-/// With the PROXY protocol, failed logins count for the client's real address, so even a member which never logged in
-/// before can log in.
+/// With the PROXY protocol, failed logins count against the client's real address, so even a user
+/// that has never logged in is not locked out.
 #[test]
-fn members_and_strangers_behind_a_proxy_have_their_own_addresses() {
+fn login_limits_use_address_from_proxy_header() {
     let more = format!("{LAYOUT}\n[logins]\naddress_failures_max = 5\nfailure_period = \"1h\"\n");
     let network = "proxies = [\"127.0.0.0/8\"]".to_owned();
     let plan = VenueOptions {
@@ -158,28 +164,28 @@ fn members_and_strangers_behind_a_proxy_have_their_own_addresses() {
         ..plan()
     };
     let (fixture, venue) = Fixture::serving(plan);
-    let answer = |host: u8, login: &lockstep_wire::soup::Login| {
+    let response = |host: u8, login: &lockstep_wire::soup::Login| {
         let mut client = Raw::connect(venue.address);
         let header = b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c";
         client.send(&[&header[..], &[192, 0, 2, host, 127, 0, 0, 1, 1, 2, 3, 4]].concat());
         client.send(&login_packet(login));
-        client.said()
+        client.next_packet()
     };
     let wrong = lockstep_wire::soup::Login::new("NOBODY", "wrong", 0).expect("login");
     for _ in 0..6 {
-        assert_eq!(answer(66, &wrong), Said::Rejected(b'A'));
+        assert_eq!(response(66, &wrong), Packet::Rejected(b'A'));
     }
     assert_eq!(fixture.counter(CounterId::LoginsLimited), 1);
-    let member = fixture.folder.login(1, 0).expect("login");
+    let participant = fixture.folder.login(1, 0).expect("login");
     assert_eq!(
-        answer(66, &member),
-        Said::Rejected(b'A'),
-        "the stranger's address"
+        response(66, &participant),
+        Packet::Rejected(b'A'),
+        "the attacker's address"
     );
-    assert!(matches!(answer(1, &member), Said::Accepted(_)));
+    assert!(matches!(response(1, &participant), Packet::Accepted(_)));
     // A connection without a PROXY header cannot log in.
     let mut client = Raw::connect(venue.address);
-    client.send(&login_packet(&member));
-    assert_eq!(client.said_to_the_end(), []);
-    stop_in_order(venue);
+    client.send(&login_packet(&participant));
+    assert_eq!(client.receive_until_closed(), []);
+    stop_cleanly(venue);
 }

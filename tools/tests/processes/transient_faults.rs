@@ -1,7 +1,7 @@
-//! Temporary faults: a port that is in use, and a snapshot that cannot be written for a while.
+//! Transient faults: a port that is in use, and a snapshot that temporarily cannot be written.
 
 use crate::admin::{json, socket};
-use crate::common::{Fixture, LAYOUT, assert_end, plan, run, stop_in_order, wait_until};
+use crate::common::{Fixture, LAYOUT, assert_exit, plan, run, stop_cleanly, wait_until};
 use crate::raw::Witness;
 use crate::venue::VenueOptions;
 use lockstep_api::admin::client::AdminClient;
@@ -9,10 +9,10 @@ use lockstep_api::admin::protocol::{Command, SnapshotView};
 use lockstep_runtime::counters::CounterId;
 use std::net::TcpListener;
 
-/// Story: a second venue was started on the port of the first. It opened a day and began a term in its journal, and
-/// only then noticed that it could not listen.
+/// Story: a second venue was started on the port of the first. It opened a day and began a term in
+/// its journal before it failed to listen.
 #[test]
-fn a_port_that_is_taken_is_found_before_anything_is_written() {
+fn port_in_use_is_detected_before_any_write() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let address = taken.local_addr().expect("an address").to_string();
     let fixture = Fixture::formatted(VenueOptions {
@@ -31,18 +31,18 @@ fn a_port_that_is_taken_is_found_before_anything_is_written() {
     };
     let before = inspect();
     assert!(before["hard_state"]["generation"].as_u64() > Some(0));
-    assert_end(&fixture.serve_ends(), 22, &[&address]);
+    assert_exit(&fixture.serve_until_exit(), 22, &[&address]);
     assert_eq!(inspect(), before);
     drop(taken);
     let venue = fixture.start();
     assert_eq!(venue.address.to_string(), address);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Story: the disk was full for a minute when the hourly snapshot was due. The next attempt was an hour later, so a
 /// start in between had to replay two hours.
 #[test]
-fn a_snapshot_that_failed_is_tried_again_soon() {
+fn failed_snapshot_is_retried_soon() {
     let (fixture, venue) = Fixture::serving(VenueOptions {
         more: format!("{LAYOUT}\n[snapshot]\nevery = \"1h\"\n"),
         ..plan()
@@ -65,5 +65,5 @@ fn a_snapshot_that_failed_is_tried_again_soon() {
     });
     let status = json(&fixture.folder, &["show", "status"]);
     assert!(status["index"].as_u64() > Some(0));
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }

@@ -1,10 +1,10 @@
-//! The tables that show who did something: logins, actions of operators, and rejected requests.
+//! The audit tables: logins, operator commands and rejected requests.
 
 use super::super::super::fields::{address, kind_name, trimmed};
 use super::super::super::record_line::fields_text;
 use super::super::table::{Cell, Table};
-use super::people::People;
-use super::{Out, Place};
+use super::definitions::Definitions;
+use super::{Location, Out};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{Disconnect, EnterOrder, Login, ReplaceOrder};
 use lockstep_record::event::{
@@ -13,9 +13,9 @@ use lockstep_record::event::{
 use lockstep_record::{Kind, PartTag, Record};
 use lockstep_runtime::notation::Price;
 
-/// The request of the present record, with the fields that a row for a reject or a login needs.
+/// The current record's request, with the fields that a reject or login row needs.
 #[derive(Clone, Copy, Debug)]
-enum Asked {
+enum Request {
     Order {
         symbol: Option<[u8; 8]>,
         side: Option<u8>,
@@ -29,38 +29,44 @@ enum Asked {
     },
 }
 
-/// An operator's command whose result has not come yet.
+/// An operator command whose outcome is pending.
 struct Command {
-    place: Place,
+    location: Location,
     operator: Option<String>,
     name: String,
-    what: String,
+    arguments: String,
     outcome: Option<Option<Refusal>>,
 }
 
 #[derive(Default)]
-pub struct Conduct {
-    asked: Option<Asked>,
+pub struct AuditTrail {
+    request: Option<Request>,
     commands: Vec<Command>,
-    /// Number of records that the state machine had refused before the present batch.
+    /// Number of records that the state machine had rejected before the current batch.
     refused: u64,
 }
 
-impl Conduct {
+impl AuditTrail {
     pub fn begin(&mut self, refused: u64) {
         self.refused = refused;
     }
 
-    pub fn record(&mut self, record: &Record<'_>, place: &Place, people: &People, out: &mut Out) {
-        self.asked = asked(record);
+    pub fn record(
+        &mut self,
+        record: &Record<'_>,
+        location: &Location,
+        definitions: &Definitions,
+        out: &mut Out,
+    ) {
+        self.request = request(record);
         let source = record.header().source.session.0;
         if source == 0 && out.wants(Table::Operator) {
             let operator = record.parts().find(PartTag::OPERATOR);
             self.commands.push(Command {
-                place: *place,
+                location: *location,
                 operator: operator.map(|part| trimmed(part.value)),
                 name: kind_name(record.header().kind),
-                what: fields_text(record, &[PartTag::OPERATOR, PartTag::OPERATOR_REQUEST]),
+                arguments: fields_text(record, &[PartTag::OPERATOR, PartTag::OPERATOR_REQUEST]),
                 outcome: None,
             });
         }
@@ -70,14 +76,14 @@ impl Conduct {
                 2 => "timed out",
                 3 => "protocol violation",
                 4 => "I/O error",
-                5 => "the node's stop",
+                5 => "node shutdown",
                 _ => "other",
             };
             let connection = gone.connection.to_native();
             login_row(
                 out,
-                place,
-                people,
+                location,
+                definitions,
                 "disconnected",
                 source,
                 connection,
@@ -86,9 +92,15 @@ impl Conduct {
         }
     }
 
-    pub fn control(&mut self, control: &Control, place: &Place, people: &People, out: &mut Out) {
+    pub fn control(
+        &mut self,
+        control: &Control,
+        location: &Location,
+        definitions: &Definitions,
+        out: &mut Out,
+    ) {
         match control {
-            Control::OperatorAnswered { refusal, .. } => {
+            Control::OperatorResult { refusal, .. } => {
                 if let Some(command) = self.commands.last_mut() {
                     command.outcome = Some(*refusal);
                 }
@@ -97,12 +109,19 @@ impl Conduct {
                 connection,
                 session,
                 ..
-            } => self.login(*connection, session.0, None, place, people, out),
+            } => self.login(*connection, session.0, None, location, definitions, out),
             Control::LoginRejected {
                 connection, reason, ..
             } => {
-                let session = place.session.unwrap_or(0);
-                self.login(*connection, session, Some(*reason), place, people, out);
+                let session = location.session.unwrap_or(0);
+                self.login(
+                    *connection,
+                    session,
+                    Some(*reason),
+                    location,
+                    definitions,
+                    out,
+                );
             }
             Control::ConnectionEnded {
                 connection,
@@ -111,11 +130,19 @@ impl Conduct {
                 ..
             } => {
                 let (event, reason) = match why {
-                    ConnectionEnd::Superseded => ("disconnected", "a newer login of the session"),
-                    ConnectionEnd::Logout => ("logged_out", "the client's wish"),
-                    ConnectionEnd::Operator => ("disconnected", "an operator's command"),
+                    ConnectionEnd::Superseded => ("disconnected", "superseded by a newer login"),
+                    ConnectionEnd::Logout => ("logged_out", "logout request"),
+                    ConnectionEnd::Operator => ("disconnected", "operator command"),
                 };
-                login_row(out, place, people, event, session.0, *connection, reason);
+                login_row(
+                    out,
+                    location,
+                    definitions,
+                    event,
+                    session.0,
+                    *connection,
+                    reason,
+                );
             }
             _ => {}
         }
@@ -126,15 +153,15 @@ impl Conduct {
         connection: u64,
         session: u32,
         refused: Option<LoginRejectReason>,
-        place: &Place,
-        people: &People,
+        location: &Location,
+        definitions: &Definitions,
         out: &mut Out,
     ) {
-        let Some(Asked::Login {
+        let Some(Request::Login {
             user,
             address: peer,
             port,
-        }) = self.asked
+        }) = self.request
         else {
             return;
         };
@@ -153,7 +180,7 @@ impl Conduct {
                 Some("the stream of an earlier trading day"),
             ),
         };
-        let (firm, peer) = (people.owner(session).firm, address(peer));
+        let (firm, peer) = (definitions.owner(session).firm, address(peer));
         let cells = [
             event.into(),
             session.into(),
@@ -164,20 +191,20 @@ impl Conduct {
             u64::from(port).into(),
             reason.into(),
         ];
-        out.row(Table::Logins, place, &cells);
+        out.row(Table::Logins, location, &cells);
     }
 
     pub fn rejected(
         &self,
         to: &Delivery,
         rejected: &Rejected,
-        place: &Place,
-        people: &People,
+        location: &Location,
+        definitions: &Definitions,
         out: &mut Out,
     ) {
-        let owner = people.owner(to.session.0);
-        let (symbol, side, price, quantity) = match &self.asked {
-            Some(Asked::Order {
+        let owner = definitions.owner(to.session.0);
+        let (symbol, side, price, quantity) = match &self.request {
+            Some(Request::Order {
                 symbol,
                 side,
                 price,
@@ -197,7 +224,7 @@ impl Conduct {
             (&owner.firm).into(),
             (&owner.user).into(),
             to.number.0.into(),
-            place.cause.into(),
+            location.cause.into(),
             rejected.user_ref.number.into(),
             rejected.user_ref.index.into(),
             symbol.into(),
@@ -208,20 +235,23 @@ impl Conduct {
             why.as_str().into(),
             (&rejected.client_order_id).into(),
         ];
-        out.row(Table::Rejects, place, &cells);
+        out.row(Table::Rejects, location, &cells);
     }
 
-    /// Ends a batch. If the state machine refused no record in it, commands without an answer were carried out.
-    pub fn settle(&mut self, machine: &StateMachine, out: &mut Out) {
+    /// Ends a batch. If the state machine rejected no record in it, commands without an explicit
+    /// result succeeded.
+    pub fn end_batch(&mut self, machine: &StateMachine, out: &mut Out) {
         let refused = machine.counters().refused;
-        let waits = machine.asked_change().map(|asked| asked.since.sequence.0);
+        let waits = machine
+            .pending_change()
+            .map(|request| request.since.sequence.0);
         let none_refused = refused == self.refused;
         self.refused = refused;
         for command in self.commands.drain(..) {
             let outcome = match command.outcome {
                 Some(Some(refusal)) => Some(format!("refused: {}", refusal.text())),
-                _ if waits == Some(command.place.sequence) => {
-                    Some("waits for another user".to_owned())
+                _ if waits == Some(command.location.sequence) => {
+                    Some("awaiting confirmation".to_owned())
                 }
                 _ if Kind::CLUSTER_COMMAND.name() == Some(&*command.name) => {
                     Some("requested".to_owned())
@@ -232,17 +262,17 @@ impl Conduct {
             let cells = [
                 command.operator.as_deref().into(),
                 command.name.as_str().into(),
-                command.what.as_str().into(),
+                command.arguments.as_str().into(),
                 outcome.as_deref().into(),
             ];
-            out.row(Table::Operator, &command.place, &cells);
+            out.row(Table::Operator, &command.location, &cells);
         }
     }
 }
 
-fn asked(record: &Record<'_>) -> Option<Asked> {
+fn request(record: &Record<'_>) -> Option<Request> {
     if let Some(order) = record.body::<EnterOrder>() {
-        return Some(Asked::Order {
+        return Some(Request::Order {
             symbol: Some(order.symbol),
             side: Some(order.side),
             price: order.price.to_native(),
@@ -250,7 +280,7 @@ fn asked(record: &Record<'_>) -> Option<Asked> {
         });
     }
     if let Some(replace) = record.body::<ReplaceOrder>() {
-        return Some(Asked::Order {
+        return Some(Request::Order {
             symbol: None,
             side: None,
             price: replace.price.to_native(),
@@ -258,7 +288,7 @@ fn asked(record: &Record<'_>) -> Option<Asked> {
         });
     }
     let login = record.body::<Login>()?;
-    Some(Asked::Login {
+    Some(Request::Login {
         user: login.user,
         address: login.peer_address,
         port: login.peer_port.to_native(),
@@ -267,14 +297,14 @@ fn asked(record: &Record<'_>) -> Option<Asked> {
 
 fn login_row(
     out: &mut Out,
-    place: &Place,
-    people: &People,
+    location: &Location,
+    definitions: &Definitions,
     event: &str,
     session: u32,
     connection: u64,
     reason: &str,
 ) {
-    let owner = people.owner(session);
+    let owner = definitions.owner(session);
     let cells = [
         event.into(),
         session.into(),
@@ -285,5 +315,5 @@ fn login_row(
         Cell::Empty,
         reason.into(),
     ];
-    out.row(Table::Logins, place, &cells);
+    out.row(Table::Logins, location, &cells);
 }

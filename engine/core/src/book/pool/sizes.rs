@@ -4,8 +4,8 @@
 //! Only instruments with pro-rata allocation are ranked. The first such instrument allocates the
 //! memory: 24 bytes per order of capacity. `allocation.rs` calculates the shares.
 
-use super::ladder::Key;
-use super::pool::{LANES, Order};
+use super::{LANES, Order};
+use crate::book::ladder::Key;
 use crate::book::ranking::Rankings;
 use crate::table::{NONE, grow_table};
 use alloc::vec::Vec;

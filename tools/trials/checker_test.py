@@ -1,4 +1,4 @@
-"""Tests that the judge finds each kind of fault: python3 judge_test.py"""
+"""Tests that the checker detects each kind of violation: python3 checker_test.py"""
 
 import csv
 import json
@@ -6,7 +6,7 @@ import struct
 import tempfile
 import unittest
 
-import judge
+import checker
 
 
 def accepted(ref, side, reference, quantity=100, at=0, time_in_force=b"0"):
@@ -30,29 +30,29 @@ def replaced(original, ref, side, reference, quantity=100, price=10_000):
 def history(changes=None, without=()):
     """Alice and Bob buy at one price. Carol sells to Alice, who was first; then Alice sends another order.
     `changes`: other messages, by user and number."""
-    told = {("ALICE", 1): accepted(1, "B", 1), ("BOB", 1): accepted(1, "B", 2), ("CAROL", 1): accepted(1, "S", 3),
+    messages = {("ALICE", 1): accepted(1, "B", 1), ("BOB", 1): accepted(1, "B", 2), ("CAROL", 1): accepted(1, "S", 3),
             ("ALICE", 2): executed(1, 1), ("CAROL", 2): executed(1, 1), ("ALICE", 3): accepted(2, "B", 4)}
-    told.update(changes or {})
+    messages.update(changes or {})
     received = [{"event": "receive", "user": user, "number": number, "message": message}
-                for (user, number), message in told.items() if (user, number) not in without]
+                for (user, number), message in messages.items() if (user, number) not in without]
     events = [{"event": "send", "user": user, "ref": 1} for user in ("ALICE", "BOB", "CAROL")]
     events += [*received[:5], {"event": "send", "user": "ALICE", "ref": 2}, *received[5:]]
     events += [{**event, "event": "again"} for event in received]
     return [{"at": at, **event} for at, event in enumerate(events)]
 
 
-# As `lockstep journal export` writes it, without the columns that the judge does not read.
+# As `lockstep journal export` writes it, without the columns that the checker does not read.
 LOG = [(1, "ALICE", 1, "accepted", 1), (2, "BOB", 1, "accepted", 1), (3, "CAROL", 1, "accepted", 1),
        (3, "ALICE", 2, "executed", 1), (3, "CAROL", 2, "executed", 1), (4, "ALICE", 3, "accepted", 2)]
 
 
-def changes(answers=()):
-    """Alice buys, reduces her order to nothing, buys again and replaces that order by a dearer one. `answers`: others to the last two."""
-    cancel, replacement = [*answers, canceled(1, reason=b"U"), replaced(2, 3, "B", 3, 200, 10_100)][:2]
-    asked = [{"ref": 1}, {"ref": 1, "cancel": 0}, {"ref": 2}, {"ref": 3, "original": 2, "total": 200, "price": 10_100}]
+def changes(responses=()):
+    """Alice buys, cancels, buys again and replaces that order at a higher price. `responses` overrides the cancel's and the replace's."""
+    cancel, replacement = [*responses, canceled(1, reason=b"U"), replaced(2, 3, "B", 3, 200, 10_100)][:2]
+    requested = [{"ref": 1}, {"ref": 1, "cancel": 0}, {"ref": 2}, {"ref": 3, "original": 2, "total": 200, "price": 10_100}]
     messages = [accepted(1, "B", 1), cancel, accepted(2, "B", 2), replacement]
     events = []
-    for number, (request, message) in enumerate(zip(asked, messages), 1):
+    for number, (request, message) in enumerate(zip(requested, messages), 1):
         events.append({"event": "send", "user": "ALICE", **request})
         if message:
             events.append({"event": "receive", "user": "ALICE", "number": number, "message": message})
@@ -63,32 +63,32 @@ def changes(answers=()):
     return [{"at": at, **event} for at, event in enumerate(events)], rows
 
 
-class Judge(unittest.TestCase):
-    def judge(self, events, log):
+class Checker(unittest.TestCase):
+    def check(self, events, log):
         with tempfile.NamedTemporaryFile("w") as file, tempfile.NamedTemporaryFile("w", newline="") as table:
             file.writelines(json.dumps(event) + "\n" for event in events)
             file.flush()
             csv.writer(table).writerows([("sequence", "user", "number", "event", "user_ref_num"), *log])
             table.flush()
-            return judge.judge(file.name, table.name)
+            return checker.check_history(file.name, table.name)
 
     def finds(self, why, events=None, log=None):
-        with self.assertRaisesRegex(judge.Wrong, why):
-            self.judge(events or history(), LOG if log is None else log)
+        with self.assertRaisesRegex(checker.Violation, why):
+            self.check(events or history(), LOG if log is None else log)
 
-    def test_what_is_right_passes(self):
-        counts = self.judge(history(), LOG)
+    def test_valid_history_passes(self):
+        counts = self.check(history(), LOG)
         self.assertEqual(counts, {"messages": 6, "orders": 4, "changes": 0, "trades": 1, "events of the log": 6})
 
     def test_cancels_and_replacements(self):
-        self.assertEqual(self.judge(*changes())["changes"], 2)
-        self.finds("ALICE was told", *changes([canceled(1, 50, b"U")]))
+        self.assertEqual(self.check(*changes())["changes"], 2)
+        self.finds("ALICE received", *changes([canceled(1, 50, b"U")]))
         self.finds("not live", *changes([canceled(1, reason=b"U")] * 2))
-        self.finds("never asked", *changes([canceled(1, reason=b"U"), canceled(7, reason=b"U")]))
+        self.finds("never requested", *changes([canceled(1, reason=b"U"), canceled(7, reason=b"U")]))
         wrong = [canceled(1, reason=b"U"), replaced(2, 3, "B", 3, 200, 10_000)]
-        self.finds("ALICE was told", *changes(wrong))
+        self.finds("ALICE received", *changes(wrong))
         wrong = [canceled(1, reason=b"U"), replaced(2, 3, "B", 3, 300, 10_100)]
-        self.finds("ALICE was told", *changes(wrong))
+        self.finds("ALICE received", *changes(wrong))
 
     def test_a_cancel_that_does_nothing(self):
         events, log = changes()
@@ -108,46 +108,46 @@ class Judge(unittest.TestCase):
         self.finds("stream of ALICE has a gap", history(without=[("ALICE", 2)]))
 
     def test_an_order_that_is_executed_twice(self):
-        self.finds("answered twice", history({("ALICE", 3): accepted(1, "B", 4)}))
+        self.finds("two responses", history({("ALICE", 3): accepted(1, "B", 4)}))
 
-    def test_an_order_that_nobody_sent(self):
+    def test_an_order_that_was_never_sent(self):
         self.finds("never sent", history({("ALICE", 3): accepted(7, "B", 4)}))
 
-    def test_an_order_that_nobody_was_told_of(self):
+    def test_a_gap_in_order_references(self):
         self.finds("references have a gap", history({("ALICE", 3): accepted(2, "B", 5)}))
 
-    def test_an_order_that_overtakes_its_past(self):
-        # Alice's second order was sent after Bob's was answered, and lies before it.
-        self.finds("comes later in the venue", history({
+    def test_a_real_time_order_violation(self):
+        # Alice's second order was sent after the response to Bob's, but is sequenced before it.
+        self.finds("sequenced later", history({
             ("ALICE", 3): accepted(2, "B", 2), ("BOB", 1): accepted(1, "B", 4)}))
 
     def test_time_that_goes_back(self):
         self.finds("different orders", history({("ALICE", 3): accepted(2, "B", 4, at=1)}))
 
     def test_a_trade_with_one_side(self):
-        self.finds("CAROL was told None", history(without=[("CAROL", 2)]))
+        self.finds("CAROL received None", history(without=[("CAROL", 2)]))
 
     def test_a_trade_with_two_prices(self):
-        self.finds("ALICE was told", history({("ALICE", 2): executed(1, 1, price=9_999)}))
+        self.finds("ALICE received", history({("ALICE", 2): executed(1, 1, price=9_999)}))
 
-    def test_too_many_shares(self):
-        self.finds("ALICE was told", history({("ALICE", 2): executed(1, 1, quantity=200)}))
+    def test_an_excess_quantity(self):
+        self.finds("ALICE received", history({("ALICE", 2): executed(1, 1, quantity=200)}))
 
-    def test_a_trade_out_of_turn(self):
+    def test_a_time_priority_violation(self):
         events = history({("BOB", 2): executed(1, 1)}, without=[("ALICE", 2), ("ALICE", 3)])
-        self.finds("was told", events)
+        self.finds("received", events)
 
     def test_an_order_that_is_canceled_without_a_reason(self):
-        self.finds("BOB was told", history({("BOB", 2): canceled(1)}))
+        self.finds("BOB received", history({("BOB", 2): canceled(1)}))
 
     def test_an_immediate_order_that_stays(self):
-        self.finds("ALICE was told None", history({("ALICE", 3): accepted(2, "B", 4, time_in_force=b"3")}))
+        self.finds("ALICE received None", history({("ALICE", 3): accepted(2, "B", 4, time_in_force=b"3")}))
 
-    def test_a_log_that_lacks_an_acknowledged_order(self):
-        self.finds("the log lacks it", log=LOG[:-1])
+    def test_an_acknowledged_order_missing_from_the_log(self):
+        self.finds("not in the log", log=LOG[:-1])
 
-    def test_a_log_with_an_order_that_nobody_was_told_of(self):
-        self.finds("nobody was told", log=[*LOG, (5, "BOB", 2, "accepted", 2)])
+    def test_a_logged_order_that_no_client_received(self):
+        self.finds("no client received", log=[*LOG, (5, "BOB", 2, "accepted", 2)])
 
     def test_a_log_out_of_order(self):
         self.finds("sequence numbers", log=[*LOG[1:], LOG[0]])

@@ -1,9 +1,10 @@
-//! All members log in at the same time, as after a restart, and try again if there is no answer in time.
+//! All clients log in at the same time, as after a restart, and retry after a timeout.
 //!
-//! `LOCKSTEP_MEMBERS` sets the number of members. With `LOCKSTEP_REAL_HASHES=1`, the check of a password takes as long
-//! as in production, and clients wait three seconds for an answer. The test prints its measurements.
+//! `LOCKSTEP_CLIENTS` sets the number of clients. With `LOCKSTEP_REAL_HASHES=1`, password
+//! verification has its production cost and the timeout is three seconds. The test prints its
+//! measurements.
 
-use crate::common::{Fixture, PATIENCE, from_environment, plan, stop_in_order};
+use crate::common::{Fixture, PATIENCE, from_environment, plan, stop_cleanly};
 use crate::raw::login_packet;
 use crate::venue::{VenueDir, VenueOptions, VenueProcess};
 use lockstep_api::config::{HashCost, hash_password};
@@ -13,19 +14,19 @@ use std::io::{ErrorKind, Read, Write};
 use std::net::{SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
-/// A client which logs in. If it gets no answer in time, it disconnects and tries again.
-struct Member {
+/// A client that logs in. After a timeout it disconnects and retries.
+struct Client {
     login: Vec<u8>,
     attempt: Option<(TcpStream, Instant)>,
-    is_in: bool,
+    is_logged_in: bool,
 }
 
-impl Member {
+impl Client {
     fn new(folder: &VenueDir, session: u32) -> Self {
         Self {
             login: login_packet(&folder.login(session, 0).expect("login")),
             attempt: None,
-            is_in: false,
+            is_logged_in: false,
         }
     }
 
@@ -37,31 +38,31 @@ impl Member {
             self.attempt = Some((stream, Instant::now()));
             return;
         };
-        let mut answer = [0; 64];
-        match stream.read(&mut answer) {
+        let mut response = [0; 64];
+        match stream.read(&mut response) {
             Ok(count) if count > 2 => {
-                assert_eq!(answer[2], b'A', "refused: {:?}", &answer[..count]);
-                self.is_in = true;
+                assert_eq!(response[2], b'A', "refused: {:?}", &response[..count]);
+                self.is_logged_in = true;
             }
             Err(error) if error.kind() == ErrorKind::WouldBlock && begun.elapsed() <= patience => {}
-            // There was no answer in time, or the venue had no place for the connection: tries again.
+            // The attempt timed out, or the venue had no free connection slot: retry.
             _ => self.attempt = None,
         }
     }
 }
 
-/// Logs all members in and keeps them connected. Returns how long it took.
+/// Logs all clients in and keeps them connected. Returns how long it took.
 fn all_log_in(
     venue: &VenueProcess,
-    members: &mut [Member],
+    clients: &mut [Client],
     patience: Duration,
     at_most: Duration,
 ) -> Duration {
     let begun = Instant::now();
     loop {
         let mut missing = 0;
-        for member in members.iter_mut().filter(|member| !member.is_in) {
-            member.step(venue.address, patience);
+        for client in clients.iter_mut().filter(|client| !client.is_logged_in) {
+            client.step(venue.address, patience);
             missing += 1;
         }
         if missing == 0 {
@@ -69,20 +70,20 @@ fn all_log_in(
         }
         assert!(
             begun.elapsed() < at_most,
-            "{missing} of {} are not in after {at_most:?}",
-            members.len()
+            "{missing} of {} are not logged in after {at_most:?}",
+            clients.len()
         );
         std::thread::sleep(Duration::from_millis(1));
     }
 }
 
-/// Story: 200 members logged in at the same time and tried again after three seconds. Sixteen succeeded, and then no
-/// one ever again, because the venue checked the passwords of connections which were already closed. After a restart,
-/// all passwords had to be checked again.
+/// Story: 200 clients logged in at the same time and retried after three seconds. Sixteen succeeded
+/// and the rest never did, because the venue verified the passwords of connections that were
+/// already closed. After a restart, all passwords had to be verified again.
 #[test]
 fn a_login_storm_ends_and_a_restart_needs_no_new_hashes() {
     let is_real = from_environment("LOCKSTEP_REAL_HASHES", 0) != 0;
-    let count = from_environment("LOCKSTEP_MEMBERS", 150) as u32;
+    let count = from_environment("LOCKSTEP_CLIENTS", 150) as u32;
     let hash_cost = if is_real {
         HashCost::DEFAULT
     } else {
@@ -107,33 +108,33 @@ fn a_login_storm_ends_and_a_restart_needs_no_new_hashes() {
         network,
         ..plan()
     });
-    let members = || -> Vec<_> {
+    let clients = || -> Vec<_> {
         (1..=count)
-            .map(|s| Member::new(&fixture.folder, s))
+            .map(|s| Client::new(&fixture.folder, s))
             .collect()
     };
-    let mut first = members();
+    let mut first = clients();
     let at_most = PATIENCE + 4 * count * one_hash;
     let took = all_log_in(&venue, &mut first, patience, at_most);
     let hashed = fixture.counter(CounterId::PasswordsHashed);
     let (ran, waited) = processor_time(venue.id(), "passwords");
     println!(
-        "{count} members: in after {took:?}; {hashed} hashes, which ran for {ran:?} and waited {waited:?} for a core"
+        "{count} clients: logged in after {took:?}; {hashed} hashes, which ran for {ran:?} and waited {waited:?} for a core"
     );
-    assert_eq!(hashed, u64::from(count), "no hash is done in vain");
+    assert_eq!(hashed, u64::from(count), "no hash is wasted");
     drop(first);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 
     let venue = fixture.start();
-    let took = all_log_in(&venue, &mut members(), Duration::from_secs(3), at_most);
-    println!("after a restart: in after {took:?}");
+    let took = all_log_in(&venue, &mut clients(), Duration::from_secs(3), at_most);
+    println!("after a restart: logged in after {took:?}");
     assert_eq!(fixture.counter(CounterId::PasswordsHashed), 0);
     // The same is true after a crash.
-    venue.kill().expect("an end");
+    venue.kill().expect("an exit");
     let venue = fixture.start();
-    all_log_in(&venue, &mut members(), Duration::from_secs(3), at_most);
+    all_log_in(&venue, &mut clients(), Duration::from_secs(3), at_most);
     assert_eq!(fixture.counter(CounterId::PasswordsHashed), 0);
-    stop_in_order(venue);
+    stop_cleanly(venue);
 }
 
 /// Returns how long the threads with this name ran, and how long they waited for a core.

@@ -1,7 +1,7 @@
 //! Finds the firm and the user of a session, from the definitions in the log.
 
 use super::super::table::{Cell, Table};
-use super::{Out, Place};
+use super::{Location, Out};
 use lockstep_core::StateMachine;
 use lockstep_record::command::{DefineFirm, DefineInstrument, DefineSession, RetireInstrument};
 use lockstep_record::{FirmId, InstrumentId, Record, SessionId};
@@ -14,12 +14,12 @@ pub struct Owner {
     pub user: [u8; 6],
 }
 
-const NOBODY: Owner = Owner {
+const UNKNOWN_OWNER: Owner = Owner {
     firm: [b' '; 4],
     user: [b' '; 6],
 };
 
-/// A definition in the present batch. The state shows whether it was accepted.
+/// A definition in the current batch. The state shows whether it was accepted.
 #[derive(Clone, Copy, Debug)]
 enum Defined {
     Session(SessionId),
@@ -27,42 +27,42 @@ enum Defined {
 }
 
 #[derive(Debug, Default)]
-pub struct People {
+pub struct Definitions {
     firms: HashMap<u32, [u8; 4]>,
     owners: HashMap<u32, Owner>,
-    /// Definitions of the present batch.
-    defined: Vec<(Place, Defined)>,
+    /// Definitions of the current batch.
+    defined: Vec<(Location, Defined)>,
     changed: bool,
 }
 
-impl People {
+impl Definitions {
     pub fn owner(&self, session: u32) -> Owner {
-        self.owners.get(&session).copied().unwrap_or(NOBODY)
+        self.owners.get(&session).copied().unwrap_or(UNKNOWN_OWNER)
     }
 
-    /// The firm for which an order is: the one that it names, or its session's.
+    /// The firm of an order: the one that it names, otherwise its session's.
     pub fn firm(&self, session: u32, named: [u8; 4]) -> [u8; 4] {
-        if named == NOBODY.firm {
+        if named == UNKNOWN_OWNER.firm {
             self.owner(session).firm
         } else {
             named
         }
     }
 
-    /// Takes over the definitions in a state, with a row for each session and instrument.
-    pub fn begin(&mut self, machine: &StateMachine, place: Place, out: &mut Out) {
+    /// Loads the definitions from a state, and writes a row for each session and instrument.
+    pub fn begin(&mut self, machine: &StateMachine, location: Location, out: &mut Out) {
         self.take(machine);
         let sessions = machine.sessions().map(|s| Defined::Session(s.session));
         let instruments = machine.instruments();
         let instruments = instruments.map(|i| Defined::Instrument(i.instrument));
         for defined in sessions.chain(instruments) {
-            row(machine, &place, defined, out);
+            row(machine, &location, defined, out);
         }
     }
 
-    /// Call this for every record. A new session can act in the same batch. What the state refused is corrected at the
-    /// end of the batch.
-    pub fn record(&mut self, record: &Record<'_>, place: &Place) {
+    /// Must be called for every record, because a new session can act in the batch that defines it.
+    /// Rejected definitions are corrected at the end of the batch.
+    pub fn record(&mut self, record: &Record<'_>, location: &Location) {
         if let Some(firm) = record.body::<DefineFirm>() {
             self.changed = true;
             self.firms.entry(firm.firm.to_native()).or_insert(firm.code);
@@ -70,32 +70,37 @@ impl People {
             self.changed = true;
             let id = session.session.to_native();
             let firm = self.firms.get(&session.firm.to_native());
-            let (firm, user) = (firm.copied().unwrap_or(NOBODY.firm), session.user);
+            let (firm, user) = (firm.copied().unwrap_or(UNKNOWN_OWNER.firm), session.user);
             self.owners.entry(id).or_insert(Owner { firm, user });
-            self.defined.push((*place, Defined::Session(SessionId(id))));
+            self.defined
+                .push((*location, Defined::Session(SessionId(id))));
         } else if let Some(instrument) = record.body::<DefineInstrument>() {
             let id = InstrumentId(instrument.instrument.to_native());
-            self.defined.push((*place, Defined::Instrument(id)));
+            self.defined.push((*location, Defined::Instrument(id)));
         } else if let Some(instrument) = record.body::<RetireInstrument>() {
             let id = InstrumentId(instrument.instrument.to_native());
-            self.defined.push((*place, Defined::Instrument(id)));
+            self.defined.push((*location, Defined::Instrument(id)));
         }
     }
 
     /// Writes the batch's definitions as the state has accepted them.
-    pub fn settle(&mut self, machine: &StateMachine, out: &mut Out) {
+    pub fn end_batch(&mut self, machine: &StateMachine, out: &mut Out) {
         if std::mem::take(&mut self.changed) {
             self.take(machine);
         }
-        for (place, defined) in self.defined.drain(..) {
-            row(machine, &place, defined, out);
+        for (location, defined) in self.defined.drain(..) {
+            row(machine, &location, defined, out);
         }
     }
 
     fn take(&mut self, machine: &StateMachine) {
         self.firms = machine.firms().map(|f| (f.firm.0, f.code)).collect();
         let owner = |firm: FirmId, user| Owner {
-            firm: self.firms.get(&firm.0).copied().unwrap_or(NOBODY.firm),
+            firm: self
+                .firms
+                .get(&firm.0)
+                .copied()
+                .unwrap_or(UNKNOWN_OWNER.firm),
             user,
         };
         let sessions = machine.sessions();
@@ -109,15 +114,15 @@ fn yes_or_no(value: bool) -> Cell<'static> {
     Cell::Text(if value { "Y" } else { "N" })
 }
 
-/// Writes the definition of a session or an instrument in the state. Writes nothing if the state refused a new one.
-fn row(machine: &StateMachine, place: &Place, defined: Defined, out: &mut Out) {
+/// Writes the definition of a session or an instrument in the state. Writes nothing if a new one was rejected.
+fn row(machine: &StateMachine, location: &Location, defined: Defined, out: &mut Out) {
     match defined {
         Defined::Session(id) if out.wants(Table::Sessions) => {
             let Some(session) = machine.session(id) else {
                 return;
             };
             let firm = machine.firm_of(session.firm.0);
-            let firm = firm.map_or(NOBODY.firm, |firm| firm.code);
+            let firm = firm.map_or(UNKNOWN_OWNER.firm, |firm| firm.code);
             let cells = [
                 id.0.into(),
                 (&firm).into(),
@@ -125,7 +130,7 @@ fn row(machine: &StateMachine, place: &Place, defined: Defined, out: &mut Out) {
                 yes_or_no(session.order_entry),
                 yes_or_no(session.cancel_on_disconnect),
             ];
-            out.row(Table::Sessions, place, &cells);
+            out.row(Table::Sessions, location, &cells);
         }
         Defined::Instrument(id) if out.wants(Table::Instruments) => {
             let Some(instrument) = machine.instrument(id) else {
@@ -138,7 +143,7 @@ fn row(machine: &StateMachine, place: &Place, defined: Defined, out: &mut Out) {
                 instrument.lot_size.into(),
                 yes_or_no(instrument.retired),
             ];
-            out.row(Table::Instruments, place, &cells);
+            out.row(Table::Instruments, location, &cells);
         }
         _ => {}
     }

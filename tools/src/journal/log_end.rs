@@ -1,8 +1,8 @@
-//! Says where the log ends and whether that is correct, with the same function that decides it at a start.
+//! Determines where and how the log ends, using the same recovery function as start-up.
 
 use super::cursor::Cursor;
 use super::finding::{Finding, Severity};
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use lockstep_journal::log_buffer::ObservedLogBuffer;
 use lockstep_journal::recovery::{self, Decides, Recovery, RecoveryError, RecoveryOptions};
@@ -17,13 +17,13 @@ pub enum Outcome {
     Live,
     /// The last run stopped cleanly, and nothing was added to the log since then.
     CleanStop,
-    /// The last run did not stop cleanly. Nothing is missing, and nothing must be cut.
+    /// The last run did not stop cleanly, but nothing is missing or needs truncation.
     Open,
-    /// A start would cut or ignore bytes. Nothing in them was acknowledged.
+    /// Recovery would truncate or ignore bytes, none of which were acknowledged.
     TornTail,
-    /// A start would refuse, because something that was complete is missing.
+    /// Recovery would fail, because a complete batch is missing.
     Damaged,
-    /// A start would refuse, because a newer version wrote it.
+    /// Recovery would fail, because a newer version wrote the log.
     NewerFormat,
 }
 
@@ -40,54 +40,58 @@ impl Outcome {
         }
     }
 
-    /// For people.
+    /// The description in text output.
     pub fn meaning(self) -> &'static str {
         match self {
             Self::Live => "in use: a process is writing it",
             Self::CleanStop => "stopped cleanly",
-            Self::Open => "did not stop cleanly; nothing is to be cut",
+            Self::Open => "did not stop cleanly; nothing needs truncation",
             Self::TornTail => {
-                "torn tail: the next start removes the incomplete end, which no client has seen"
+                "torn tail: the next start truncates the incomplete write, which was never acknowledged"
             }
-            Self::Damaged => "damaged: the next start refuses",
-            Self::NewerFormat => "of a newer format: the next start refuses",
+            Self::Damaged => "damaged: the node will not start",
+            Self::NewerFormat => "newer format: the node will not start",
         }
     }
 }
 
 #[derive(Debug)]
-pub struct Verdict {
+pub struct LogEnd {
     pub outcome: Outcome,
     /// Where the log ends, including what is only in the log buffer.
     pub tail: LogTail,
-    /// Index of the last batch that is known to be committed. For a node alone this is the last batch.
+    /// Index of the last batch known to be committed. On a single node, this is the last batch.
     pub committed_index: u64,
-    /// A start reads the log only from here on, so damage before this does not prevent it.
-    pub judged_from: LogTail,
+    /// Recovery reads the log only from here, so earlier damage does not prevent a start.
+    pub recovery_start: LogTail,
     pub findings: Vec<Finding>,
 }
 
-/// Decides how the log ends. Up to `from` the log on disk has no damage. `committed_index`: of [`committed_index`].
-pub fn judge(opened: &Opened, from: &LogTail, committed_index: u64) -> Result<Verdict, Failure> {
-    let mut verdict = judge_end(opened, from)?;
-    let last = verdict.tail.index;
-    verdict.committed_index = committed_index.min(last);
-    if verdict.committed_index < last {
-        let first = verdict.committed_index + 1;
-        let what = format!(
-            "batches {first} to {last} are not known to be committed: the group may still drop them, and a replay leaves \
-             them out"
+/// Classifies the end of the log, which is intact on disk up to `from`. `committed_index` comes
+/// from [`committed_index`].
+pub fn classify(
+    opened: &OpenedJournal,
+    from: &LogTail,
+    committed_index: u64,
+) -> Result<LogEnd, Failure> {
+    let mut log_end = classify_end(opened, from)?;
+    let last = log_end.tail.index;
+    log_end.committed_index = committed_index.min(last);
+    if log_end.committed_index < last {
+        let first = log_end.committed_index + 1;
+        let message = format!(
+            "batches {first} to {last} are not known to be committed: they may still be overwritten, and a replay skips them"
         );
-        let mut finding = Finding::note("uncommitted", what);
+        let mut finding = Finding::note("uncommitted", message);
         finding.index = Some(first);
-        verdict.findings.push(finding);
+        log_end.findings.push(finding);
     }
-    Ok(verdict)
+    Ok(log_end)
 }
 
-/// Index of the last batch that this journal proves to be committed. For a node alone this is the highest number, because
-/// all its batches are.
-pub fn committed_index(opened: &Opened) -> Result<u64, Failure> {
+/// Index of the last batch that this journal shows to be committed. `u64::MAX` on a single node,
+/// where every batch is committed.
+pub fn committed_index(opened: &OpenedJournal) -> Result<u64, Failure> {
     if opened.decides() == Decides::Alone {
         return Ok(u64::MAX);
     }
@@ -101,33 +105,34 @@ pub fn committed_index(opened: &Opened) -> Result<u64, Failure> {
     if opened.is_live() && buffer.is_some() {
         return Ok(known);
     }
-    // Each batch also says what was committed when it was made.
+    // Each batch header also carries the commit index at the time of its creation.
     let from = snapshot.unwrap_or_else(|| opened.first_tail());
     let recovered = recovery::recover(&opened.storage, &opened.meta, &options(opened, &from)?);
     Ok(recovered.map_or(known, |recovery| recovery.committed.index.max(known)))
 }
 
-/// Like [`judge`], without a look at what is committed.
-pub fn judge_end(opened: &Opened, from: &LogTail) -> Result<Verdict, Failure> {
+/// Like [`classify`], ignoring the commit index.
+pub fn classify_end(opened: &OpenedJournal, from: &LogTail) -> Result<LogEnd, Failure> {
     if opened.is_live() {
-        return judge_live(opened, from);
+        return classify_live(opened, from);
     }
     let newest = opened.newest_snapshot().map(|facts| facts.tail);
-    match judge_from(opened, from)? {
-        // Row R26: a start begins after the newest snapshot and does not read what is before.
-        verdict if verdict.outcome == Outcome::Damaged => match newest {
-            Some(tail) if tail.index > from.index => judge_from(opened, &tail),
-            _ => Ok(verdict),
+    match classify_from(opened, from)? {
+        // Row R26: recovery starts after the newest snapshot and does not read earlier batches.
+        log_end if log_end.outcome == Outcome::Damaged => match newest {
+            Some(tail) if tail.index > from.index => classify_from(opened, &tail),
+            _ => Ok(log_end),
         },
-        verdict => Ok(verdict),
+        log_end => Ok(log_end),
     }
 }
 
-/// The input of the function that decides at a start.
-fn options<'a>(opened: &'a Opened, from: &LogTail) -> Result<RecoveryOptions<'a>, Failure> {
+/// The options that start-up would pass to recovery.
+fn options<'a>(opened: &'a OpenedJournal, from: &LogTail) -> Result<RecoveryOptions<'a>, Failure> {
     let witness = opened.newest_snapshot().map(|facts| facts.tail.index);
-    let boot_id = BootId::current()
-        .map_err(|error| Failure::new(ExitCode::Setup, format!("this boot's id: {error}")))?;
+    let boot_id = BootId::current().map_err(|error| {
+        Failure::new(ExitCode::Setup, format!("cannot read the boot id: {error}"))
+    })?;
     Ok(RecoveryOptions {
         from: *from,
         witness_index: witness.unwrap_or(0),
@@ -138,14 +143,14 @@ fn options<'a>(opened: &'a Opened, from: &LogTail) -> Result<RecoveryOptions<'a>
     })
 }
 
-fn judge_from(opened: &Opened, from: &LogTail) -> Result<Verdict, Failure> {
+fn classify_from(opened: &OpenedJournal, from: &LogTail) -> Result<LogEnd, Failure> {
     match recovery::recover(&opened.storage, &opened.meta, &options(opened, from)?) {
         Ok(recovery) => Ok(accepted(opened, &recovery, from)),
         Err(error) => refused(&error, from),
     }
 }
 
-fn accepted(opened: &Opened, recovery: &Recovery, from: &LogTail) -> Verdict {
+fn accepted(opened: &OpenedJournal, recovery: &Recovery, from: &LogTail) -> LogEnd {
     let describe = |found: &recovery::Finding| describe(opened, found);
     let findings: Vec<Finding> = recovery.findings.iter().filter_map(describe).collect();
     let stale = |finding: &Finding| matches!(finding.kind, "torn_tail" | "stale_remains");
@@ -156,21 +161,21 @@ fn accepted(opened: &Opened, recovery: &Recovery, from: &LogTail) -> Verdict {
     } else {
         Outcome::Open
     };
-    Verdict {
+    LogEnd {
         outcome,
         tail: recovery.tail,
         committed_index: recovery.tail.index,
-        judged_from: *from,
+        recovery_start: *from,
         findings,
     }
 }
 
-/// A finding of recovery in the form of the tools. `None` for problems that the tools find themselves.
-fn describe(opened: &Opened, found: &recovery::Finding) -> Option<Finding> {
+/// Converts a recovery finding. Returns `None` for problems that the tools detect themselves.
+fn describe(opened: &OpenedJournal, found: &recovery::Finding) -> Option<Finding> {
     use recovery::Finding as Found;
-    let what = found.to_string();
+    let message = found.to_string();
     Some(match found {
-        Found::TailCut(cut) => Finding::note("torn_tail", what)
+        Found::TailCut(cut) => Finding::note("torn_tail", message)
             .row("R4")
             .at(cut.segment, cut.offset)
             .batch(cut.last_index + 1, cut.last_sequence + 1),
@@ -182,33 +187,34 @@ fn describe(opened: &Opened, found: &recovery::Finding) -> Option<Finding> {
             ..
         } => {
             let finding = if was_durable(opened, *segment, *offset) {
-                Finding::damage("repairable", what)
+                Finding::damage("repairable", message)
             } else {
-                Finding::note("repairable", what)
+                Finding::note("repairable", message)
             };
             let finding = finding.row("R5").at(*segment, *offset);
             finding.batch(*index, *sequence)
         }
         Found::TakenFromLogBuffer { first_index, .. } => {
-            let mut finding = Finding::note("log_buffer_ahead", what).row("R6");
+            let mut finding = Finding::note("log_buffer_ahead", message).row("R6");
             finding.index = Some(*first_index);
             finding
         }
-        Found::StaleRemains { .. } => Finding::note("stale_remains", what).row("R8"),
-        Found::HardStateBehind { .. } => Finding::note("hard_state_behind", what).row("R18"),
+        Found::StaleRemains { .. } => Finding::note("stale_remains", message).row("R8"),
+        Found::HardStateBehind { .. } => Finding::note("hard_state_behind", message).row("R18"),
         _ => return None,
     })
 }
 
-/// Returns whether the log buffer says that this place was complete on disk. Then its bytes were damaged later.
-fn was_durable(opened: &Opened, segment: u64, offset: u64) -> bool {
+/// Returns whether the log buffer shows this offset as durable, which means that the bytes were
+/// corrupted later.
+fn was_durable(opened: &OpenedJournal, segment: u64, offset: u64) -> bool {
     let in_log = offset.saturating_sub(lockstep_journal::BLOCK_LENGTH);
     let position = segment * opened.meta.segment_data_length + in_log;
     let buffer = opened.usable_log_buffer();
     buffer.is_some_and(|buffer| position < buffer.durable_position.0)
 }
 
-fn refused(error: &RecoveryError, from: &LogTail) -> Result<Verdict, Failure> {
+fn refused(error: &RecoveryError, from: &LogTail) -> Result<LogEnd, Failure> {
     let (outcome, finding) = match error {
         RecoveryError::Damaged(damage) => {
             let finding = Finding::damage("missing_batch", error.to_string())
@@ -238,39 +244,39 @@ fn refused(error: &RecoveryError, from: &LogTail) -> Result<Verdict, Failure> {
         RecoveryError::Storage(source) => {
             return Err(Failure::new(storage_code(source), error.to_string()));
         }
-        RecoveryError::Interrupted => unreachable!("a tool interrupts nothing"),
+        RecoveryError::Interrupted => unreachable!("tools never interrupt recovery"),
     };
     let (tail, findings) = (*from, vec![finding]);
-    Ok(Verdict {
+    Ok(LogEnd {
         outcome,
         tail,
         committed_index: tail.index,
-        judged_from: *from,
+        recovery_start: *from,
         findings,
     })
 }
 
-/// Judges the log of a running node. Nothing in it is torn: everything that the node has published must be on disk or
-/// in its buffer.
-fn judge_live(opened: &Opened, from: &LogTail) -> Result<Verdict, Failure> {
+/// Classifies the log of a running node. It cannot be torn: everything published must be on disk or
+/// in the log buffer.
+fn classify_live(opened: &OpenedJournal, from: &LogTail) -> Result<LogEnd, Failure> {
     let published = opened.usable_log_buffer().map(|b| b.published_position);
-    let tail = ahead(opened, *from, u64::MAX, |_| Ok(()))?;
+    let tail = for_each_batch(opened, *from, u64::MAX, |_| Ok(()))?;
     let mut findings = Vec::new();
     if published.is_none() {
-        let what = "a process is writing this journal, but its log buffer was not found: the newest batches \
-                    are not shown; name it with --log-buffer";
-        findings.push(Finding::note("log_buffer_unknown", what));
+        let message = "a process is writing this journal, but its log buffer was not found: the newest batches \
+                    are not shown; specify it with --log-buffer";
+        findings.push(Finding::note("log_buffer_unknown", message));
     }
     if let Some(published) = published
         && tail.position < published
     {
         let data_length = opened.meta.segment_data_length;
-        let what = format!(
+        let message = format!(
             "the running node has published the log up to position {published}, but it can be read only \
              up to {}",
             tail.position
         );
-        let finding = Finding::damage("missing_batch", what)
+        let finding = Finding::damage("missing_batch", message)
             .at(
                 tail.position.segment(data_length),
                 lockstep_journal::BLOCK_LENGTH + tail.position.offset_in_segment(data_length),
@@ -284,24 +290,24 @@ fn judge_live(opened: &Opened, from: &LogTail) -> Result<Verdict, Failure> {
     } else {
         Outcome::Live
     };
-    Ok(Verdict {
+    Ok(LogEnd {
         outcome,
         tail,
         committed_index: tail.index,
-        judged_from: *from,
+        recovery_start: *from,
         findings,
     })
 }
 
-/// Passes on every batch after `tail` up to `last_index`, from the disk or from the log buffer. Returns the end of the
-/// last one.
-pub fn ahead(
-    opened: &Opened,
+/// Calls `each` for every batch after `tail` up to `last_index`, from disk or from the log buffer.
+/// Returns the end of the last one.
+pub fn for_each_batch(
+    opened: &OpenedJournal,
     tail: LogTail,
     last_index: u64,
     mut each: impl FnMut(&BatchView<'_>) -> Result<(), Failure>,
 ) -> Result<LogTail, Failure> {
-    let mut cursor = Cursor::behind(opened, tail);
+    let mut cursor = Cursor::after(opened, tail);
     while cursor.tail().index < last_index {
         let Some(batch) = cursor.next_batch()? else {
             break;

@@ -1,7 +1,7 @@
 //! Checks the snapshots and seals of a journal, for `verify`.
 
 use super::finding::Finding;
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use super::output::Failure;
 use clap::Args;
 use lockstep_core::Capacity;
@@ -15,7 +15,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 #[derive(Args)]
-pub struct ProofArguments {
+pub struct SealArguments {
     /// File with the HMAC key of the seals
     #[arg(long, value_name = "FILE")]
     key: Option<PathBuf>,
@@ -24,26 +24,26 @@ pub struct ProofArguments {
     anchors: Option<PathBuf>,
 }
 
-/// How much was checked.
+/// The result of verifying snapshots and seals.
 #[derive(Default)]
-pub struct Proofs {
+pub struct Integrity {
     pub snapshots: u64,
     pub seals: Vec<SealReport>,
     pub findings: Vec<Finding>,
 }
 
-impl Proofs {
-    pub fn check(opened: &Opened, arguments: &ProofArguments) -> Result<Self, Failure> {
-        let mut proofs = Self::default();
-        proofs.check_snapshots(opened)?;
-        proofs.check_seals(opened, arguments)?;
-        Ok(proofs)
+impl Integrity {
+    pub fn check(opened: &OpenedJournal, arguments: &SealArguments) -> Result<Self, Failure> {
+        let mut integrity = Self::default();
+        integrity.check_snapshots(opened)?;
+        integrity.check_seals(opened, arguments)?;
+        Ok(integrity)
     }
 
-    /// Loads each snapshot, and checks its sections, its state hash, and its place in the log.
-    fn check_snapshots(&mut self, opened: &Opened) -> Result<(), Failure> {
-        for seen in &opened.snapshots {
-            let file = SnapshotFile::open(&opened.storage, seen.index, opened.meta.cluster_id);
+    /// Loads each snapshot, and checks its sections, its state hash, and its log position.
+    fn check_snapshots(&mut self, opened: &OpenedJournal) -> Result<(), Failure> {
+        for listed in &opened.snapshots {
+            let file = SnapshotFile::open(&opened.storage, listed.index, opened.meta.cluster_id);
             let loaded = file
                 .map_err(Unusable::from)
                 .and_then(|file| load(&file, Capacity::default()));
@@ -54,7 +54,7 @@ impl Proofs {
                 }
                 Err(unusable) => {
                     let mut finding = Finding::damage("snapshot", unusable.to_string()).row("R22");
-                    finding.index = Some(seen.index);
+                    finding.index = Some(listed.index);
                     self.findings.push(finding);
                 }
             }
@@ -62,21 +62,25 @@ impl Proofs {
         Ok(())
     }
 
-    fn check_seals(&mut self, opened: &Opened, arguments: &ProofArguments) -> Result<(), Failure> {
+    fn check_seals(
+        &mut self,
+        opened: &OpenedJournal,
+        arguments: &SealArguments,
+    ) -> Result<(), Failure> {
         let key = arguments.key.as_deref().map(read_key).transpose()?;
         let anchors = arguments.anchors.as_deref().map(read_anchors);
         let anchors = anchors.transpose()?.unwrap_or_default();
         for kind in SealKind::ALL {
             let of_kind = |anchor: &&(SealKind, u64, Hash)| anchor.0 == kind;
-            let mut asked: Vec<Option<(u64, Hash)>> = anchors
+            let mut expected: Vec<Option<(u64, Hash)>> = anchors
                 .iter()
                 .filter(of_kind)
                 .map(|a| Some((a.1, a.2)))
                 .collect();
-            if asked.is_empty() {
-                asked.push(None);
+            if expected.is_empty() {
+                expected.push(None);
             }
-            for anchor in asked {
+            for anchor in expected {
                 let report =
                     verify_seals(&opened.storage, &opened.meta, kind, key.as_ref(), anchor);
                 match report {
@@ -95,11 +99,11 @@ impl Proofs {
 
     fn take(&mut self, kind: SealKind, report: SealReport) {
         for found in &report.findings {
-            let what = format!("{} {}: {}", kind.name(), found.number, found.fault);
+            let message = format!("{} {}: {}", kind.name(), found.number, found.fault);
             let mut finding = if found.fault.is_damage() {
-                Finding::damage("seal", what)
+                Finding::damage("seal", message)
             } else {
-                Finding::note("sealed_absent", what)
+                Finding::note("sealed_absent", message)
             };
             match kind {
                 SealKind::Segment => finding.segment = Some(found.number),
@@ -112,8 +116,8 @@ impl Proofs {
         }
     }
 
-    /// The newest seal of each chain. A person who keeps such a line can later prove that nothing before it was
-    /// changed.
+    /// The newest seal of each chain. Stored elsewhere, it later proves that nothing before it was
+    /// modified.
     pub fn last_seals(&self) -> impl Iterator<Item = &Seal> {
         self.seals.iter().filter_map(|report| report.last.as_ref())
     }
@@ -133,10 +137,10 @@ impl Proofs {
 }
 
 fn read_key(path: &Path) -> Result<SealKey, Failure> {
-    let wrong = |what: String| {
+    let wrong = |message: String| {
         Failure::new(
             ExitCode::Configuration,
-            format!("{}: {what}", path.display()),
+            format!("{}: {message}", path.display()),
         )
     };
     let bytes = fs::read(path)
@@ -146,10 +150,10 @@ fn read_key(path: &Path) -> Result<SealKey, Failure> {
 }
 
 fn read_anchors(path: &Path) -> Result<Vec<(SealKind, u64, Hash)>, Failure> {
-    let wrong = |what: String| {
+    let wrong = |message: String| {
         Failure::new(
             ExitCode::Configuration,
-            format!("{}: {what}", path.display()),
+            format!("{}: {message}", path.display()),
         )
     };
     let text = fs::read_to_string(path).map_err(|error| wrong(error.to_string()))?;
@@ -158,7 +162,7 @@ fn read_anchors(path: &Path) -> Result<Vec<(SealKind, u64, Hash)>, Failure> {
         .map(|line| {
             let parsed = Seal::parse_line(line.trim());
             let (kind, ordinal, _, chain, _) =
-                parsed.ok_or_else(|| wrong(format!("`{line}` is no seal")))?;
+                parsed.ok_or_else(|| wrong(format!("invalid seal line `{line}`")))?;
             Ok((kind, ordinal, chain))
         })
         .collect()

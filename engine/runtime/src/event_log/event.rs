@@ -1,4 +1,5 @@
-//! Events of clients and the market as small values, because the threads that report them also process orders.
+//! Session and market events as small `Copy` values, because the threads that report them are on
+//! the order path and must not format or allocate.
 
 use super::line::{Level, Line};
 use crate::notation::{feature_value, short_price};
@@ -23,10 +24,10 @@ impl LoginRefusal {
         match self {
             Self::UnknownUser => "no such user",
             Self::WrongPassword => "wrong password",
-            Self::TooMany => "too many failures or logins before",
+            Self::TooMany => "rate limited after too many logins or failures",
             Self::Session(LoginRejectReason::NotAuthorized) => "the session is not defined",
             Self::Session(_) => {
-                "another trading session or number was asked for, or no day is open"
+                "the requested session or sequence number is not available, or no day is open"
             }
         }
     }
@@ -34,7 +35,7 @@ impl LoginRefusal {
 
 /// Why a connection ended.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Parting {
+pub enum DisconnectCause {
     ClientClosed,
     LoggedOut,
     /// The same session has logged in again.
@@ -45,24 +46,24 @@ pub enum Parting {
     NetworkError,
 }
 
-impl Parting {
+impl DisconnectCause {
     fn text(self) -> &'static str {
         match self {
             Self::ClientClosed => "the client closed the connection",
             Self::LoggedOut => "logged out",
             Self::Superseded => "the session logged in again",
             Self::Operator => "an operator disconnected the session, or changed its user or firm",
-            Self::Silent => "the client was silent for too long",
-            Self::Violation => "the client broke the protocol",
+            Self::Silent => "timeout",
+            Self::Violation => "protocol violation",
             Self::NetworkError => "network error",
         }
     }
 }
 
-/// An event of a client or of the market. `unsaid`: number of similar events that were left out before it, because
-/// there were too many.
+/// A session or market event. `suppressed` is the number of similar events that the rate limit dropped
+/// before it.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub enum Happening {
+pub enum LogEvent {
     LoggedIn {
         user: [u8; 6],
         session: u32,
@@ -70,25 +71,25 @@ pub enum Happening {
         first_number: u64,
         /// The trading session whose stream is read, if it is an earlier one.
         earlier: Option<[u8; 10]>,
-        unsaid: u32,
+        suppressed: u32,
     },
     LoginRefused {
         user: [u8; 6],
         address: SocketAddr,
         why: LoginRefusal,
-        unsaid: u32,
+        suppressed: u32,
     },
     Disconnected {
         session: u32,
         address: SocketAddr,
-        why: Parting,
-        unsaid: u32,
+        why: DisconnectCause,
+        suppressed: u32,
     },
     /// A connection was closed before it had logged in.
-    StrangerClosed {
+    ClosedBeforeLogin {
         address: SocketAddr,
-        why: Parting,
-        unsaid: u32,
+        why: DisconnectCause,
+        suppressed: u32,
     },
     /// Days, trading states and auctions. Other controls are not logged.
     Market(Control),
@@ -117,19 +118,19 @@ fn text(padded: &[u8]) -> String {
     String::from_utf8_lossy(padded).trim_end().to_owned()
 }
 
-impl Happening {
-    /// The line for an event. `None` if people do not need to read about it.
+impl LogEvent {
+    /// The log line for an event; `None` if it is not logged.
     pub fn line(&self, time: SystemTime, names: &mut Names) -> Option<Line> {
         let info = |event| Line::new(time, Level::INFO, event);
         let warning = |event| Line::new(time, Level::WARN, event);
-        let (line, unsaid) = match *self {
+        let (line, suppressed) = match *self {
             Self::LoggedIn {
                 user,
                 session,
                 address,
                 first_number,
                 earlier,
-                unsaid,
+                suppressed,
             } => {
                 names.users.insert(session, text(&user));
                 let line = match earlier {
@@ -140,43 +141,43 @@ impl Happening {
                 let line = line.with("user", names.user(session));
                 let line = line.with("session", u64::from(session));
                 let line = line.with("address", &*address.to_string());
-                (line.with("from_number", first_number), unsaid)
+                (line.with("from_number", first_number), suppressed)
             }
             Self::LoginRefused {
                 user,
                 address,
                 why,
-                unsaid,
+                suppressed,
             } => {
                 let line = warning("login refused").with("user", &*text(&user));
                 let line = line.with("address", &*address.to_string());
-                (line.with("reason", why.text()), unsaid)
+                (line.with("reason", why.text()), suppressed)
             }
             Self::Disconnected {
                 session,
                 address,
                 why,
-                unsaid,
+                suppressed,
             } => {
                 let line = info("disconnected").with("user", names.user(session));
                 let line = line.with("session", u64::from(session));
                 let line = line.with("address", &*address.to_string());
-                (line.with("reason", why.text()), unsaid)
+                (line.with("reason", why.text()), suppressed)
             }
-            Self::StrangerClosed {
+            Self::ClosedBeforeLogin {
                 address,
                 why,
-                unsaid,
+                suppressed,
             } => {
                 let line = warning("connection closed before a login");
                 let line = line.with("address", &*address.to_string());
-                (line.with("reason", why.text()), unsaid)
+                (line.with("reason", why.text()), suppressed)
             }
             Self::Market(control) => (market(&control, time, names)?, 0),
         };
-        Some(match unsaid {
+        Some(match suppressed {
             0 => line,
-            count => line.with("left_out_before", u64::from(count)),
+            count => line.with("suppressed", u64::from(count)),
         })
     }
 }

@@ -1,4 +1,4 @@
-//! Finds the journal that the operator named, and reads its identity. It changes nothing and takes no lock.
+//! Locates a journal directory and reads its metadata, without modifying or locking it.
 
 use super::finding::Finding;
 use super::output::Failure;
@@ -18,15 +18,15 @@ use lockstep_journal::{
     BatchHeader, BootId, HeaderBlockError, LogPosition, LogTail, SEGMENT_DATA_LENGTH_MAX,
     SEGMENT_DATA_LENGTH_MIN,
 };
-use lockstep_pipeline::journal::{folder_fatal, storage_code};
+use lockstep_pipeline::journal::{directory_fatal, storage_code};
 use lockstep_runtime::fatal::{ExitCode, Fatal};
 use std::io::ErrorKind;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// A journal's folder, with everything in it except the log itself.
+/// A journal opened for reading: everything except the log itself.
 #[derive(Debug)]
-pub struct Opened {
+pub struct OpenedJournal {
     pub folder: PathBuf,
     /// The folder, together with the archive's files if the tool reads them.
     pub storage: LayeredStorage,
@@ -35,16 +35,16 @@ pub struct Opened {
     pub log_buffer: Option<ObservedLogBuffer>,
     /// Why the existing log buffer does not belong to this log.
     pub log_buffer_ignored: Option<String>,
-    /// Id of the process that holds the journal for writing.
+    /// PID of the process that holds the journal's lock.
     pub holder: Option<u32>,
     /// Numbers of the existing segments, in ascending order.
     pub segments: Vec<u64>,
-    /// Snapshots in ascending order. If the header of one is damaged, it has no facts.
-    pub snapshots: Vec<SnapshotSeen>,
+    /// Snapshots in ascending order. `facts` is `None` if the header is damaged.
+    pub snapshots: Vec<SnapshotEntry>,
     /// Problems of the meta file, the hard state or the log buffer.
     pub findings: Vec<Finding>,
     /// Why the archive that the journal names was not read.
-    pub archive_missed: Option<String>,
+    pub archive_error: Option<String>,
 }
 
 impl ArchiveArguments {
@@ -72,28 +72,29 @@ pub struct ArchiveArguments {
     no_archive: bool,
 }
 
-/// What a snapshot's header says.
+/// A snapshot's index and header.
 #[derive(Clone, Debug)]
-pub struct SnapshotSeen {
+pub struct SnapshotEntry {
     pub index: u64,
     pub facts: Option<SnapshotFacts>,
 }
 
-/// Opens a journal. `directory` is the data directory or the journal folder in it. `log_buffer` is the path of the log
-/// buffer, if it is not where the journal says. Without it, only the log buffer of this very folder is used, so that
-/// the tools read nothing but a copy if they are given a copy.
-pub fn open(directory: &Path, log_buffer: Option<&Path>) -> Result<Opened, Failure> {
+/// Opens a journal. `directory` is the data directory or the journal directory in it. `log_buffer`
+/// overrides the recorded path of the log buffer. Without it, only this directory's own log buffer
+/// is used, so that a tool run on a copy never reads the original.
+pub fn open(directory: &Path, log_buffer: Option<&Path>) -> Result<OpenedJournal, Failure> {
     let folder = locate(directory)?;
     let storage = LayeredStorage::new(direct(&folder)?);
     open_storage(folder, storage, log_buffer)
 }
 
-/// The same, together with the archived part of the log. For tools whose answer depends on the log's beginning.
-pub fn open_whole(
+/// Like [`open`], including the archived part of the log, for tools that need the log from its
+/// start.
+pub fn open_with_archive(
     directory: &Path,
     log_buffer: Option<&Path>,
     wanted: &ArchiveArguments,
-) -> Result<Opened, Failure> {
+) -> Result<OpenedJournal, Failure> {
     let mut opened = open(directory, log_buffer)?;
     if wanted.no_archive {
         return Ok(opened);
@@ -114,7 +115,7 @@ pub fn open_whole(
     match layered(journal, &folder, &opened.meta) {
         Ok(storage) => open_storage(opened.folder, storage, log_buffer),
         Err(failure) => {
-            opened.archive_missed = Some(failure.to_string());
+            opened.archive_error = Some(failure.to_string());
             Ok(opened)
         }
     }
@@ -131,15 +132,15 @@ fn layered(
     folder: &Path,
     meta: &JournalMeta,
 ) -> Result<LayeredStorage, Failure> {
-    let wrong = |what: String| {
-        let what = format!("archive {}: {what}", folder.display());
-        Failure::new(ExitCode::CheckFailed, what)
+    let wrong = |message: String| {
+        let message = format!("archive {}: {message}", folder.display());
+        Failure::new(ExitCode::CheckFailed, message)
     };
     let archive = Archive::open(direct(folder)?).map_err(|error| wrong(error.to_string()))?;
     let entries = archive.entries().iter();
     let segments = entries.filter(|entry| entry.kind == ArchiveKind::Segment);
     let Some(first) = segments.min_by_key(|entry| entry.number) else {
-        return Err(wrong("no segment of the log is in it".to_owned()));
+        return Err(wrong("it contains no segment".to_owned()));
     };
     let bytes = archive.content(first.kind, first.number);
     let bytes = bytes.map_err(|error| wrong(error.to_string()))?;
@@ -147,7 +148,10 @@ fn layered(
         Ok(header) if header.cluster_id == meta.cluster_id => {
             Ok(LayeredStorage::with_archive(journal, archive))
         }
-        Ok(header) => Err(wrong(format!("it is of cluster {}", header.cluster_id))),
+        Ok(header) => Err(wrong(format!(
+            "it belongs to cluster {}",
+            header.cluster_id
+        ))),
         Err(error) => Err(wrong(format!("segment {}: {error}", first.number))),
     }
 }
@@ -156,14 +160,14 @@ fn open_storage(
     folder: PathBuf,
     storage: LayeredStorage,
     log_buffer: Option<&Path>,
-) -> Result<Opened, Failure> {
+) -> Result<OpenedJournal, Failure> {
     let mut findings = Vec::new();
     let segments = numbers(&storage)?;
     let meta = meta(&storage, &segments, &mut findings)?;
     let hard_state = hard_state(&storage, &meta, &segments, &mut findings)?;
     let holder = holder(&folder);
     let snapshots = snapshots(&storage, &meta)?;
-    let mut opened = Opened {
+    let mut opened = OpenedJournal {
         folder,
         storage,
         meta,
@@ -174,7 +178,7 @@ fn open_storage(
         segments,
         snapshots,
         findings,
-        archive_missed: None,
+        archive_error: None,
     };
     match log_buffer {
         Some(path) => opened.observe(path, true)?,
@@ -183,22 +187,24 @@ fn open_storage(
     Ok(opened)
 }
 
-impl Opened {
-    /// Returns whether a process is writing this journal now. Then an incomplete end is normal and not torn.
+impl OpenedJournal {
+    /// Returns whether a process is writing this journal. An incomplete tail is then normal, not
+    /// torn.
     pub fn is_live(&self) -> bool {
         self.holder.is_some()
     }
 
-    /// Who decides what is committed. A group may still drop the end of its members' logs.
+    /// How commitment is decided. In a cluster, a leader may still overwrite the tail of a node's
+    /// log.
     pub fn decides(&self) -> Decides {
         let load = self.hard_state.as_ref();
-        match load.is_some_and(|load| load.state.group.is_group()) {
-            true => Decides::InGroup,
+        match load.is_some_and(|load| load.state.group.is_cluster()) {
+            true => Decides::InCluster,
             false => Decides::Alone,
         }
     }
 
-    /// A reader of the log, which does not disturb a process that writes it.
+    /// A log reader that is safe to use beside a writer.
     pub fn reader(&self, options: ReadOptions) -> JournalReader<LayeredStorage> {
         let storage = self.storage.clone();
         if self.is_live() {
@@ -215,7 +221,7 @@ impl Opened {
             .filter(|_| self.log_buffer_ignored.is_none())
     }
 
-    /// Where the available log begins. What was before may have been trimmed after a snapshot.
+    /// The start of the available log. Earlier segments may have been trimmed after a snapshot.
     pub fn first_tail(&self) -> LogTail {
         let first = match self.segments.first() {
             Some(first) if *first > 0 && self.is_trimmed(*first) => *first,
@@ -240,7 +246,10 @@ impl Opened {
     /// Returns whether a snapshot replaces everything before this segment.
     fn is_trimmed(&self, first: u64) -> bool {
         let length = self.meta.segment_data_length;
-        let mut facts = self.snapshots.iter().filter_map(|seen| seen.facts.as_ref());
+        let mut facts = self
+            .snapshots
+            .iter()
+            .filter_map(|entry| entry.facts.as_ref());
         facts.any(|facts| facts.tail.position.segment(length) >= first)
     }
 
@@ -255,16 +264,17 @@ impl Opened {
         self.first_tail().next_sequence
     }
 
-    /// The error if an answer does not cover the whole log, with the sequence from which it is valid.
-    pub fn incomplete(&self, what: &str, from_sequence: u64) -> Fatal {
-        let archive = match &self.archive_missed {
-            Some(why) => format!("{why}; name the right one with --archive DIR"),
-            None => "name its archive with --archive DIR".to_owned(),
+    /// The error for a result that does not cover the whole log, with the first sequence number
+    /// that it covers.
+    pub fn incomplete(&self, message: &str, from_sequence: u64) -> Fatal {
+        let archive = match &self.archive_error {
+            Some(reason) => format!("{reason}; specify the correct archive with --archive DIR"),
+            None => "specify the archive with --archive DIR".to_owned(),
         };
-        let what = format!(
-            "{what} from sequence {from_sequence} on; what was before is not in the journal's folder: {archive}"
+        let message = format!(
+            "{message} from sequence {from_sequence} on; earlier records are not in the journal directory: {archive}"
         );
-        Fatal::new(ExitCode::Incomplete, what)
+        Fatal::new(ExitCode::Incomplete, message)
     }
 
     /// The newest snapshot according to the headers.
@@ -272,7 +282,7 @@ impl Opened {
         self.snapshots
             .iter()
             .rev()
-            .find_map(|seen| seen.facts.as_ref())
+            .find_map(|entry| entry.facts.as_ref())
     }
 
     fn observe_own(&mut self) -> Result<(), Failure> {
@@ -282,7 +292,7 @@ impl Opened {
         match own_log_buffer(load, None) {
             Ok(Some(path)) => self.observe(&path, false),
             Ok(None) => {
-                self.miss_log_buffer();
+                self.report_missing_log_buffer();
                 Ok(())
             }
             Err(error) => {
@@ -297,18 +307,18 @@ impl Opened {
         match ObservedLogBuffer::open(path) {
             Ok(Some(observed)) => {
                 self.log_buffer_ignored = ignored(&observed, &self.meta, self.hard_state.as_ref());
-                if let Some(why) = &self.log_buffer_ignored {
-                    let what = format!("{}: {why}", path.display());
-                    let finding = Finding::note("log_buffer_ignored", what).row("R14");
+                if let Some(reason) = &self.log_buffer_ignored {
+                    let message = format!("{}: {reason}", path.display());
+                    let finding = Finding::note("log_buffer_ignored", message).row("R14");
                     self.findings.push(finding);
                 }
                 self.log_buffer = Some(observed);
             }
             Ok(None) if named => {
-                let what = format!("log buffer {} does not exist", path.display());
-                return Err(Failure::new(ExitCode::JournalMissing, what));
+                let message = format!("log buffer {} does not exist", path.display());
+                return Err(Failure::new(ExitCode::JournalMissing, message));
             }
-            Ok(None) => self.miss_log_buffer(),
+            Ok(None) => self.report_missing_log_buffer(),
             Err(error) => {
                 let finding = Finding::note("log_buffer_ignored", error.to_string()).row("R14");
                 self.findings.push(finding);
@@ -317,18 +327,18 @@ impl Opened {
         Ok(())
     }
 
-    fn miss_log_buffer(&mut self) {
+    fn report_missing_log_buffer(&mut self) {
         let Some(state) = self.hard_state.as_ref().map(|load| load.state) else {
             return;
         };
         let this_boot = BootId::current().is_ok_and(|boot| boot == state.boot_id);
         if state.log_buffer_id != lockstep_journal::LogBufferId::ZERO && this_boot {
-            let what = format!(
-                "the log buffer {} of the last run is not where it was though the machine was not restarted: \
-                 name it with --log-buffer, or what only it held is lost",
+            let message = format!(
+                "the last run's log buffer {} is missing although the host was not rebooted: specify it with \
+                 --log-buffer, or the batches that were only in it are lost",
                 state.log_buffer_id
             );
-            let finding = Finding::note("log_buffer_missing", what).row("R15");
+            let finding = Finding::note("log_buffer_missing", message).row("R15");
             self.findings.push(finding);
         }
     }
@@ -350,16 +360,18 @@ fn ignored(
             .or(load.original_log_buffer.as_ref())
     });
     if named.is_some_and(|named| named.map(|named| named.id) != Some(identity.log_buffer_id)) {
-        return Some("the journal does not name it: it is of another run, or of a copy".to_owned());
+        return Some(
+            "the journal does not reference it: it belongs to another run or to a copy".to_owned(),
+        );
     }
     if !BootId::current().is_ok_and(|boot| boot == identity.boot_id) {
-        return Some("it was made before the machine was restarted".to_owned());
+        return Some("it was created before the last reboot".to_owned());
     }
     let ordered = identity.base_position <= observed.durable_position
         && observed.durable_position <= observed.published_position
         && observed.published_position.0 < u64::MAX / 2;
     if identity.segment_data_length != meta.segment_data_length || !ordered {
-        return Some("its header contradicts itself or the journal".to_owned());
+        return Some("its header is inconsistent or does not match the journal".to_owned());
     }
     None
 }
@@ -383,31 +395,31 @@ pub fn locate(directory: &Path) -> Result<PathBuf, Failure> {
         let listed = std::fs::read_dir(folder).err();
         let mut errors = [meta, listed].into_iter().flatten();
         if let Some(error) = errors.find(|error| error.kind() == ErrorKind::PermissionDenied) {
-            let what = format!(
-                "{} cannot be read: {error}; run this as the user of the node",
+            let message = format!(
+                "{} cannot be read: {error}; run this command as the node's user",
                 folder.display()
             );
-            return Err(Failure::new(ExitCode::Io, what));
+            return Err(Failure::new(ExitCode::Io, message));
         }
     }
-    let what = format!(
-        "{} is not a journal: neither it nor its folder `journal` has {META_NAME} or a segment",
+    let message = format!(
+        "{} is not a journal: neither it nor its subdirectory `journal` has {META_NAME} or a segment",
         directory.display()
     );
-    Err(Failure::new(ExitCode::JournalMissing, what))
+    Err(Failure::new(ExitCode::JournalMissing, message))
 }
 
-fn snapshots(storage: &LayeredStorage, meta: &JournalMeta) -> Result<Vec<SnapshotSeen>, Failure> {
+fn snapshots(storage: &LayeredStorage, meta: &JournalMeta) -> Result<Vec<SnapshotEntry>, Failure> {
     let indices = snapshot::list(storage)
         .map_err(|error| Failure::new(storage_code(&error), error.to_string()))?;
-    let seen = indices.into_iter().map(|index| {
+    let entries = indices.into_iter().map(|index| {
         let file = SnapshotFile::open(storage, index, meta.cluster_id);
-        SnapshotSeen {
+        SnapshotEntry {
             index,
             facts: file.ok().map(|file| file.header().facts.clone()),
         }
     });
-    Ok(seen.collect())
+    Ok(entries.collect())
 }
 
 fn numbers(storage: &LayeredStorage) -> Result<Vec<u64>, Failure> {
@@ -417,7 +429,7 @@ fn numbers(storage: &LayeredStorage) -> Result<Vec<u64>, Failure> {
         .map_err(|error| Failure::new(storage_code(&error), error.to_string()))
 }
 
-/// The journal's identity. If its own file does not have it, it comes from a segment's header block.
+/// Reads the journal's identity from the meta file, or failing that from a segment header.
 fn meta(
     storage: &LayeredStorage,
     segments: &[u64],
@@ -427,7 +439,7 @@ fn meta(
         Ok(meta) => return Ok(meta),
         Err(error) => error,
     };
-    let fatal = folder_fatal(&error);
+    let fatal = directory_fatal(&error);
     if fatal.code == ExitCode::NewerFormat {
         return Err(fatal.into());
     }
@@ -439,8 +451,8 @@ fn meta(
             && bounds.contains(&header.data_length)
             && header.data_length.is_multiple_of(4096)
         {
-            let what = format!("{error}; the identity is taken from segment {number}");
-            findings.push(Finding::damage("meta", what).row("R13"));
+            let message = format!("{error}; the identity is taken from segment {number}");
+            findings.push(Finding::damage("meta", message).row("R13"));
             return Ok(JournalMeta {
                 cluster_id: header.cluster_id,
                 journal_id: header.journal_id,
@@ -462,19 +474,19 @@ fn hard_state(
     match HardStateLoad::read(storage, meta) {
         Ok(load) => {
             if let Some(error) = load.slot_damaged {
-                let what = format!(
+                let message = format!(
                     "one slot of the hard state is damaged ({error}); the other one is used"
                 );
-                findings.push(Finding::note("hard_state_slot", what).row("R16"));
+                findings.push(Finding::note("hard_state_slot", message).row("R16"));
             }
             Ok(Some(load))
         }
         // It is written before the meta file, so it is missing only if it was lost.
         Err(HardStateError::Storage(StorageError::NotFound { path })) => {
-            let what = format!("{path} does not exist");
+            let message = format!("{path} does not exist");
             let finding = match segments {
-                [] => Finding::note("hard_state", what),
-                _ => Finding::damage("hard_state", what).row("R17"),
+                [] => Finding::note("hard_state", message),
+                _ => Finding::damage("hard_state", message).row("R17"),
             };
             findings.push(finding);
             Ok(None)
@@ -489,8 +501,8 @@ fn hard_state(
     }
 }
 
-/// The process that holds the journal's lock. The lock itself is not touched: `journal.lock` names the process, and
-/// `/proc/locks` says whether it still holds the lock.
+/// The process that holds the journal's lock, found without touching the lock: `journal.lock`
+/// contains the PID, and `/proc/locks` shows whether the lock is still held.
 fn holder(folder: &Path) -> Option<u32> {
     let path = folder.join(LOCK_NAME);
     let process = std::fs::read_to_string(&path).ok()?.trim().parse().ok()?;
@@ -518,7 +530,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lock_is_known_by_process_and_file() {
+    fn matches_lock_by_pid_and_inode() {
         let line = "4: FLOCK  ADVISORY  WRITE 4242 08:01:131 0 EOF";
         assert!(names_lock(line, 4242, 131));
         assert!(!names_lock(line, 4243, 131));

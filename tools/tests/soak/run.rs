@@ -19,12 +19,12 @@ const LAYOUTS: [(&str, &str); 4] = [
          agents = [\"gateway\", \"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]",
     ),
     (
-        "files apart",
+        "separate disk thread",
         "[[thread]]\nidle = \"yield\"\nagents = [\"gateway\", \"sequencer\", \"consensus\", \"engine\"]\n\
          [[thread]]\nidle = \"park\"\nagents = [\"journal\", \"stream\"]",
     ),
     (
-        "gateway apart",
+        "separate order entry thread",
         "[[thread]]\nidle = \"yield\"\nagents = [\"gateway\"]\n[[thread]]\nidle = \"park\"\n\
          agents = [\"sequencer\", \"consensus\", \"journal\", \"engine\", \"stream\"]",
     ),
@@ -44,7 +44,7 @@ const FIRST_DATE: u32 = 20_200_101;
 /// A venue's folder, with a description of each run.
 pub struct Venues {
     pub folder: VenueDir,
-    lives: Vec<String>,
+    runs: Vec<String>,
     last_state: Option<(String, u64)>,
     has_io_uring: bool,
     _temporary: TempDir,
@@ -52,7 +52,7 @@ pub struct Venues {
 
 impl Venues {
     pub fn new(sessions: u32) -> Self {
-        let temporary = tempfile::tempdir().expect("temporary folder");
+        let temporary = tempfile::tempdir().expect("temporary directory");
         let plan = VenueOptions {
             allow_volatile: true,
             sessions,
@@ -69,7 +69,7 @@ impl Venues {
         format(binary(), &folder).expect("format");
         Self {
             folder,
-            lives: Vec::new(),
+            runs: Vec::new(),
             last_state: None,
             has_io_uring: probe().io_uring.is_ok(),
             _temporary: temporary,
@@ -77,7 +77,7 @@ impl Venues {
     }
 
     /// Starts another run with a random configuration.
-    pub fn start(&mut self, random: &mut Random) -> Life {
+    pub fn start(&mut self, random: &mut Random) -> Run {
         let policy = if random.chance(500) {
             "durable"
         } else {
@@ -93,44 +93,44 @@ impl Venues {
         self.folder.plan.more = format!("{threads}\n{DAY}");
         self.folder.plan.network = format!("driver = \"{driver}\"\nsend_buffer_bytes = 16384");
         self.folder.write_config().expect("configuration");
-        self.lives.push(format!("{policy} {layout} {driver}"));
+        self.runs.push(format!("{policy} {layout} {driver}"));
         let process = VenueProcess::start(binary(), &self.folder).expect("the venue listens");
-        Life {
+        Run {
             process,
             config: self.folder.config(),
         }
     }
 
     /// Stops the venue cleanly.
-    pub fn stop(&mut self, life: Life) {
-        let ended = life.process.stop().expect("an end");
+    pub fn stop(&mut self, run: Run) {
+        let ended = run.process.stop().expect("an exit");
         assert_eq!(ended.code(), Some(0), "log: {}", ended.log);
         self.last_state = ended.state();
     }
 
-    /// Returns the state hash and the sequence which the last clean stop printed.
+    /// Returns the state hash and the sequence that the last clean stop printed.
     pub fn last_state(&self) -> Option<(String, u64)> {
         self.last_state.clone()
     }
 
     pub fn described(&self) -> String {
-        self.lives.join(", ")
+        self.runs.join(", ")
     }
 }
 
 /// One run of the venue.
-pub struct Life {
+pub struct Run {
     process: VenueProcess,
     config: PathBuf,
 }
 
-impl Life {
+impl Run {
     pub fn address(&self) -> SocketAddr {
         self.process.address
     }
 
     pub fn kill(self) {
-        self.process.kill().expect("an end");
+        self.process.kill().expect("an exit");
     }
 
     pub fn open_day(&self, day: u32) {

@@ -1,40 +1,41 @@
-//! Finds places for large blocks inside the mappings of the allocator.
+//! A first-fit arena for large blocks inside the allocator's mappings.
 //!
-//! It only calculates addresses, and never allocates, because the allocator itself calls it. Blocks are whole pages,
-//! one after the other. The free space between them is a *gap*, and neighbouring gaps are joined. A search visits the
-//! gaps one by one, so this is only for blocks that are seldom allocated.
+//! It only computes addresses and never allocates, because the global allocator calls it. Blocks
+//! are whole pages. The free range between two blocks is a *gap*, and adjacent gaps are coalesced.
+//! The search is linear, so the arena suits only infrequent allocations.
 
 pub const PAGE: usize = 4 << 10;
 pub const HUGE_PAGE: usize = 2 << 20;
-/// Shortest mapping. One of this length is kept when its last block is freed, so that a large buffer which is used
-/// again and again need not be mapped and zeroed each time. Longer mappings are returned to the kernel.
+/// Minimum mapping length. One mapping of this length is retained after its last block is freed, so
+/// that a repeatedly allocated buffer is not mapped and zeroed each time. Longer mappings are
+/// unmapped.
 pub const MAPPING_MIN: usize = 32 << 20;
 
 const MAPPINGS_MAX: usize = 64;
 const GAPS_MAX: usize = 1_024;
 
-/// Addresses from `begin` up to, but not including, `end`.
+/// The half-open address range `begin..end`.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub struct Span {
     pub begin: usize,
     pub end: usize,
 }
 
-const NOWHERE: Span = Span { begin: 0, end: 0 };
+const EMPTY: Span = Span { begin: 0, end: 0 };
 
 impl Span {
     pub fn length(self) -> usize {
         self.end - self.begin
     }
 
-    fn holds(self, address: usize) -> bool {
+    fn contains(self, address: usize) -> bool {
         (self.begin..self.end).contains(&address)
     }
 }
 
 /// The mappings and their gaps.
 #[derive(Debug)]
-pub struct Spaces {
+pub struct Arena {
     mappings: [Span; MAPPINGS_MAX],
     mapping_count: usize,
     /// In ascending order.
@@ -43,7 +44,7 @@ pub struct Spaces {
     blocks: usize,
 }
 
-/// Length of the block for `size` bytes. `None` if this is beyond all addresses.
+/// Length of the block for `size` bytes, or `None` on overflow.
 pub fn block_length(size: usize) -> Option<usize> {
     size.checked_next_multiple_of(PAGE)
 }
@@ -53,12 +54,12 @@ pub fn mapping_length(block: usize) -> Option<usize> {
     Some(block.checked_next_multiple_of(HUGE_PAGE)?.max(MAPPING_MIN))
 }
 
-impl Spaces {
+impl Arena {
     pub const fn new() -> Self {
         Self {
-            mappings: [NOWHERE; MAPPINGS_MAX],
+            mappings: [EMPTY; MAPPINGS_MAX],
             mapping_count: 0,
-            gaps: [NOWHERE; GAPS_MAX],
+            gaps: [EMPTY; GAPS_MAX],
             gap_count: 0,
             blocks: 0,
         }
@@ -66,11 +67,11 @@ impl Spaces {
 
     fn mapping_of(&self, address: usize) -> Option<usize> {
         let mappings = &self.mappings[..self.mapping_count];
-        mappings.iter().position(|span| span.holds(address))
+        mappings.iter().position(|span| span.contains(address))
     }
 
     /// Returns whether an address is in a mapping.
-    pub fn holds(&self, address: usize) -> bool {
+    pub fn contains(&self, address: usize) -> bool {
         self.mapping_of(address).is_some()
     }
 
@@ -79,21 +80,21 @@ impl Spaces {
         self.blocks
     }
 
-    /// Returns whether the tables have room for another block and a mapping for it. Each gap ends at a block or at the
-    /// end of its mapping, so there is then also room for every possible gap.
-    pub fn has_room(&self) -> bool {
+    /// Returns whether the tables have capacity for another block and its mapping. Each gap ends at
+    /// a block or at the end of its mapping, so every possible gap then fits too.
+    pub fn has_capacity(&self) -> bool {
         self.mapping_count < MAPPINGS_MAX && self.blocks + self.mapping_count + 2 <= GAPS_MAX
     }
 
-    /// Adds a mapping, which is one gap at first. The caller has checked that there is room.
+    /// Adds a mapping as a single gap. The caller has checked `has_capacity`.
     pub fn add(&mut self, mapping: Span) {
         self.mappings[self.mapping_count] = mapping;
         self.mapping_count += 1;
         self.insert(mapping);
     }
 
-    /// Allocates a block in the first gap that is long enough. The caller has checked that there is room.
-    pub fn take(&mut self, length: usize) -> Option<usize> {
+    /// Allocates a block in the first gap that fits. The caller has checked `has_capacity`.
+    pub fn allocate(&mut self, length: usize) -> Option<usize> {
         let gaps = &mut self.gaps[..self.gap_count];
         let at = gaps.iter().position(|gap| gap.length() >= length)?;
         let begin = gaps[at].begin;
@@ -105,19 +106,19 @@ impl Spaces {
         Some(begin)
     }
 
-    /// Frees a block. Returns its mapping if this has no blocks any more and must be unmapped.
-    pub fn put(&mut self, begin: usize, length: usize) -> Option<Span> {
+    /// Frees a block. Returns its mapping if that is now empty and must be unmapped.
+    pub fn free(&mut self, begin: usize, length: usize) -> Option<Span> {
         let mapping = self.mapping_of(begin)?;
         let span = self.mappings[mapping];
         self.blocks -= 1;
-        let gap = self.joined(
+        let gap = self.coalesce(
             Span {
                 begin,
                 end: begin + length,
             },
             span,
         );
-        if gap == span && !self.keeps(span) {
+        if gap == span && !self.retains(span) {
             self.mapping_count -= 1;
             self.mappings[mapping] = self.mappings[self.mapping_count];
             return Some(span);
@@ -126,15 +127,16 @@ impl Spaces {
         None
     }
 
-    /// Returns whether an empty mapping is kept: a short one is, if there is no other.
-    fn keeps(&self, empty: Span) -> bool {
+    /// Returns whether to retain an empty mapping: only if it has the minimum length and no other
+    /// mapping is empty.
+    fn retains(&self, empty: Span) -> bool {
         let others = &self.mappings[..self.mapping_count];
         let gaps = &self.gaps[..self.gap_count];
         empty.length() == MAPPING_MIN && !others.iter().any(|other| gaps.contains(other))
     }
 
-    /// Joins a free span with the neighbouring gaps in its mapping, which are removed.
-    fn joined(&mut self, mut free: Span, mapping: Span) -> Span {
+    /// Coalesces a free span with the adjacent gaps in its mapping, and removes those gaps.
+    fn coalesce(&mut self, mut free: Span, mapping: Span) -> Span {
         let after = self.gaps[..self.gap_count].partition_point(|gap| gap.begin < free.begin);
         if after < self.gap_count && self.gaps[after].begin == free.end && free.end < mapping.end {
             free.end = self.gaps[after].end;
@@ -165,17 +167,18 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Allocates as the allocator does. New mappings are neighbours, as the kernel usually places them.
-    fn take(spaces: &mut Spaces, size: usize, end: &mut usize) -> Option<(usize, usize)> {
+    /// Allocates like the global allocator. New mappings are adjacent, as the kernel usually places
+    /// them.
+    fn allocate(arena: &mut Arena, size: usize, end: &mut usize) -> Option<(usize, usize)> {
         let length = block_length(size)?;
-        if !spaces.has_room() {
+        if !arena.has_capacity() {
             return None;
         }
-        let begin = spaces.take(length).or_else(|| {
+        let begin = arena.allocate(length).or_else(|| {
             let begin = *end;
             *end += mapping_length(length)?;
-            spaces.add(Span { begin, end: *end });
-            spaces.take(length)
+            arena.add(Span { begin, end: *end });
+            arena.allocate(length)
         })?;
         Some((begin, length))
     }
@@ -189,33 +192,33 @@ mod tests {
         fn blocks_never_overlap(
             steps in proptest::collection::vec((any::<bool>(), 1..80_usize, any::<prop::sample::Index>()), 1..300),
         ) {
-            let mut spaces = Spaces::new();
+            let mut arena = Arena::new();
             let mut end = 16 * HUGE_PAGE;
             let mut taken: Vec<(usize, usize)> = Vec::new();
             let mut mapped: Vec<Span> = Vec::new();
             for (takes, mib, which) in steps {
                 if takes {
                     // Sizes from a few bytes to more than a mapping.
-                    let before = spaces.mapping_count;
-                    let block = take(&mut spaces, (mib << 20) - mib * 100, &mut end);
+                    let before = arena.mapping_count;
+                    let block = allocate(&mut arena, (mib << 20) - mib * 100, &mut end);
                     let (begin, length) = block.expect("few blocks");
-                    if spaces.mapping_count > before {
-                        mapped.push(spaces.mappings[before]);
+                    if arena.mapping_count > before {
+                        mapped.push(arena.mappings[before]);
                     }
                     let span = Span { begin, end: begin + length };
                     prop_assert!(mapped.iter().any(|m| m.begin <= span.begin && span.end <= m.end));
                     prop_assert!(taken.iter().all(|&(b, l)| b + l <= span.begin || span.end <= b));
-                    prop_assert!(spaces.holds(begin) && spaces.holds(span.end - 1));
+                    prop_assert!(arena.contains(begin) && arena.contains(span.end - 1));
                     taken.push((begin, length));
                 } else if !taken.is_empty() {
                     let (begin, length) = taken.swap_remove(which.index(taken.len()));
-                    if let Some(gone) = spaces.put(begin, length) {
-                        prop_assert!(taken.iter().all(|&(b, _)| !gone.holds(b)));
-                        prop_assert!(!spaces.holds(gone.begin));
+                    if let Some(gone) = arena.free(begin, length) {
+                        prop_assert!(taken.iter().all(|&(b, _)| !gone.contains(b)));
+                        prop_assert!(!arena.contains(gone.begin));
                         mapped.retain(|m| *m != gone);
                     }
                 }
-                let gaps = &spaces.gaps[..spaces.gap_count];
+                let gaps = &arena.gaps[..arena.gap_count];
                 let free: usize = gaps.iter().map(|gap| gap.length()).sum();
                 let used: usize = taken.iter().map(|&(_, length)| length).sum();
                 let all: usize = mapped.iter().map(|m| m.length()).sum();
@@ -223,40 +226,40 @@ mod tests {
                 prop_assert!(gaps.windows(2).all(|two| two[0].end <= two[1].begin));
             }
             for (begin, length) in taken {
-                spaces.put(begin, length);
+                arena.free(begin, length);
             }
-            prop_assert!(spaces.mapping_count <= 1 && spaces.gap_count == spaces.mapping_count);
-            if spaces.mapping_count == 1 {
-                prop_assert_eq!(spaces.mappings[0], spaces.gaps[0]);
-                prop_assert_eq!(spaces.gaps[0].length(), MAPPING_MIN);
+            prop_assert!(arena.mapping_count <= 1 && arena.gap_count == arena.mapping_count);
+            if arena.mapping_count == 1 {
+                prop_assert_eq!(arena.mappings[0], arena.gaps[0]);
+                prop_assert_eq!(arena.gaps[0].length(), MAPPING_MIN);
             }
         }
     }
 
     /// Allocates as many blocks as possible and frees every second one, which gives the highest number of gaps.
     #[test]
-    fn every_gap_finds_room() {
-        let (mut spaces, mut end) = (Spaces::new(), HUGE_PAGE);
+    fn gap_table_holds_worst_case_fragmentation() {
+        let (mut arena, mut end) = (Arena::new(), HUGE_PAGE);
         let mut taken = Vec::new();
-        while let Some(block) = take(&mut spaces, 128 << 10, &mut end) {
+        while let Some(block) = allocate(&mut arena, 128 << 10, &mut end) {
             taken.push(block);
         }
         assert!(taken.len() > 900);
         for &(begin, length) in taken.iter().step_by(2) {
-            spaces.put(begin, length);
+            arena.free(begin, length);
         }
-        assert!(spaces.has_room());
+        assert!(arena.has_capacity());
         for &(begin, length) in taken.iter().skip(1).step_by(2) {
-            spaces.put(begin, length);
+            arena.free(begin, length);
         }
         assert_eq!(
-            (spaces.mapping_count, spaces.gap_count, spaces.blocks),
+            (arena.mapping_count, arena.gap_count, arena.blocks),
             (1, 1, 0)
         );
     }
 
     #[test]
-    fn no_size_is_too_large_to_be_refused() {
+    fn rejects_overflowing_sizes() {
         assert_eq!(block_length(usize::MAX), None);
         assert_eq!(block_length(1), Some(PAGE));
         assert_eq!(mapping_length(usize::MAX - PAGE + 1), None);

@@ -1,9 +1,9 @@
-//! Verifies the checksums of segments in advance, on all cores, to make the walk over them faster.
+//! Verifies segment checksums in parallel, ahead of the sequential walk.
 //!
-//! The result is only a hint. The walk verifies every batch that is not on the list itself, so damage is always judged
-//! there, in the order of the log.
+//! The result is only a hint. The walk verifies every unlisted batch itself, so damage is always
+//! classified there, in log order.
 
-use super::folder::Opened;
+use super::journal_dir::OpenedJournal;
 use lockstep_journal::archive::LayeredStorage;
 use lockstep_journal::segment::map_segment;
 use lockstep_journal::{BATCH_ALIGNMENT, BLOCK_LENGTH, BatchView, LogPosition};
@@ -12,18 +12,19 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 
 const THREADS_MAX: usize = 16;
-/// Highest number of lists that wait for the walk, for each thread. Limits the memory.
+/// Maximum number of finished lists per thread that the walk has not consumed. Bounds memory use.
 const WAITING_MAX: usize = 4;
 
-/// Where batches with valid checksums begin in a segment's data, in units of their alignment, in ascending order.
-pub type Whole = Vec<u32>;
+/// Ascending offsets of the batches with valid checksums in a segment's data, in units of
+/// `BATCH_ALIGNMENT`.
+pub type VerifiedOffsets = Vec<u32>;
 
 #[derive(Default)]
 struct State {
-    /// The next segment to verify, and the one that the walk needs.
+    /// Indices of the next segment to verify, and of the one that the walk needs.
     next: usize,
     walked: usize,
-    lists: HashMap<u64, Whole>,
+    lists: HashMap<u64, VerifiedOffsets>,
     running: usize,
     stop: bool,
 }
@@ -43,8 +44,8 @@ pub struct ReadAhead {
 }
 
 impl ReadAhead {
-    /// `None` if this saves no time, because there is only one core or one segment.
-    pub fn start(opened: &Opened, first: u64) -> Option<Self> {
+    /// Returns `None` if there is only one core or one segment.
+    pub fn start(opened: &OpenedJournal, first: u64) -> Option<Self> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let segments: Vec<u64> = opened
             .segments
@@ -79,9 +80,9 @@ impl ReadAhead {
         })
     }
 
-    /// The list for a segment; waits until it is complete. Ask for the segments in order. The list is empty if no
-    /// thread made it.
-    pub fn take(&self, number: u64) -> Whole {
+    /// Blocks until the list for a segment is complete. Segments must be requested in order. The
+    /// list is empty if no thread produced it.
+    pub fn take(&self, number: u64) -> VerifiedOffsets {
         let shared = &self.shared;
         let mut state = shared.lock();
         if let Some(at) = shared.segments.iter().position(|known| *known == number) {
@@ -93,7 +94,7 @@ impl ReadAhead {
                 return list;
             }
             if state.running == 0 {
-                return Whole::new();
+                return VerifiedOffsets::new();
             }
             state = shared.wait(state);
         }
@@ -105,13 +106,13 @@ impl Drop for ReadAhead {
         self.shared.lock().stop = true;
         self.shared.changed.notify_all();
         for thread in self.threads.drain(..) {
-            // Its result is not needed: the walk itself verifies what the thread did not list.
+            // A failed thread is harmless: the walk verifies unlisted batches itself.
             let _ = thread.join();
         }
     }
 }
 
-/// Counts a thread as ended, however it ends, so that the walk does not wait for it.
+/// Marks a thread as finished on drop, even after a panic, so that the walk does not wait for it.
 struct Running<'a>(&'a Shared);
 
 impl Drop for Running<'_> {
@@ -123,7 +124,7 @@ impl Drop for Running<'_> {
 
 impl Shared {
     fn lock(&self) -> MutexGuard<'_, State> {
-        // Every change leaves the state consistent, so a panic elsewhere does not matter.
+        // Every update leaves the state consistent, so poisoning can be ignored.
         self.state
             .lock()
             .unwrap_or_else(|poisoned| poisoned.into_inner())
@@ -137,7 +138,7 @@ impl Shared {
     fn work(&self) {
         let _running = Running(self);
         while let Some(number) = self.next() {
-            let list = self.whole(number);
+            let list = self.verified_offsets(number);
             self.lock().lists.insert(number, list);
             self.changed.notify_all();
         }
@@ -157,9 +158,9 @@ impl Shared {
         self.segments.last().copied().unwrap_or(0)
     }
 
-    /// The batches from the segment's beginning up to the first place without a valid batch.
-    fn whole(&self, number: u64) -> Whole {
-        let mut list = Whole::new();
+    /// Lists the batches from the start of the segment up to the first invalid one.
+    fn verified_offsets(&self, number: u64) -> VerifiedOffsets {
+        let mut list = VerifiedOffsets::new();
         let Ok(bytes) = map_segment(&self.storage, number, self.last()) else {
             return list;
         };

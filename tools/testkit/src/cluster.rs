@@ -32,7 +32,7 @@ impl ClusterNode {
     }
 }
 
-/// An entry of `cluster.members` in the nodes' configurations.
+/// An entry of `cluster.nodes` in the nodes' configurations.
 #[derive(Clone, Copy, Debug)]
 struct Member {
     node: usize,

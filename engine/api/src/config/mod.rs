@@ -170,7 +170,25 @@ fn explain(text: &str, error: &toml::de::Error) -> String {
     {
         return format!("{message}this section is an array of tables: write [[{section}]]\n");
     }
+    // With `serde(flatten)`, serde does not list the valid keys.
+    if message.contains("unknown field") && !message.contains("expected") {
+        if message.contains("| [[instrument]]") {
+            return message + &valid_keys::<InstrumentConfig>();
+        } else if message.contains("| [[session]]") {
+            return message + &valid_keys::<SessionConfig>();
+        }
+    }
     message
+}
+
+fn valid_keys<T: JsonSchema>() -> String {
+    let schema = schemars::schema_for!(T);
+    let properties = schema.get("properties").and_then(|it| it.as_object());
+    let keys = properties
+        .into_iter()
+        .flatten()
+        .map(|(key, _)| format!("`{key}`"));
+    format!("expected one of {}\n", keys.collect::<Vec<_>>().join(", "))
 }
 
 #[cfg(test)]

@@ -213,6 +213,7 @@ fn rejects_invalid_values_and_points_at_their_key() {
     }
     let error = parse_instrument("static_colar = \"5%\"").unwrap_err();
     assert!(error.contains("unknown field `static_colar`"), "{error}");
+    assert!(error.contains("`static_collar`"), "{error}");
 }
 
 #[test]

@@ -64,7 +64,7 @@ impl<D: Driver> Replica<D> {
         };
         let (config, host, stored) = (parts.config, parts.host, parts.persistence.stored);
         let listening = driver.listen(parts.listen, SPARE_CONNECTIONS);
-        listening.map_err(|e| Fatal::new(ExitCode::Bind, format!("cluster.member: {e}")))?;
+        listening.map_err(|e| Fatal::new(ExitCode::Bind, format!("cluster.nodes: {e}")))?;
         let waker = Waker::new().map_err(|e| setup("descriptor of a waker", &e))?;
         driver.set_waker(&waker);
         parts.persistence.writer.set_waker(&waker);
